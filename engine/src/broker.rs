@@ -22,22 +22,12 @@ use std::rc::Rc;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use millrace_controller::{
-    ControllerError, ControllerIdentity, KAFKA_LISTENER, QUIC_LISTENER, random_incarnation,
-};
-use millrace_shard::audit::{ChangeKind, Origin, Trail};
 use millrace_config::checks;
 use millrace_config::config::{Config, Period};
 use millrace_config::data_dir::{DataDir, DataDirError};
-use millrace_shard::metrics::Counter;
-use millrace_shard::partition::replicas::Throttle;
-use millrace_shard::peers;
-use millrace_shard::shard::access::SharedRules;
-use millrace_shard::shard::certificates::CertificateFiles;
-use millrace_shard::shard::journal::JournalError;
-use millrace_shard::shard::mesh::{self, Message, ask_blocking};
-use millrace_shard::shard::quotas::Accounts;
-use millrace_shard::shard::{Shard, Switchboard, bound, controller_settings};
+use millrace_controller::{
+    ControllerError, ControllerIdentity, KAFKA_LISTENER, QUIC_LISTENER, random_incarnation,
+};
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LeaderEpoch, ShardCount, ShardId,
 };
@@ -49,6 +39,16 @@ use millrace_net::{
 };
 use millrace_replication::cluster::{Endpoint, LeaseSettings};
 use millrace_runtime::{Kind, Running, Start};
+use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::replicas::Throttle;
+use millrace_shard::peers;
+use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::certificates::CertificateFiles;
+use millrace_shard::shard::journal::JournalError;
+use millrace_shard::shard::mesh::{self, Message, ask_blocking};
+use millrace_shard::shard::quotas::Accounts;
+use millrace_shard::shard::{Shard, Switchboard, bound, controller_settings};
 use millrace_storage::disk::DiskError;
 
 use crate::reader_memory::ReaderMemory;

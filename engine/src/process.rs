@@ -15,13 +15,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use crate::broker::{Broker, cores};
+use crate::reload::Reloader;
+use crate::{dev, health, supervisor};
 use millrace_config::checks::kernel::Kernel;
 use millrace_config::checks::{self, Facts, Finding, Severity};
 use millrace_config::command_line::{DevOptions, Invocation, Task, environment};
 use millrace_config::config::{Config, Effective, Resources};
-use crate::reload::Reloader;
 use millrace_config::signals::{SignalAction, Signals};
-use crate::{dev, health, supervisor};
 use millrace_config::{command_line, tune};
 
 /// Exit code of `tune` when a host setting limits performance.

@@ -5,11 +5,11 @@
 //! settings are logged as requiring a restart. An invalid configuration changes nothing, and an
 //! invalid certificate leaves the old one in use; both log an error.
 
-use millrace_shard::audit::ChangeKind;
 use crate::broker::RunningBroker;
 use millrace_config::command_line::{Invocation, environment};
 use millrace_config::config::{Config, MemoryLimit, Resources, differences};
 use millrace_config::logging;
+use millrace_shard::audit::ChangeKind;
 
 /// Settings for which the whole cluster uses the values of the metadata quorum's leader.
 const CLUSTER_WIDE: [&str; 3] = [

@@ -5,7 +5,7 @@
 mod support;
 
 use millrace_net::bind_tcp;
-use millrace_net::http::{HttpRequest, HttpLimits, Reply, StatusCode, serve};
+use millrace_net::http::{HttpLimits, HttpRequest, Reply, StatusCode, serve};
 use millrace_runtime::{Class, Running, sleep, spawn};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

@@ -13,13 +13,13 @@ use millrace_model::{
     PartitionId, ProducerId, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acl, AclFilter, PeerAddress, AlterPartition, Answer, Ask, Cluster, ClusterRequest,
-    ClusterSnapshotError, Command, ConfigChange, ConfigOwner, CredentialChange, ElectionKind,
-    Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember,
-    Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation, Partition,
-    PartitionOutcome, PatternFilter, PatternType, PeerAnswer, PeerRequest, Permission, QuotaAmount,
-    QuotaChange, QuotaEntity, Registration, Resignation, ResourceType, ScramCredential,
-    ScramMechanism, VoterChange,
+    Acl, AclFilter, AlterPartition, Answer, Ask, Cluster, ClusterRequest, ClusterSnapshotError,
+    Command, ConfigChange, ConfigOwner, CredentialChange, ElectionKind, Endpoint, EntityName,
+    FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember, Introduction, LeaderRecovery,
+    MetadataSummary, NamedOwner, NewTopic, Operation, Partition, PartitionOutcome, PatternFilter,
+    PatternType, PeerAddress, PeerAnswer, PeerRequest, Permission, QuotaAmount, QuotaChange,
+    QuotaEntity, Registration, Resignation, ResourceType, ScramCredential, ScramMechanism,
+    VoterChange,
 };
 use millrace_replication::quorum::{
     Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,

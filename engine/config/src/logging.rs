@@ -194,10 +194,7 @@ fn known_loggers() -> impl Iterator<Item = String> {
 ///
 /// # Errors
 /// The error of the first invalid change.
-pub fn change_loggers(
-    changes: &[(&str, Option<&str>)],
-    is_trial: bool,
-) -> Result<(), LoggerError> {
+pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Result<(), LoggerError> {
     let log = LOG.get().ok_or(LoggerError::NotOurs)?;
     let judged = changes.iter().map(|(logger, level)| judge(logger, *level));
     let judged: Vec<_> = judged.collect::<Result<_, _>>()?;
@@ -279,7 +276,9 @@ mod tests {
         for directory in [".", "config", "shard", "operations", "http"] {
             let root = std::fs::read_to_string(engine.join(directory).join("src/lib.rs"));
             for line in root.expect("the crate exists").lines() {
-                if let Some((_, module)) = line.strip_suffix(';').and_then(|it| it.rsplit_once("mod ")) {
+                if let Some((_, module)) =
+                    line.strip_suffix(';').and_then(|it| it.rsplit_once("mod "))
+                {
                     assert!(MODULES.split(' ').any(|name| name == module), "{module}");
                 }
             }

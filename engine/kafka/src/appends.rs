@@ -9,12 +9,14 @@
 //! in a separate queue, followed by that producer's later batches, so that other producers are not
 //! delayed.
 
+use millrace_operations::coordinator::transactions::{InTransaction, admit, refusal_of};
 use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{MemoryBudget, Permit};
-use millrace_operations::coordinator::transactions::{InTransaction, admit, refusal_of};
 use millrace_shard::lane::LaneSlot;
 use millrace_shard::metrics::Stage;
-use millrace_shard::partition::{BatchRefusal, Partition, ProducedBatch, ValidationLevel, BatchInput, stamp_of};
+use millrace_shard::partition::{
+    BatchInput, BatchRefusal, Partition, ProducedBatch, ValidationLevel, stamp_of,
+};
 use millrace_shard::shard::Shard;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -71,7 +73,7 @@ type Line = (LogId, Option<ProducerId>);
 
 /// Queued batches. Their memory is accounted to their requests.
 #[derive(Default)]
-pub struct Appends {
+pub(crate) struct Appends {
     lines: RefCell<HashMap<Line, VecDeque<Append>>>,
 }
 
@@ -124,7 +126,11 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     if let Some((stamp, code)) = append.behind {
         shard.replicas().refused_sequences.note(log, stamp, code);
     }
-    let Some(append) = shard.service::<KafkaShard>().appends().queue((log, None), append) else {
+    let Some(append) = shard
+        .service::<KafkaShard>()
+        .appends()
+        .queue((log, None), append)
+    else {
         return;
     };
     let Some(append) = behind_its_producer(shard, append) else {
@@ -139,7 +145,10 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         None => Some(append),
     };
     if let Some(first) = left {
-        shard.service::<KafkaShard>().appends().begin((log, None), first);
+        shard
+            .service::<KafkaShard>()
+            .appends()
+            .begin((log, None), first);
         let server = Rc::clone(shard);
         shard.spawn(async move { serve_line(&server, log).await });
     }

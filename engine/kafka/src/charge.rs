@@ -10,10 +10,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use millrace_kafka::Request;
-use millrace_shard::shard::quotas::ClientQuotas;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
-
+use millrace_shard::shard::quotas::ClientQuotas;
 
 /// Maximum throttle time for the request time quota, as in Kafka: a slow request is not only the
 /// client's fault.
@@ -21,7 +20,7 @@ const LONGEST_FOR_TIME: Duration = Duration::from_secs(1);
 
 /// The quota accounting of one request.
 #[derive(Debug)]
-pub struct Charge {
+pub(crate) struct Charge {
     quotas: Rc<ClientQuotas>,
     wait: Cell<Duration>,
     /// Whether the client is over its fetch quota, so that a Fetch returns no records.

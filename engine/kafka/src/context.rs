@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_controller::KAFKA_LISTENER;
-use millrace_shard::audit::Audit;
-use millrace_operations::operations::{Caller, Intent, Protocol, Rights, CallerIdentity};
-use millrace_shard::partition::ValidationSampler;
+use millrace_operations::operations::{Caller, CallerIdentity, Intent, Protocol, Rights};
 use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Rules};
+use millrace_shard::audit::Audit;
+use millrace_shard::partition::ValidationSampler;
 
 use super::charge::Charge;
 use super::connection::LaterRequests;
 
 /// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
-pub struct RequestContext {
+pub(crate) struct RequestContext {
     /// The authenticated principal, if any.
     pub user: Option<Principal>,
     /// The ACLs, or `None` if everything is allowed.
@@ -85,9 +85,12 @@ impl RequestContext {
     }
 
     /// Returns the caller to pass to operations.
-    pub fn caller(&self) -> Caller<'_> {
+    pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
-            who: self.user.as_ref().map_or(CallerIdentity::Anonymous, CallerIdentity::User),
+            who: self
+                .user
+                .as_ref()
+                .map_or(CallerIdentity::Anonymous, CallerIdentity::User),
             client_id: self.client_id.as_deref(),
             address: self.peer.ip(),
             protocol: Protocol::Kafka,

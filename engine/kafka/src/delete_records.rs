@@ -6,13 +6,13 @@ use millrace_kafka::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
+use millrace_model::{ErrorCode, Offset};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records;
-use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_shard::shard::Shard;
 
 use super::context::RequestContext;
 use super::fetch::signed;

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ApiVersionsResponse, Request, RequestError, RequestHeader, Response, decode_request,
     encode_response,
 };
 use millrace_model::ErrorCode;
+use millrace_shard::shard::Shard;
 
 use super::connection::Memory;
 use super::context::RequestContext;

@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
+use millrace_kafka::{ApiKey, Request, Response};
 use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::shard::pace::beside;
-use millrace_kafka::{ApiKey, Request, Response};
 
 use super::dispatch::{self, Decoded, Reply};
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_config::config::ByteSize;
-use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::notice::Notice;
-use millrace_shard::shard::Shard;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::{Stint, TcpAcceptor, TcpConnection};
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
 
 use super::connection::{Connection, Handoff, MovingConnection};
 use super::socket_buffers::{BufferShare, SocketBuffers};
@@ -66,7 +66,7 @@ pub struct Connections {
 }
 
 /// A slot in the accepting shard's connection limit. It is released on drop, on any shard.
-pub struct ConnectionPermit {
+pub(crate) struct ConnectionPermit {
     permits: Arc<AtomicUsize>,
     buffers: Option<BufferShare>,
 }
@@ -165,7 +165,11 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     let metrics = shard.metrics();
     let wanted = shard.connections_limit();
     let buffers = shard.config().budgets.buffers;
-    let Some(permit) = shard.service::<KafkaShard>().connections().permit(wanted, buffers) else {
+    let Some(permit) = shard
+        .service::<KafkaShard>()
+        .connections()
+        .permit(wanted, buffers)
+    else {
         metrics.count(Counter::KafkaConnectionsRefused);
         millrace_log::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
         return;

@@ -7,14 +7,14 @@ use millrace_kafka::{
     ListOffsetsResponse, ListOffsetsTopicResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records::{self, Position};
-use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::cluster::{epoch, signed_epoch};
 use super::context::RequestContext;

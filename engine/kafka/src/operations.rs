@@ -1,8 +1,7 @@
 //! The authorized operations field of Kafka responses: a bit set of operation codes.
 
-use millrace_security::rules::Resource;
 use millrace_operations::operations::Caller;
-
+use millrace_security::rules::Resource;
 
 /// Returns the operations that the caller may perform on a resource, or the value for "not
 /// requested".

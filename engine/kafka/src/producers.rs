@@ -6,13 +6,13 @@ use millrace_kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerState,
 };
+use millrace_model::ErrorCode;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::producers::{self, DescribedProducer};
 use millrace_operations::operations::{records, transactions};
-use millrace_shard::shard::Shard;
-use millrace_model::ErrorCode;
 use millrace_replication::cluster::Operation;
+use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{InitProducer, Producer, Request, Response};
 

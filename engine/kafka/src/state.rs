@@ -4,14 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use millrace_latency::ClientEntry;
+use millrace_net::tls::{TcpIdentity, TlsError};
+use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::refused_sequences::RefusedSequences;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::certificates::CertificateFiles;
-use millrace_shard::shard::services::{Connected, ServiceFuture, Service};
-use millrace_latency::ClientEntry;
-use millrace_net::tls::{TcpIdentity, TlsError};
-use millrace_replication::cluster::Changed;
+use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 
 use super::appends::Appends;
 use super::connection::connected;

@@ -19,16 +19,16 @@ use millrace_kafka::{
     WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use millrace_operations::operations::Caller;
-use millrace_operations::operations::names::{self, TopicRef};
-use millrace_operations::coordinator::groups::Groups;
-use millrace_operations::operations::transactions;
-use millrace_shard::shard::Shard;
 use millrace_model::{
     CoordinatorEpoch, ErrorCode, GROUP_OFFSETS_TOPIC, ProducerEpoch, ProducerId, TransactionFlow,
 };
+use millrace_operations::coordinator::groups::Groups;
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::transactions;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{
     AddPartitions, EndTransaction, Outcome, Partitions, Producer, Request, Response,

@@ -5,7 +5,10 @@
 //! `tracing`, and replace the crate's name in the target by the calling crate's `LOG_TARGET`
 //! constant: `millrace_shard::audit` logs as `millrace_engine::audit`.
 
-#![allow(clippy::crate_in_macro_def, reason = "each calling crate defines its own target")]
+#![allow(
+    clippy::crate_in_macro_def,
+    reason = "each calling crate defines its own target"
+)]
 
 #[doc(hidden)]
 pub use tracing;

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use millrace_model::ErrorCode;
 use millrace_operations::operations::users::{self, Role};
 use millrace_operations::operations::{Caller, rules};
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Acl;
 use millrace_security::Principal;
@@ -13,8 +12,8 @@ use millrace_security::native::{
     asked_filter, asked_passwords, asked_right, asked_rule, told_explanation, told_rule,
 };
 use millrace_security::rules::{Resource, Subject};
+use millrace_shard::shard::Shard;
 use millrace_wire::{AccessAsk, AccessTold, Response, UserEntry};
-
 
 /// Handles one request.
 pub(super) async fn answer(

@@ -8,16 +8,16 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_controller::QUIC_LISTENER;
-use millrace_shard::audit::Audit;
 use millrace_config::config::Security;
-use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights, names};
-use millrace_shard::shard::Shard;
+use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, TopicId};
+use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights, names};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_security::rules::{Resource, Rules};
+use millrace_shard::audit::Audit;
+use millrace_shard::shard::Shard;
 
 use super::connections::NativeConnection;
 use super::stream::AbortReason;

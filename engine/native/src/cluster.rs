@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use millrace_controller::ControllerStatus;
+use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_operations::observe::{ClusterSummary, count_partition, glance};
 use millrace_operations::operations::{Caller, cluster};
-use millrace_shard::shard::Shard;
-use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     BrokerState, Cluster, ClusterTopic, ElectionKind, MetadataSummary, Partition, VOTER_ALIVE_MS,
     VoterChange,
 };
 use millrace_replication::quorum::{MemberReport, QuorumReport};
+use millrace_shard::shard::Shard;
 use millrace_wire::{
     BrokerMode, BrokerStanding, ClusterAsk, ClusterDescription, ClusterTold, CopyState,
     MAX_TROUBLED_PARTITIONS, MemberStanding, MetadataCopy, PartitionCounts, QuorumMember,

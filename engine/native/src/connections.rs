@@ -10,14 +10,14 @@ use std::rc::{Rc, Weak};
 use std::time::Instant;
 
 use millrace_latency::ConnectionEntry;
-use millrace_shard::clock;
-use millrace_shard::notice::Notice;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Connected, ServiceFuture, Service};
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_net::Stint;
 use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
+use millrace_shard::clock;
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 use millrace_wire::{GroupHeartbeat, GroupRequest, Request};
 
 use super::login::{self, Login};

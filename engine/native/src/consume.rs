@@ -14,21 +14,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_shard::metrics::{Counter, Gauge};
+use futures_lite::future::or;
+use millrace_model::Offset;
+use millrace_net::transport::SendStream;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::fetch::{self, Cursor, Opened};
 use millrace_operations::operations::names::Operation;
 use millrace_operations::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use millrace_operations::operations::records::Position;
+use millrace_replication::Refusal;
+use millrace_runtime::sleep;
+use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
-use futures_lite::future::or;
-use millrace_model::Offset;
-use millrace_net::transport::SendStream;
-use millrace_replication::Refusal;
-use millrace_runtime::sleep;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::callers::Need;

@@ -3,8 +3,9 @@
 use std::rc::Rc;
 
 use millrace_controller::QUIC_LISTENER;
+use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
+use millrace_net::transport::SendStream;
 use millrace_operations::cluster_queries;
-use millrace_shard::metrics::{Counter, Exposition};
 use millrace_operations::observe::{self, PageError};
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::readers::Isolation;
@@ -12,13 +13,12 @@ use millrace_operations::operations::records::{self, FoundOffset, PartitionStatu
 use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_operations::operations::{Caller, Intent};
-use millrace_shard::shard::pace::beside;
-use millrace_shard::shard::{Shard, overrides, topic_settings_of};
-use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
-use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
+use millrace_shard::metrics::{Counter, Exposition};
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_wire::{
     AccessTold, BrokerInfo, GroupResponse, OffsetSpec, PartitionLeader, PartitionReplicas,
     PartitionState, Request, Response, StreamKind, TopicConfig, TopicDescription, encode,

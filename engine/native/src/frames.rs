@@ -8,7 +8,7 @@ use millrace_model::{FRAME_HEADER_LEN, FrameError, FrameHeader};
 use millrace_wire::ChunkQueue;
 
 /// Splits a stream of chunks into frames.
-pub struct FrameCutter {
+pub(crate) struct FrameCutter {
     chunks: ChunkQueue,
     /// The seed of the header checksums.
     seed: u32,
@@ -19,7 +19,7 @@ pub struct FrameCutter {
 impl FrameCutter {
     /// Creates a cutter for the log with this checksum seed. `rest` holds the bytes that followed
     /// the stream's opening message.
-    pub fn new(rest: ChunkQueue, seed: u32) -> Self {
+    pub(crate) fn new(rest: ChunkQueue, seed: u32) -> Self {
         Self {
             chunks: rest,
             seed,
@@ -28,7 +28,7 @@ impl FrameCutter {
     }
 
     /// Adds a received chunk.
-    pub fn push(&mut self, chunk: Bytes) {
+    pub(crate) fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
         self.throw_away();
     }
@@ -46,7 +46,7 @@ impl FrameCutter {
     }
 
     /// Takes the next frame of `len` bytes, or returns `None` if it is incomplete.
-    pub fn take(&mut self, len: usize) -> Option<Vec<Bytes>> {
+    pub(crate) fn take(&mut self, len: usize) -> Option<Vec<Bytes>> {
         self.chunks.take(len)
     }
 

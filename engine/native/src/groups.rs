@@ -6,20 +6,19 @@
 use std::rc::Rc;
 
 use millrace_groups as groups;
-use millrace_operations::coordinator::transactions::InTransaction;
-use millrace_operations::operations::{self, Caller};
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{GroupState, GroupType};
 use millrace_model::{ErrorCode, TransactionFlow};
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::{self, Caller};
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_wire::{
     AssignedPartitions, CommittedOffset, DescribedGroup, DescribedMember, GroupAssignment,
     GroupCommit, GroupHeartbeat, GroupOffset, GroupRequest, GroupResponse, ListedGroup,
     MAX_MESSAGE_LEN, NO_EPOCH, OwnedPartitions, Response, TopicPartitions,
 };
-
 
 /// Maximum bytes per page of a group listing. A group id has at most 32,767 bytes, so at least one
 /// group always fits.

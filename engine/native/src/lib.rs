@@ -29,10 +29,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::{or, pending};
-use millrace_shard::budget::MemoryBudget;
-use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::partition::replicas::serve_replica_stream;
-use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_net::ShardEndpoint;
 use millrace_net::task_watch::{Work, named};
@@ -40,6 +36,10 @@ use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_security::requirements::NativeApi;
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::partition::replicas::serve_replica_stream;
+use millrace_shard::shard::Shard;
 use millrace_wire::{
     ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QuorumOpen, ReplicaOpen, Request,
     StreamKind, TransactionalProduceOpen,

@@ -8,18 +8,17 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
-use millrace_shard::audit::Attempt;
+use millrace_net::transport::Connection;
 use millrace_operations::operations::Protocol;
 use millrace_operations::operations::logins::{self, Logins};
-use millrace_shard::shard::Shard;
-use millrace_net::transport::Connection;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::Principal;
 use millrace_security::sasl::{BoundLogin, LoginFailure, Mechanism};
+use millrace_shard::audit::Attempt;
+use millrace_shard::shard::Shard;
 use millrace_wire::{LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Response};
-
 
 /// The login state of a connection.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use millrace_model::ErrorCode;
 use millrace_operations::operations::Caller;
-use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_wire::{MAX_MESSAGE_LEN, Metadata, Topic};
 
 use super::control::{told_broker, told_leader};

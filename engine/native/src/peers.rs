@@ -4,13 +4,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_shard::refusal::wire_error;
-use millrace_shard::shard::Shard;
 use millrace_controller::ControllerClient;
 use millrace_model::{BrokerId, ClusterId, ErrorCode};
 use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::FoundingClaim;
+use millrace_shard::refusal::wire_error;
+use millrace_shard::shard::Shard;
 use millrace_wire::{ChunkQueue, QuorumOpen, QuorumReader, Response, StreamKind};
 
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};

@@ -6,12 +6,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use millrace_shard::metrics::Counter;
+use millrace_net::transport::Connection;
 use millrace_operations::operations::{Caller, CallerIdentity};
+use millrace_runtime::sleep;
+use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::quotas::{ClientQuotas, Meter};
-use millrace_net::transport::Connection;
-use millrace_runtime::sleep;
 
 use super::connections::NativeConnection;
 

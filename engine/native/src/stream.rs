@@ -5,21 +5,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_shard::budget::MemoryBudget;
-use millrace_shard::refusal::wire_error;
-use millrace_shard::shard::Shard;
-use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::or;
 use millrace_model::ErrorCode;
 use millrace_net::transport::{RecvStream, SendStream};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::refusal::wire_error;
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 use millrace_wire::{
     ChunkQueue, DecodeError, Message, MessageReader, Preface, Response, StreamKind, encode,
     reset_code,
 };
 use quinn::{ReadError, VarInt, WriteError};
-
 
 /// Maximum bytes per read from a stream. Reads return the chunks that quinn already holds.
 pub(super) const READ_LEN: usize = 256 << 10;

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, ProducerEpoch, Timestamp};
-use millrace_shard::join::Together;
 use millrace_operations::operations::{Caller, transactions};
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
+use millrace_shard::join::Together;
+use millrace_shard::shard::Shard;
 use millrace_transactions::ListedTransaction;
 use millrace_wire::{
     MAX_MESSAGE_LEN, ProducerIdentity, TopicPartitions, TransactionInfo, TransactionRequest,

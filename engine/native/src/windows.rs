@@ -5,10 +5,9 @@
 //! streams that wait would otherwise use it up, and starve the one that has memory.
 
 use millrace_net::TransportLimits;
+use millrace_net::transport::Connection;
 use millrace_shard::budget::Permit;
 use millrace_shard::shard::Shard;
-use millrace_net::transport::Connection;
-
 
 /// The smallest window of a stream: 64 MB/s at a round trip of 1 ms.
 const MIN_WINDOW: u32 = 64 << 10;

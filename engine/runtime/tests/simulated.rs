@@ -153,7 +153,10 @@ fn a_hitch_holds_up_only_where_it_is_set_and_is_told() {
     assert!(world.run_until(SECOND, || world.has_fault_point_hit()));
     assert!(there.is_there() && !here.is_there());
     let (process, name) = (FIRST, "here");
-    assert_eq!(world.take_fault_point_hit(), Some(FaultPointHit { process, name }));
+    assert_eq!(
+        world.take_fault_point_hit(),
+        Some(FaultPointHit { process, name })
+    );
     assert_eq!(world.take_fault_point_hit(), None);
     world.run_for(2 * SECOND);
     assert!(here.is_there());

@@ -5,16 +5,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::or;
-use millrace_shard::audit::Trail;
-use millrace_shard::clock;
 use millrace_config::config::{Config, DiskMode};
-use millrace_operations::coordinator;
+use millrace_controller::{
+    Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published,
+    ShardTime,
+};
 use millrace_http_server::http;
+use millrace_http_server::otlp;
 use millrace_kafka_server::{self as kafka, KafkaShard};
+use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_native_server::{self as native, NativeConnections};
+use millrace_net::task_watch::{self, TaskWatch, Work, named};
+use millrace_net::{
+    ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
+    TcpAcceptor, TransportLimits,
+};
+use millrace_operations::coordinator;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
-use millrace_http_server::otlp;
+use millrace_runtime::{quiesce, sleep};
+use millrace_shard::audit::Trail;
+use millrace_shard::clock;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
@@ -22,16 +33,6 @@ use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
 use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
-use millrace_controller::{
-    Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published, ShardTime,
-};
-use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
-use millrace_net::task_watch::{self, TaskWatch, Work, named};
-use millrace_net::{
-    ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
-    TcpAcceptor, TransportLimits,
-};
-use millrace_runtime::{quiesce, sleep};
 use millrace_storage::Storage;
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
@@ -212,7 +213,8 @@ fn compose(
             Box::new(KafkaShard::default()),
             Box::new(NativeConnections::default()),
             Box::new(Logins::default()),
-groups, transactions,
+            groups,
+            transactions,
         ]),
     });
     (shard, entrance)

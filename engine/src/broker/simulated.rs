@@ -8,18 +8,18 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use millrace_config::config::Config;
 use millrace_model::{
     BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, LogId, Offset, ShardCount,
 };
-use millrace_config::config::Config;
-use millrace_shard::partition::replicas;
-use millrace_shard::partition::troubles::TroubleKind;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::mesh::{self, Message};
 use millrace_net::PeerIdentity;
 use millrace_replication::cluster::Partition;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
+use millrace_shard::partition::replicas;
+use millrace_shard::partition::troubles::TroubleKind;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::{self, Message};
 use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
 

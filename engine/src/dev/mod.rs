@@ -23,16 +23,16 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_config::command_line::{DevClock, DevOptions, Invocation};
 use millrace_config::config::{Effective, Layers, Listener};
-use millrace_operations::operations::topics::NewTopic;
-use millrace_operations::operations::{Caller, Intent, topics as of_topics};
-use millrace_shard::shard::{Shard, Switchboard};
 use millrace_config::signals::Signals;
 use millrace_config::{checks, logging};
-use millrace_shard::{clock};
 use millrace_controller::random_cluster_id;
 use millrace_model::BrokerId;
+use millrace_operations::operations::topics::NewTopic;
+use millrace_operations::operations::{Caller, Intent, topics as of_topics};
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::sleep;
+use millrace_shard::clock;
+use millrace_shard::shard::{Shard, Switchboard};
 use serde::Serialize;
 
 use crate::broker::{Broker, RunningBroker, StartError};
@@ -284,7 +284,8 @@ fn start(
     settings: Vec<(&str, String)>,
     switchboard: &Arc<Switchboard>,
 ) -> Result<RunningBroker, DevStartError> {
-    let refused = |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
+    let refused =
+        |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
     let mut layers = layers.clone();
     for (key, value) in settings {
         layers = layers.flag(key, &value).map_err(refused)?;

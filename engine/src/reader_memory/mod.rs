@@ -15,9 +15,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use flume::RecvTimeoutError;
-use millrace_net::Stint;
 use millrace_config::checks::kernel::{Kernel, Limiter};
 use millrace_config::config::{Config, MemorySize};
+use millrace_net::Stint;
 use millrace_shard::metrics::{Counter, Gauge, thread_time};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Message;

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_config::checks::kernel::{Limiter, Room};
+use millrace_config::checks::kernel::{AvailableMemory, Limiter};
 
 /// The amount by which a shard grows at a time.
 pub(super) const STEP: u64 = 16 << 20;
@@ -136,7 +136,7 @@ impl Shares {
     pub(super) fn look(
         &mut self,
         now: Instant,
-        room: Option<Room>,
+        room: Option<AvailableMemory>,
         waited: Duration,
     ) -> Vec<Order> {
         if let Some((then, before)) = self.looked.replace((now, waited)) {
@@ -284,7 +284,7 @@ impl Share {
 
 /// Returns the limit for all shards, given that they hold `held` bytes and `room` is still
 /// available.
-fn allowed(held: u64, room: &Room, is_pressed: bool) -> u64 {
+fn allowed(held: u64, room: &AvailableMemory, is_pressed: bool) -> u64 {
     let all = held.saturating_add(room.free);
     let part = match is_pressed {
         true => all / 4,
@@ -300,8 +300,8 @@ mod tests {
     const GIB: u64 = 1 << 30;
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn room(free: u64) -> Option<Room> {
-        Some(Room {
+    fn room(free: u64) -> Option<AvailableMemory> {
+        Some(AvailableMemory {
             free,
             total: 16 * GIB,
             limiter: Limiter::Machine,

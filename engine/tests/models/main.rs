@@ -36,13 +36,13 @@ macro_rules! thread_local {
 #[path = "../../runtime/src/bell.rs"]
 mod bell;
 #[allow(unused, reason = "the models use a part")]
-#[path = "../../src/pages/home_bytes.rs"]
+#[path = "../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
 #[allow(unused, reason = "the models use a part")]
-#[path = "../../src/pages/lent.rs"]
+#[path = "../../shard/src/pages/lent.rs"]
 mod lent;
 #[allow(unused, reason = "the models use a part")]
-#[path = "../../src/shard/mesh.rs"]
+#[path = "../../shard/src/shard/mesh.rs"]
 mod mesh;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../runtime/src/pool.rs"]

@@ -99,6 +99,11 @@ impl Node {
         self.broker_epoch = Some(broker_epoch);
         self.heard = heard;
         let identity = (BrokerId(self.id), BrokerEpoch(broker_epoch).into());
-        self.replica = Some(Replica::new(identity.0, identity.1, self.log.view(), settings));
+        self.replica = Some(Replica::new(
+            identity.0,
+            identity.1,
+            self.log.view(),
+            settings,
+        ));
     }
 }

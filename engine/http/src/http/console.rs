@@ -8,17 +8,19 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::poll_fn;
-use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
-use millrace_operations::cluster_queries::{AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker};
+use millrace_latency::Document;
+use millrace_model::{BrokerId, ErrorCode, TopicId};
+use millrace_operations::cluster_queries::{
+    AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker,
+};
 use millrace_operations::observe::{self, ClusterSummary};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::figures::{self, Sum};
-use millrace_shard::shard::Shard;
-use millrace_latency::Document;
-use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_replication::Refusal;
 use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashMap;
+use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
+use millrace_shard::shard::Shard;
 
 use super::api::SeenGroups;
 use super::looks::Samples;

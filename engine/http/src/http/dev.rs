@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use millrace_model::ErrorCode;
+use millrace_net::http::{HttpRequest, Method, Reply};
 use millrace_shard::clock;
 use millrace_shard::faults::{self, Fault, FaultTarget};
 use millrace_shard::shard::Switchboard;
-use millrace_model::ErrorCode;
-use millrace_net::http::{HttpRequest, Method, Reply};
 use serde::{Deserialize, Serialize};
-
 
 /// The path prefix of these endpoints.
 pub(super) const ROOT: &str = "/dev/";

@@ -26,17 +26,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::metrics::Exposition;
+use hyper::StatusCode;
+use millrace_net::http::{self, HttpLimits, HttpRequest, Reply};
 use millrace_operations::observe::{self, Page, PageError};
+use millrace_runtime::sleep;
+use millrace_shard::metrics::Exposition;
 use millrace_shard::shard::mesh::Message;
 use millrace_shard::shard::{Shard, Switchboard};
-use hyper::StatusCode;
-use millrace_net::http::{self, HttpRequest, HttpLimits, Reply};
-use millrace_runtime::sleep;
 
 use assets::CONSOLE;
 use console::Console;
-
 
 /// Time after which a shard that does not respond is considered stuck.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use millrace_model::text::hex;
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::UserCredential;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::random_bits;
 use millrace_security::Principal;
-
+use millrace_shard::shard::Shard;
 
 /// Idle timeout of a session.
 const IDLE: Duration = Duration::from_secs(30 * 60);

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
-use millrace_shard::audit::Attempt;
 use millrace_config::config::Security;
+use millrace_net::http::{HttpRequest, Reply};
 use millrace_operations::operations::logins::{self, Logins, NoLogin};
 use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights};
-use millrace_shard::shard::Shard;
-use millrace_net::http::{HttpRequest, Reply};
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::{Resource, Rules};
 use millrace_security::{Principal, Secret};
+use millrace_shard::audit::Attempt;
+use millrace_shard::shard::Shard;
 
 use super::assets::CONSOLE;
 

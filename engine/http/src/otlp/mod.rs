@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use millrace_latency::SlowDocument;
-use millrace_shard::metrics::Exposition;
 use millrace_operations::observe;
-use millrace_shard::shard::Shard;
 use millrace_runtime::{blocking, sleep};
+use millrace_shard::metrics::Exposition;
+use millrace_shard::shard::Shard;
 
 use sender::Sender;
 

@@ -9,11 +9,11 @@ use millrace_kafka::{
     DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use millrace_operations::operations::rules;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Acl;
 use millrace_security::rules::{created_acl, deleted_filter, described_filter};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 
 use super::told;
 use crate::context::RequestContext;

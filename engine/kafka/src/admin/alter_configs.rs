@@ -5,10 +5,10 @@
 //! expect: first the form of the request (`check_form`), then the settings of the resource
 //! ([`Resource`]). Nothing is changed until both checks pass.
 
-use millrace_runtime::collections::HashSet;
 use millrace_config::logging::{self, LoggerError};
 use millrace_operations::operations::Intent;
 use millrace_operations::operations::settings::{Change, Resource};
+use millrace_runtime::collections::HashSet;
 use millrace_shard::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -9,12 +9,12 @@ use millrace_kafka::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     DescribeTopicPartitionsTopicRequest as TopicRequest,
 };
+use millrace_model::{ErrorCode, is_internal_topic};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::is_legal;
-use millrace_shard::shard::{Shard, partition_count};
-use millrace_model::{ErrorCode, is_internal_topic};
 use millrace_replication::cluster::{Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, partition_count};
 
 use crate::cluster::{
     controller_id, known_brokers, leader_error, living_brokers, offline_replicas, signed_epoch,

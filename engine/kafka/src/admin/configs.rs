@@ -6,22 +6,22 @@
 use std::convert::identity;
 use std::rc::Rc;
 
+use millrace_config::catalogue::{self, Change, Kind, Setting};
+use millrace_config::logging;
 use millrace_kafka::{
     ConfigResource, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use millrace_config::catalogue::{self, Change, Kind, Setting};
-use millrace_config::logging;
+use millrace_model::{ErrorCode, TopicName, TopicSettings};
 use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
 use millrace_operations::operations::names::is_legal;
 use millrace_operations::operations::settings::Subject;
-use millrace_shard::shard::{Shard, overrides, topic_settings_of};
-use millrace_model::{ErrorCode, TopicName, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, Operation};
 use millrace_runtime::collections::HashSet;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 
 use super::told;
 use crate::cluster::node_id;

@@ -6,12 +6,12 @@ use millrace_kafka::{
     ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopicPartitions,
     ElectionPartitionResult, ReplicaElectionResult,
 };
+use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::cluster;
 use millrace_operations::operations::names::{self, TopicRef};
-use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, ElectionKind, Partition};
+use millrace_shard::shard::Shard;
 
 use super::told;
 use crate::context::RequestContext;

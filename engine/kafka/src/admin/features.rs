@@ -12,12 +12,12 @@ use millrace_kafka::{
     ApiVersionsResponse, FeatureUpdateKey, FinalizedFeatureKey, SupportedFeatureKey,
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use millrace_model::ErrorCode;
 use millrace_operations::coordinator::transactions::{TRANSACTION_VERSION, transaction_version};
 use millrace_operations::operations::cluster;
-use millrace_shard::shard::Shard;
-use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, TRANSACTIONS};
+use millrace_shard::shard::Shard;
 
 use super::told;
 use crate::context::RequestContext;

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_config::file_system::{Space, space};
 use millrace_kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use millrace_config::file_system::{Space, space};
-use millrace_operations::operations::owners::ask_owners;
-use millrace_shard::shard::{Shard, partition_count};
 use millrace_model::{ErrorCode, LogId, PartitionId};
+use millrace_operations::operations::owners::ask_owners;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
+use millrace_shard::shard::{Shard, partition_count};
 
 use crate::context::RequestContext;
 

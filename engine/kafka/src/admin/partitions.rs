@@ -6,11 +6,11 @@ use millrace_kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
+use millrace_model::ErrorCode;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::{Intent, topics};
-use millrace_shard::shard::Shard;
-use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 
 use super::batches::{in_batches, topics_per_batch};
 use super::{assignments, doubles, told};

@@ -7,13 +7,13 @@ use millrace_kafka::{
     DescribeQuorumResponseTopic, QuorumListener, QuorumNode, QuorumReplicaState,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use millrace_shard::clock;
-use millrace_operations::operations::cluster;
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_operations::operations::cluster;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Cluster;
 use millrace_replication::quorum::{MemberReport, QuorumReport};
+use millrace_shard::clock;
+use millrace_shard::shard::Shard;
 
 use super::told;
 use crate::cluster::signed_id;

@@ -7,9 +7,9 @@ use millrace_kafka::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaEntry, QuotaValue,
 };
 use millrace_operations::operations::{Intent, quotas};
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_security::quota::{QuotaFilter, altered_quotas, told_entity};
+use millrace_shard::shard::Shard;
 
 use super::told;
 use crate::context::RequestContext;

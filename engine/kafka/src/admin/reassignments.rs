@@ -9,13 +9,13 @@ use millrace_kafka::{
     OngoingPartitionReassignment, OngoingTopicReassignment, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
-use millrace_shard::join::all;
-use millrace_operations::operations::cluster;
-use millrace_operations::operations::names::{self, TopicRef, ResolvedTopic};
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_operations::operations::cluster;
+use millrace_operations::operations::names::{self, ResolvedTopic, TopicRef};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, Partition};
+use millrace_shard::join::all;
+use millrace_shard::shard::Shard;
 
 use super::{assignments, told};
 use crate::cluster::signed_ids;

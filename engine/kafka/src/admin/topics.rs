@@ -1,10 +1,10 @@
 //! CreateTopics and DeleteTopics.
 
-use millrace_runtime::collections::HashSet;
 use millrace_operations::operations::Intent;
 use millrace_operations::operations::layers::Layers;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
+use millrace_runtime::collections::HashSet;
 use millrace_shard::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;

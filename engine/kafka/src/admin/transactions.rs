@@ -6,12 +6,12 @@ use millrace_kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
     ListTransactionsRequest, ListTransactionsResponse, ListedTransaction, TransactionTopic,
 };
+use millrace_model::ErrorCode;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::transactions;
-use millrace_shard::shard::Shard;
-use millrace_model::ErrorCode;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 use millrace_transactions::{
     DescribedTransaction as Described, ListFilter, Partitions, Request, Response,
 };

@@ -8,11 +8,11 @@ use millrace_kafka::{
     AlterUserScramCredentialsResult, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult, ScramCredentialInfo,
 };
-use millrace_operations::operations::users::{self, Login};
-use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
+use millrace_operations::operations::users::{self, Login};
 use millrace_replication::Refusal;
 use millrace_security::credentials::judge;
+use millrace_shard::shard::Shard;
 
 use super::{doubles, told};
 use crate::context::RequestContext;

@@ -7,13 +7,13 @@ use millrace_kafka::{
     ApiKey, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use millrace_model::{ErrorCode, TopicId, is_internal_topic};
 use millrace_operations::operations::names::{KAFKAS_METADATA, is_legal};
 use millrace_operations::operations::topics::{self, NewTopic};
 use millrace_operations::operations::{Caller, Intent};
-use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, TopicId, is_internal_topic};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;
@@ -47,7 +47,11 @@ pub(crate) async fn metadata(
     };
     let _turn;
     let topics = if asks_for_all {
-        _turn = shard.service::<KafkaShard>().listings().turn_of(ApiKey::Metadata).await;
+        _turn = shard
+            .service::<KafkaShard>()
+            .listings()
+            .turn_of(ApiKey::Metadata)
+            .await;
         all(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;

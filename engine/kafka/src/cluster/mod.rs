@@ -6,18 +6,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use millrace_controller::KAFKA_LISTENER;
-use millrace_operations::operations::Caller;
-use millrace_operations::coordinator::groups::Groups;
-use millrace_operations::operations::transactions;
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Coordinator,
     FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
+use millrace_operations::coordinator::groups::Groups;
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::transactions;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::admin::with_features;
 use super::apis::OFFERED;
@@ -89,7 +89,7 @@ fn is_software(name: &str) -> bool {
 
 /// Returns this broker's advertised address: the configured one, or else the one that the client
 /// connected to.
-pub fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
+pub(crate) fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
     match &shard.config().advertised_listeners.0 {
         Some((host, port)) => (host.clone(), i32::from(*port)),
         // Prefer the TLS server name: certificates rarely contain IP addresses.
@@ -110,7 +110,7 @@ fn reached(local: SocketAddr) -> (String, i32) {
 }
 
 /// Returns this broker's id in wire format.
-pub fn node_id(shard: &Shard) -> i32 {
+pub(crate) fn node_id(shard: &Shard) -> i32 {
     i32::try_from(shard.broker().0).unwrap_or(i32::MAX)
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn offline_replicas(cluster: &Cluster, partition: &Partition) -> Vec<
 }
 
 /// Parses a client's leader epoch. A negative value means none.
-pub fn epoch(signed: i32) -> Option<LeaderEpoch> {
+pub(crate) fn epoch(signed: i32) -> Option<LeaderEpoch> {
     u32::try_from(signed).ok().map(LeaderEpoch)
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn address_of(
 }
 
 /// A broker with its address for Kafka clients.
-pub struct KnownBroker {
+pub(crate) struct KnownBroker {
     pub id: i32,
     pub host: String,
     pub port: i32,

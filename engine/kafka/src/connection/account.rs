@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_kafka::Request;
-use millrace_shard::clock;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::Connected;
 use millrace_latency::ConnectionEntry;
 use millrace_model::Timestamp;
 use millrace_net::{Stint, TcpConnection};
+use millrace_shard::clock;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Connected;
 
 use super::Connection;
 use crate::KafkaShard;
@@ -108,7 +108,7 @@ fn short(text: &str) -> String {
 }
 
 /// Lists the Kafka connections of a shard.
-pub async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
+pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
     let (mut told, mut stint) = (Vec::new(), Stint::default());
     for connection in shard.service::<KafkaShard>().connections().all() {
         if let Some(connection) = connection.upgrade() {

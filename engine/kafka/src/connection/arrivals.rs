@@ -48,7 +48,7 @@ impl Arrivals {
 
 /// Watches for requests that arrive after a given request.
 #[derive(Clone, Debug)]
-pub struct LaterRequests {
+pub(crate) struct LaterRequests {
     arrivals: Rc<Arrivals>,
     seen: u64,
     seen_others: u64,
@@ -56,7 +56,7 @@ pub struct LaterRequests {
 
 impl LaterRequests {
     /// Resolves once no more requests can arrive.
-    pub async fn ended(self) {
+    pub(crate) async fn ended(self) {
         self.until(|arrivals| arrivals.has_ended.get()).await;
     }
 

@@ -14,14 +14,14 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use millrace_shard::budget::{BudgetError, Permit};
-use millrace_shard::metrics::Counter;
-use millrace_shard::shard::Shard;
-use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::or;
 use millrace_kafka::ApiKey;
 use millrace_net::tls::TlsError;
 use millrace_net::{Room, Stint, TcpConnection};
+use millrace_shard::budget::{BudgetError, Permit};
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 
 use crate::KafkaShard;
 use crate::groups::speaks_for_itself;
@@ -81,7 +81,7 @@ pub(super) struct Frame {
 }
 
 /// Memory of a frame, held until its request is answered.
-pub struct Memory {
+pub(crate) struct Memory {
     _pieces: Permit,
     _overdraft: Option<Permit>,
 }
@@ -268,11 +268,12 @@ impl<'a> Frames<'a> {
             if body.len() >= granted {
                 granted = self.next_piece(granted, len, &mut memory).await?;
                 self.watch.begin(millrace_runtime::now());
-                self.watch.holds(HeldMemory::Budget(match memory._overdraft {
-                    None => granted,
-                    // Holding the overdraft blocks all other readers.
-                    Some(_) => self.shard.budget().limit(),
-                }));
+                self.watch
+                    .holds(HeldMemory::Budget(match memory._overdraft {
+                        None => granted,
+                        // Holding the overdraft blocks all other readers.
+                        Some(_) => self.shard.budget().limit(),
+                    }));
             }
             let wanted = granted - body.len();
             body.reserve(wanted.min(RESERVED));

@@ -10,11 +10,11 @@
 //! is preserved.
 
 use bytes::BytesMut;
-use millrace_operations::operations::names::{self, TopicRef};
-use millrace_shard::shard::Shard;
 use millrace_kafka::Request;
 use millrace_model::{ShardId, TopicId};
 use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_shard::shard::Shard;
 
 use super::super::fetch;
 use super::super::listener::ConnectionPermit;
@@ -27,7 +27,7 @@ use crate::KafkaShard;
 const MOST_MOVES: u8 = 4;
 
 /// The state that moves with a connection.
-pub struct Handoff {
+pub(crate) struct Handoff {
     /// Its slot in the broker's connection limit. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
     /// Bytes read but not yet processed.
@@ -46,7 +46,7 @@ pub struct Handoff {
 
 impl Handoff {
     /// Creates the state of a newly accepted connection.
-    pub fn new(permit: ConnectionPermit) -> Self {
+    pub(crate) fn new(permit: ConnectionPermit) -> Self {
         Self {
             permit: Some(permit),
             unserved: BytesMut::new(),
@@ -77,7 +77,7 @@ impl Handoff {
 }
 
 /// A connection in transit to another shard.
-pub struct MovingConnection {
+pub(crate) struct MovingConnection {
     pub socket: TcpSocket,
     pub tls: Option<TlsLayer>,
     pub(crate) handoff: Handoff,

@@ -12,20 +12,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_shard::audit::Attempt;
-use millrace_shard::clock;
-use millrace_config::config::Config;
-use millrace_shard::metrics::Counter;
-use millrace_operations::operations::Protocol;
-use millrace_operations::operations::logins::Logins;
-use millrace_shard::shard::Shard;
 use futures_lite::future::or;
+use millrace_config::config::Config;
 use millrace_kafka::{
     ApiKey, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
 use millrace_model::ErrorCode;
 use millrace_net::TcpConnection;
+use millrace_operations::operations::Protocol;
+use millrace_operations::operations::logins::Logins;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::certificate::{self, PrincipalMapping};
@@ -34,6 +30,10 @@ use millrace_security::sasl::{
 };
 use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
+use millrace_shard::audit::Attempt;
+use millrace_shard::clock;
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
 
 use super::frames::{Frame, Frames, ReadEnd, Sender};
 use super::{Connection, StopReason};
@@ -179,8 +179,8 @@ impl Connection {
     /// Decides whether a request received at `whole` is served. Call this before decoding it.
     pub(super) fn admit(&self, frame: &[u8], whole: Instant) -> Admission {
         let asks = self.shard.access().asks_for_logins();
-        let has_users =
-            self.shard.metadata().cluster().users().len() > 0 || self.shard.service::<Logins>().take_tokens();
+        let has_users = self.shard.metadata().cluster().users().len() > 0
+            || self.shard.service::<Logins>().take_tokens();
         let login = &mut self.handoff.borrow_mut().login;
         if login.tls.is_none() && self.socket.has_tls() {
             match login.learn(&self.socket, &self.shard.config()) {

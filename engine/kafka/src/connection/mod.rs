@@ -31,12 +31,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use millrace_shard::budget::Permit;
-use millrace_shard::lane::{Lane, LaneSlot};
-use millrace_shard::metrics::Counter;
-use millrace_shard::notice::{Notice, Signal};
-use millrace_shard::partition::ValidationSampler;
-use millrace_shard::shard::Shard;
 use futures_lite::future::{or, poll_once};
 use millrace_kafka::{ApiKey, Request, Response};
 use millrace_model::ShardId;
@@ -45,18 +39,24 @@ use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 use millrace_security::rules::Remembered;
 use millrace_security::sasl::Admission;
+use millrace_shard::budget::Permit;
+use millrace_shard::lane::{Lane, LaneSlot};
+use millrace_shard::metrics::Counter;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::ValidationSampler;
+use millrace_shard::shard::Shard;
 
 use super::charge::{Charge, Timed};
 use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
 use super::{fetch, groups, guard, large, listener};
 use crate::KafkaShard;
-pub use account::connected;
+pub(crate) use account::connected;
 use arrivals::Arrivals;
-pub use arrivals::LaterRequests;
-pub use frames::Memory;
+pub(crate) use arrivals::LaterRequests;
+pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
-pub use home::{Handoff, MovingConnection};
+pub(crate) use home::{Handoff, MovingConnection};
 pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
 use throttle::Throttle;
 
@@ -408,7 +408,12 @@ impl Connection {
         let (version, correlation_id, api) = (header.version, header.correlation_id, header.api);
         let charged = charge.clone();
         let mut serving = Timed::new(charge, async move {
-            let _turn = connection.shard.service::<KafkaShard>().listings().turn(&request).await;
+            let _turn = connection
+                .shard
+                .service::<KafkaShard>()
+                .listings()
+                .turn(&request)
+                .await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &charged {
                 connection.tell_wait(api, charge, &mut reply);

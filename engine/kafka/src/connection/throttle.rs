@@ -14,10 +14,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, poll_once};
-use millrace_shard::metrics::Counter;
-use millrace_shard::shard::quotas::ClientQuotas;
 use millrace_kafka::{ApiKey, Request};
 use millrace_runtime::sleep;
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::quotas::ClientQuotas;
 
 use super::Connection;
 use super::backlog::Backlog;

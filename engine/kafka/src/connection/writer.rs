@@ -4,9 +4,9 @@ use std::io;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_net::Rope;
 use millrace_shard::metrics::Counter;
 use millrace_shard::stall::{HeldMemory, PROGRESS};
-use millrace_net::Rope;
 
 use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
 

@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_lite::future::{or, poll_fn};
-use millrace_shard::join::Relay;
-use millrace_operations::operations::fetch::{Fetch, Fetched, Portion, fetch, record_delivery, unread_len};
-use millrace_operations::operations::readers::{Isolation, ReadSource};
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::Shard;
 use millrace_kafka::RecordSet;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
+use millrace_operations::operations::fetch::{
+    Fetch, Fetched, Portion, fetch, record_delivery, unread_len,
+};
+use millrace_operations::operations::readers::{Isolation, ReadSource};
 use millrace_runtime::across;
+use millrace_shard::join::Relay;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
 use super::records;

@@ -7,10 +7,9 @@
 //! response without records: kafkajs treats it as the end of the log.
 
 use bytes::{Bytes, BytesMut};
+use millrace_kafka::RecordSet;
 use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run, records_in};
-use millrace_kafka::RecordSet;
-
 
 /// The batches of a run are copied if their average size is below this, roughly where a copy costs
 /// as much as a slice.

@@ -107,7 +107,7 @@ impl Session {
 
 /// All sessions of a shard.
 #[derive(Default)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     sessions: RefCell<HashMap<i32, Session>>,
     partitions: Cell<usize>,
 }
@@ -254,7 +254,7 @@ impl Sessions {
     }
 
     /// Removes a session, if it exists.
-    pub fn close(&self, session: i32) {
+    pub(crate) fn close(&self, session: i32) {
         if let Some(closed) = self.sessions.borrow_mut().remove(&session) {
             self.partitions
                 .set(self.partitions.get() - closed.items.len());
@@ -263,12 +263,12 @@ impl Sessions {
 }
 
 /// Returns whether this is a full fetch request rather than an incremental one.
-pub fn names_all(request: &FetchRequest) -> bool {
+pub(crate) fn names_all(request: &FetchRequest) -> bool {
     matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
 }
 
 /// Returns whether a request creates or continues a session.
-pub fn is_in_session(request: &FetchRequest) -> bool {
+pub(crate) fn is_in_session(request: &FetchRequest) -> bool {
     request.session_epoch != FINAL_EPOCH
 }
 

@@ -6,7 +6,6 @@ use millrace_groups::{
     ConsumerAssignment, ConsumerHeartbeat, DescribedGroup, DescribedMember, Failure, GroupType,
     OwnedPartitions, Request, Response,
 };
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ConsumerGroupDescribeAssignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupDescribeTopicPartitions, ConsumerGroupDescribedGroup,
@@ -15,6 +14,7 @@ use millrace_kafka::{
     ConsumerGroupHeartbeatResponseTopicPartitions, Member,
 };
 use millrace_model::{ErrorCode, TopicId};
+use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{self as groups, GroupState, GroupType, Request, Response};
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ListGroupsRequest,
     ListGroupsResponse, ListedGroup,
 };
 use millrace_model::ErrorCode;
+use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;

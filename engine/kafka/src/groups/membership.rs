@@ -3,8 +3,6 @@
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use millrace_operations::operations::groups;
-use millrace_shard::shard::Shard;
 use millrace_groups::{
     Heartbeat, JoinGroup, JoinedGroup, LeaveGroup, LeavingMember, Request, Response, SyncGroup,
 };
@@ -14,6 +12,8 @@ use millrace_kafka::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use millrace_model::ErrorCode;
+use millrace_operations::operations::groups;
+use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
 use super::{ask_group, failure};

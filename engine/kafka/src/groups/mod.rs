@@ -19,10 +19,10 @@ mod transactional;
 use std::rc::Rc;
 
 use millrace_groups::{self as groups, Failure, Response};
-use millrace_shard::shard::{Shard, partition_count};
 use millrace_kafka::{ApiKey, Request};
 use millrace_model::ErrorCode;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, partition_count};
 
 use super::context::RequestContext;
 use super::operations;

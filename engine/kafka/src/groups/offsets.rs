@@ -6,9 +6,6 @@ use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets, Request, Response,
     SaidOffset,
 };
-use millrace_operations::operations::Caller;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_kafka::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic, OffsetDeleteRequest,
@@ -18,8 +15,11 @@ use millrace_kafka::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use millrace_model::ErrorCode;
+use millrace_operations::operations::Caller;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use millrace_groups::{CommitOffset, CommittedOffset, Response, SaidOffset, TransactionalCommit};
-use millrace_operations::coordinator::transactions::InTransaction;
-use millrace_operations::operations::Caller;
-use millrace_operations::operations::groups;
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TransactionFlow};
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::groups;
 use millrace_replication::cluster::Operation;
+use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
 
 use super::super::cluster::epoch;

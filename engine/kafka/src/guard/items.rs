@@ -5,7 +5,6 @@ use millrace_operations::operations::Caller;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
-
 /// The error code for the partitions of an unauthorized topic.
 pub(crate) const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 

@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::notice::Notice;
-use millrace_operations::operations::logins::Logins;
-use millrace_shard::shard::Shard;
 use millrace_model::ShardId;
+use millrace_operations::operations::logins::Logins;
 use millrace_runtime::{blocking, sleep};
 use millrace_security::token::{KeyRefresh, KeySet, TokenVerifier};
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
 
 use crate::KafkaShard;
 use settings::IssuerSettings;
 
 /// Notifications for the key refresh task on shard 0.
 #[derive(Default)]
-pub struct Issuer {
+pub(crate) struct Issuer {
     configured: Notice,
     key_is_missing: Notice,
 }
@@ -38,7 +38,13 @@ impl Issuer {
 /// Requests a key refresh because a token refers to an unknown key.
 pub(super) fn miss_key(shard: &Rc<Shard>) {
     let asking = Rc::clone(shard);
-    let miss = async move |shard: Rc<Shard>| shard.service::<KafkaShard>().issuer().key_is_missing.notify();
+    let miss = async move |shard: Rc<Shard>| {
+        shard
+            .service::<KafkaShard>()
+            .issuer()
+            .key_is_missing
+            .notify()
+    };
     shard.spawn(async move {
         // A shard that has ended needs no keys.
         let _ = asking.on(ShardId(0), miss).await;
@@ -74,7 +80,11 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
     let mut refresh = KeyRefresh::new(0, settings.intervals);
     loop {
         while let left @ 1.. = refresh.due_ms().saturating_sub(now()) {
-            let missing = shard.service::<KafkaShard>().issuer().key_is_missing.notified();
+            let missing = shard
+                .service::<KafkaShard>()
+                .issuer()
+                .key_is_missing
+                .notified();
             let due = async {
                 sleep(Duration::from_millis(left)).await;
                 false
@@ -110,7 +120,8 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
 }
 
 async fn hand_over(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
-    let learn = move |shard: Rc<Shard>| async move { shard.service::<Logins>().take_tokens_of(verifier) };
+    let learn =
+        move |shard: Rc<Shard>| async move { shard.service::<Logins>().take_tokens_of(verifier) };
     // Ignore errors: a shard that has ended handles no logins.
     shard.on_all(learn).await;
 }

@@ -2,9 +2,8 @@
 
 use std::str::FromStr;
 
-use millrace_security::token::{RefreshIntervals, TokenRules};
 use millrace_config::config::Config;
-
+use millrace_security::token::{RefreshIntervals, TokenRules};
 
 /// A fully configured issuer. The key URL, issuer name and audience are all required; otherwise
 /// tokens meant for other services would be accepted.

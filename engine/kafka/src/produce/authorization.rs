@@ -4,11 +4,11 @@ use millrace_kafka::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
+use millrace_model::{ErrorCode, TopicId};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
-use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::Operation;
+use millrace_shard::shard::Shard;
 
 use crate::guard::{self, Verdict};
 

@@ -4,17 +4,16 @@ use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
-use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_model::batch::RecordFault;
+use millrace_replication::Refusal;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::BatchRefusal;
 use millrace_shard::trace::Trace;
-use millrace_model::batch::RecordFault;
-use millrace_replication::Refusal;
-
 
 /// The result of appending one batch.
 #[derive(Clone, Debug)]
-pub struct AppendResult {
+pub(crate) struct AppendResult {
     pub code: ErrorCode,
     /// Offset of the first record, if it was stored.
     pub(crate) base_offset: u64,
@@ -69,7 +68,7 @@ impl From<Outcome> for AppendResult {
 }
 
 /// The results of a request's batches, one slot per batch.
-pub struct AppendResults {
+pub(crate) struct AppendResults {
     fates: RefCell<Vec<Option<AppendResult>>>,
     missing: Cell<usize>,
     complete: Signal<()>,
@@ -89,7 +88,7 @@ pub(super) struct SlowestBatch {
 }
 
 impl AppendResults {
-    pub fn new(count: usize) -> Self {
+    pub(crate) fn new(count: usize) -> Self {
         let complete = Signal::default();
         if count == 0 {
             complete.raise(());
@@ -108,7 +107,7 @@ impl AppendResults {
     }
 
     /// Records the result of the batch at `place`.
-    pub fn set(&self, place: LaneSlot, fate: AppendResult) {
+    pub(crate) fn set(&self, place: LaneSlot, fate: AppendResult) {
         if let Some((trace, due)) = fate.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {

@@ -20,16 +20,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_shard::clock;
-use millrace_operations::coordinator::transactions::InTransaction;
-use millrace_shard::faults;
-use millrace_shard::join::Together;
-use millrace_shard::lane::LaneSlot;
-use millrace_shard::metrics::{Counter, SlowBatch, Stage};
-use millrace_operations::operations::names::{self, TopicRef};
-use millrace_operations::operations::records;
-use millrace_shard::partition::{ValidationLevel, nanos};
-use millrace_shard::shard::Shard;
 use futures_lite::future::{or, poll_once};
 use millrace_kafka::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse,
@@ -41,9 +31,19 @@ use millrace_model::{
     BatchError, BatchHeader, Compression, ErrorCode, LogId, MAX_BATCH_LEN, Offset, ProducerStamp,
     RecordBatch, ShardId, TimestampType,
 };
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::records;
 use millrace_replication::Refusal;
 use millrace_replication::partition;
 use millrace_runtime::sleep;
+use millrace_shard::clock;
+use millrace_shard::faults;
+use millrace_shard::join::Together;
+use millrace_shard::lane::LaneSlot;
+use millrace_shard::metrics::{Counter, SlowBatch, Stage};
+use millrace_shard::partition::{ValidationLevel, nanos};
+use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
 
 use super::appends::{Append, Arrival, append};
@@ -52,7 +52,7 @@ use super::context::RequestContext;
 use super::leaders::Leaders;
 pub(super) use authorization::authorize;
 use batch_fates::SlowestBatch;
-pub use batch_fates::{AppendResult, AppendResults};
+pub(crate) use batch_fates::{AppendResult, AppendResults};
 
 /// The first version that supports zstd (KIP-110).
 const FIRST_WITH_ZSTD: i16 = 7;

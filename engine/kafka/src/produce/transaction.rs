@@ -1,10 +1,9 @@
 //! Determines the transaction of a Produce request.
 
 use millrace_kafka::ProduceRequest;
-use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_model::{BatchHeader, ErrorCode, TransactionFlow};
+use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_replication::Refusal;
-
 
 /// The first version in which the leader adds a partition to the transaction on its first batch.
 const FIRST_THAT_JOINS: i16 = 12;

@@ -3,10 +3,10 @@
 //! next batch carries this record to the log's shard. See [`millrace_shard::refused_sequences`].
 
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
+use millrace_model::{ErrorCode, ProducerStamp};
 use millrace_operations::operations::names::is_legal;
 use millrace_shard::partition::stamp_of;
 use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, ProducerStamp};
 
 use crate::KafkaShard;
 

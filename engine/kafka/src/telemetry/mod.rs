@@ -15,7 +15,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ClientInstanceId, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest, PushTelemetryResponse,
@@ -26,6 +25,7 @@ use millrace_model::ErrorCode;
 use millrace_model::batch::{Compression, CompressionError, Decompressor};
 use millrace_replication::cluster::{Cluster, NamedKind};
 use millrace_runtime::{blocking, elapsed, now, random_bits};
+use millrace_shard::shard::Shard;
 
 use super::context::RequestContext;
 use crate::KafkaShard;
@@ -54,7 +54,7 @@ pub(super) fn is_wanted(cluster: &Cluster) -> bool {
 
 /// The latest metrics pushed by the clients of a shard.
 #[derive(Default)]
-pub struct Telemetry(RefCell<BTreeMap<ClientInstanceId, PushedMetrics>>);
+pub(crate) struct Telemetry(RefCell<BTreeMap<ClientInstanceId, PushedMetrics>>);
 
 struct PushedMetrics {
     at: Instant,

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::{ErrorCode, LogId, Offset};
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_security::Principal;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_wire::MAX_MESSAGE_LEN;
 use serde::Serialize;
 

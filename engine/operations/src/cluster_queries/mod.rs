@@ -25,15 +25,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use millrace_shard::join;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::sleep;
+use millrace_shard::join;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_wire::{Request, Response};
 use serde::de::DeserializeOwned;
 

@@ -123,17 +123,14 @@ pub struct AboutBroker {
 
 /// A topic's totals on one broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct AboutTopic(
-    #[serde(with = "as_text")] pub TopicId,
-    pub Sum,
-);
+pub struct AboutTopic(#[serde(with = "as_text")] pub TopicId, pub Sum);
 
 /// The result of an offset lookup, or an error code and message.
-pub type OffsetResult = Result<Option<u64>, (i16, String)>;
+pub(crate) type OffsetResult = Result<Option<u64>, (i16, String)>;
 
 /// A part of a value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Part {
+pub(crate) struct Part {
     /// The length of the whole value, or `None` if the value is null.
     pub whole: Option<usize>,
     /// The part's bytes, in base64.

@@ -40,11 +40,7 @@ impl ClusterQueries {
     }
 
     /// Like [`browse::ends`], for a partition on any broker.
-    pub async fn ends(
-        self: &Rc<Self>,
-        caller: &Caller<'_>,
-        log: LogId,
-    ) -> Result<Ends, Refusal> {
+    pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
         match self.holder(log)? {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {

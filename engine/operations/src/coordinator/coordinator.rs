@@ -15,11 +15,11 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use millrace_model::coordinator::Ticket;
-use millrace_shard::lane::{Outcome, LaneSlot, Settle};
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_runtime::collections::HashMap;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::Guard;
 
 use super::ShardCoordinators;

@@ -7,13 +7,13 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offset,
     TransactionMarker,
 };
-use millrace_shard::clock;
-use millrace_shard::lane::{Outcome, LaneSlot, Settle};
-use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
-use millrace_shard::shard::Shard;
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
+use millrace_shard::clock;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
+use millrace_shard::shard::Shard;
 
 use super::ShardCoordinators;
 use super::checkpoint::{Checkpoints, least_bytes};

@@ -11,15 +11,14 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_shard::lane::{LaneSlot, Settle};
-use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
 use millrace_model::coordinator::{LogBatch, Record, WriteId};
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Offset, ProducerStamp, Timestamp};
 use millrace_replication::partition::Acks;
+use millrace_shard::lane::{LaneSlot, Settle};
+use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_storage::Guard;
 
 use super::machine::ShellEvent;
-
 
 /// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket, WriteId};
-use millrace_shard::metrics::Counter;
-use millrace_shard::partition::PartitionLog;
-use millrace_shard::shard::Shard;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, ProducerEpoch, ProducerId, Timestamp, TransactionMarker,
 };
 use millrace_replication::cluster::Changed;
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::PartitionLog;
+use millrace_shard::shard::Shard;
 use millrace_storage::Guard;
 
 use super::topic::CoordinatorTopic;

@@ -41,15 +41,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Timestamp};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Changed;
+use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, Timestamp};
-use millrace_replication::Refusal;
-use millrace_replication::cluster::Changed;
-use millrace_runtime::sleep;
 
 use coordinator::Coordinator;
 use load::LoadReason;

@@ -3,13 +3,12 @@
 
 use std::rc::Rc;
 
-use millrace_controller::random_topic_id;
 use millrace_config::config::Config;
-use millrace_shard::shard::{Shard, partition_count};
+use millrace_controller::random_topic_id;
 use millrace_model::{ErrorCode, LogId, SHORT_BATCH_LEN, TopicId, coordinator_partition};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterRequest;
-
+use millrace_shard::shard::{Shard, partition_count};
 
 /// The definition of a coordinator topic, which is created on first use.
 #[derive(Clone, Copy)]

@@ -2,17 +2,17 @@
 
 use std::rc::Rc;
 
-use millrace_controller::ControllerStatus;
-use millrace_shard::clock;
 use millrace_config::file_system;
+use millrace_controller::ControllerStatus;
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{BrokerState, Cluster};
+use millrace_shard::clock;
 use millrace_shard::metrics::{
     BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Exposition, FileSystemReport,
     MemberLag, MetadataReport, ProcessReport, Report,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
-use millrace_replication::Refusal;
-use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_wire::PartitionCounts;
 
 use super::{count_partition, health, held_back};

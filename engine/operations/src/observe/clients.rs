@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ClientsDocument, Document, VERSION};
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, Query, hist, json, text};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::{BrokerId, PartitionId};
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::Cluster;
+use millrace_shard::shard::Shard;
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::count_partition;

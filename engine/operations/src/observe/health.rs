@@ -10,12 +10,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::shard::Shard;
 use millrace_latency::{TroubleEntry, TroublesDocument, VERSION};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
+use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, Query, json, text};
 
@@ -41,7 +41,7 @@ const DEFAULT_LIMIT: usize = 1000;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the reason the broker is not ready, if any.
-pub fn not_ready(shard: &Shard) -> Option<&'static str> {
+pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.draining().raised().is_some() {
         return Some("the broker is shutting down");
     }

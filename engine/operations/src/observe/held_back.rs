@@ -4,10 +4,10 @@
 use std::rc::Rc;
 
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
+use millrace_replication::Refusal;
 use millrace_shard::metrics::{HeldBackPartition, TransactionsReport};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
-use millrace_replication::Refusal;
 
 use super::{Page, PageError, Query, json, text};
 

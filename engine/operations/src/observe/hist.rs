@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_latency::page::page;
-use millrace_shard::metrics::{Counter, Gauge, MAX_WATCHED_TOPICS, Stage, TooManyWatched, WATCH_TIME};
-use millrace_shard::shard::Shard;
 use millrace_latency::{Document, ShardDocument, StageCounts, VERSION};
 use millrace_model::TopicId;
 use millrace_net::Stint;
+use millrace_shard::metrics::{
+    Counter, Gauge, MAX_WATCHED_TOPICS, Stage, TooManyWatched, WATCH_TIME,
+};
+use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, Query, html, json, shards, text};
 

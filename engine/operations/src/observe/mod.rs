@@ -34,8 +34,8 @@ mod traffic;
 use std::rc::Rc;
 
 use millrace_model::ShardId;
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 
 use query::Query;
 

@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use millrace_latency::Counts;
+use millrace_replication::Refusal;
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
-use millrace_replication::Refusal;
-
 
 /// The traffic since startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,11 +17,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_replication::Refusal;
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::CredentialChange;
 use millrace_runtime::{blocking, sleep};
 use millrace_security::Secret;
 use millrace_security::credentials::{DEFAULT_ITERATIONS, RESET_FILE, for_every_mechanism};
+use millrace_shard::shard::Shard;
 
 use super::users::{self, Role};
 use super::{Caller, logins};

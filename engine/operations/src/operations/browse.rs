@@ -12,9 +12,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_shard::pages::Run;
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::Shard;
 use millrace_console::answers::LookedAt;
 use millrace_console::query::Query;
 use millrace_console::record::Record;
@@ -24,6 +21,9 @@ use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
+use millrace_shard::pages::Run;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, ReadError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -157,11 +157,7 @@ pub async fn read(
 ///
 /// # Errors
 /// The same as [`read`].
-pub async fn ends(
-    shard: &Rc<Shard>,
-    caller: &Caller<'_>,
-    log: LogId,
-) -> Result<Ends, Refusal> {
+pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let ends = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;

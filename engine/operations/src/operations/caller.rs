@@ -4,10 +4,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use millrace_controller::QUIC_LISTENER;
-use millrace_shard::audit::{Audit, ChangeKind, Origin, short};
 use millrace_model::BrokerId;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
+use millrace_shard::audit::{Audit, ChangeKind, Origin, short};
 
 use super::rights::Rights;
 

@@ -1,7 +1,6 @@
 //! Cluster operations: partition replicas and leaders, broker membership, and metadata voters.
 
 use millrace_controller::ControllerStatus;
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -10,6 +9,7 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::quorum::QuorumReport;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::Caller;
 use crate::coordinator::transactions::TRANSACTION_VERSION;
@@ -221,10 +221,7 @@ pub async fn set_transaction_version(
 ///
 /// # Errors
 /// The broker is stopping.
-pub async fn status(
-    shard: &Shard,
-    caller: &Caller<'_>,
-) -> Result<ControllerStatus, Refusal> {
+pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStatus, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().status().await
 }

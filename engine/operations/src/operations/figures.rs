@@ -4,10 +4,10 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset, ShardId, TopicId};
-use millrace_shard::partition::{Partition, ProducedTotals};
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
+use millrace_shard::partition::{Partition, ProducedTotals};
+use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::as_text;

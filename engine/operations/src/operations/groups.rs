@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use millrace_groups::{Client, ListedGroup, Request, Response, TransactionalCommit};
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::Caller;
 use super::group_rights::{Withheld, judge, refused};

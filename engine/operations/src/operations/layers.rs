@@ -6,12 +6,11 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_replication::Override;
 use millrace_config::catalogue::{self, Kind, Unit};
 use millrace_config::config::{Entry, KEYS};
-use millrace_shard::shard::Shard;
+use millrace_replication::Override;
 use millrace_replication::cluster::NamedOwner;
-
+use millrace_shard::shard::Shard;
 
 /// The source of a value, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

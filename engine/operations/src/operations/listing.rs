@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_model::TopicId;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::{Pace, beside};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::{Pace, beside};
 
 use super::Caller;
 

@@ -9,11 +9,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::ErrorCode;
-use millrace_shard::budget::{BudgetError, MemoryBudget};
 use millrace_config::config::Config;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::Service;
+use millrace_model::ErrorCode;
 use millrace_replication::cluster::{Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism};
 use millrace_runtime::{blocking, random_bits};
 pub use millrace_security::credentials::SALT_LEN;
@@ -23,8 +20,10 @@ use millrace_security::sasl::{
 };
 use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
+use millrace_shard::budget::{BudgetError, MemoryBudget};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Service;
 use millrace_wire::LOGIN_KEY_LEN;
-
 
 /// Delay after a failed login, because clients with an outdated password retry immediately and
 /// forever (KIP-306).

@@ -65,9 +65,8 @@ pub mod transactions;
 pub mod users;
 
 use millrace_replication::Refusal;
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::ClusterRequest;
-
+use millrace_shard::shard::Shard;
 
 pub use caller::{Caller, CallerIdentity, Protocol};
 pub use rights::Rights;

@@ -1,10 +1,10 @@
 //! Resolves the topics and partitions of a request: topics by name or id, partitions by index.
 
 use millrace_model::{ErrorCode, LogId, PartitionId, TopicId, TopicName};
-use millrace_shard::shard::{Shard, partition_count};
 use millrace_replication::Refusal;
 pub use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, partition_count};
 
 use super::Caller;
 

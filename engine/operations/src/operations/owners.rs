@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_model::{LogId, ShardId};
+use millrace_replication::Refusal;
 use millrace_shard::join::Together;
 use millrace_shard::shard::Shard;
-use millrace_replication::Refusal;
-
 
 /// The queries for one shard, with their indexes in the full list.
 type Questions<Q> = (Vec<usize>, Vec<(LogId, Q)>);

@@ -4,17 +4,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_shard::clock;
-use millrace_shard::lane::{Outcome, LaneSlot, Settle};
-use millrace_shard::notice::Signal;
-use millrace_shard::partition::{ProducedBatch, ValidationLevel, BatchInput};
-use millrace_shard::shard::Shard;
 use futures_lite::future::or;
 use millrace_model::batch::Header;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
+use millrace_shard::clock;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::{BatchInput, ProducedBatch, ValidationLevel};
+use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owner;

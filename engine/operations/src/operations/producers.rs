@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use millrace_model::Timestamp;
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::Shard;
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::ActiveProducer;
 
 use super::Caller;

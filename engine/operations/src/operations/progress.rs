@@ -7,9 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_lite::future::poll_once;
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::pace::beside;
-use millrace_shard::shard::{Shard, partition_count};
 use millrace_console::answers::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
@@ -19,6 +16,9 @@ use millrace_groups::{
 use millrace_model::batch::BatchHeader;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Refusal;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::{Shard, partition_count};
 use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owners;
@@ -70,10 +70,7 @@ pub struct GroupSummary {
 ///
 /// # Errors
 /// The coordinators are not loaded yet.
-pub async fn all(
-    shard: &Rc<Shard>,
-    caller: &Caller<'_>,
-) -> Result<Vec<GroupSummary>, Refusal> {
+pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Refusal> {
     let listed = match groups::ask(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
@@ -146,11 +143,7 @@ pub async fn set_offsets(
 ///
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
-pub async fn delete(
-    shard: &Rc<Shard>,
-    caller: &Caller<'_>,
-    group: String,
-) -> Result<(), Refusal> {
+pub async fn delete(shard: &Rc<Shard>, caller: &Caller<'_>, group: String) -> Result<(), Refusal> {
     match groups::ask(shard, caller, Request::Delete { group }).await {
         Response::Done => Ok(()),
         other => Err(refusal(other)),

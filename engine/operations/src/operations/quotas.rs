@@ -1,12 +1,12 @@
 //! Lists and changes the quotas of users, client ids and addresses.
 
 use millrace_replication::Refusal;
-use millrace_shard::shard::Shard;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, ClusterRequest, Operation, QuotaChange, QuotaEntity, QuotaValue,
 };
 use millrace_security::quota::QuotaFilter;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::users::allow_access_control;
 use super::{Caller, Intent, change};

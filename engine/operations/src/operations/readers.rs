@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset};
+use millrace_replication::Refusal;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
-use millrace_replication::Refusal;
-
 
 /// The replicas that a consumer may read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +59,7 @@ impl ReadSource {
     ///
     /// # Errors
     /// The same as [`Self::check`], or the log cannot be opened.
-    pub async fn replica(
-        self,
-        shard: &Rc<Shard>,
-        log: LogId,
-    ) -> Result<Rc<Partition>, Refusal> {
+    pub async fn replica(self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Refusal> {
         match self {
             Self::Leader => shard.partition(log).await,
             Self::InSync => shard.in_sync_replica(log).await,

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, Offset, ProducerId, ShardId, Timestamp, TopicSettings,
 };
-use millrace_shard::partition::{Partition, end_unknown};
-use millrace_shard::planted::{Planted, is_planted};
-use millrace_shard::shard::{Shard, longest_batch};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::rules::Resource;
+use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::shard::{Shard, longest_batch};
 use millrace_storage::ReadError;
 use serde::{Deserialize, Serialize};
 
@@ -189,10 +189,7 @@ pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The caller may not write to any topic, or the cluster cannot allocate ids now.
-pub async fn new_producer(
-    shard: &Shard,
-    caller: &Caller<'_>,
-) -> Result<ProducerId, Refusal> {
+pub async fn new_producer(shard: &Shard, caller: &Caller<'_>) -> Result<ProducerId, Refusal> {
     // Write permission on any topic implies idempotent writes (KIP-679).
     if !caller.can_with_any(Operation::Write, ResourceType::Topic) {
         caller.may(Operation::IdempotentWrite, Resource::CLUSTER)?;

@@ -7,11 +7,11 @@ use std::cell::RefCell;
 use std::sync::OnceLock;
 
 use millrace_model::{ErrorCode, TopicId};
-use millrace_shard::audit::Denied;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_of};
+use millrace_shard::audit::Denied;
 
 use super::{Caller, CallerIdentity};
 
@@ -166,8 +166,8 @@ mod tests {
     use millrace_security::rules::Policy;
 
     use super::*;
-    use millrace_shard::audit::Audit;
     use crate::operations::Protocol;
+    use millrace_shard::audit::Audit;
 
     #[test]
     fn without_rules_everything_is_allowed_and_without_a_right_nothing() {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use millrace_model::ErrorCode;
-use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, AclFilter, Answer, ClusterRequest, Operation,
 };
 use millrace_security::rules::{Explanation, Resource, Subject};
+use millrace_shard::shard::Shard;
 
 use super::Caller;
 use super::users::allow_access_control;

@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use millrace_model::ErrorCode;
 use millrace_config::catalogue::{self, Kind, Setting};
-use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
+use millrace_model::ErrorCode;
 use millrace_replication::cluster::{
     ClusterRequest, Command, NAMED_SETTINGS, NamedKind, NamedOwner, Operation,
 };
 use millrace_replication::{Override, Refusal};
 use millrace_security::rules;
+use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
 
 use super::layers::Layers;
 use super::{Caller, Intent, change};

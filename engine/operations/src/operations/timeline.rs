@@ -4,9 +4,9 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset, Timestamp};
+use millrace_replication::cluster::Operation;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
-use millrace_replication::cluster::Operation;
 
 use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};

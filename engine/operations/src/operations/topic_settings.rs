@@ -1,9 +1,9 @@
 //! Describes the settings of a topic, with their documentation and defaults.
 
-use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_config::catalogue::{self, Kind};
-use millrace_shard::shard::{Shard, overrides, topic_settings_of};
+use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 
 use super::Caller;
 
@@ -21,11 +21,7 @@ pub struct TopicSetting {
 }
 
 /// Returns the settings of a topic, or an empty list if the caller may not describe them.
-pub fn describe(
-    shard: &Shard,
-    caller: &Caller<'_>,
-    topic: &ClusterTopic,
-) -> Vec<TopicSetting> {
+pub fn describe(shard: &Shard, caller: &Caller<'_>, topic: &ClusterTopic) -> Vec<TopicSetting> {
     if !caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
         return Vec::new();
     }

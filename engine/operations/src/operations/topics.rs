@@ -1,12 +1,12 @@
 //! Creates, describes, grows and deletes topics.
 
 use millrace_controller::random_topic_id;
-use millrace_shard::shard::dynamic::check_deletion;
-use millrace_shard::shard::{Shard, default_replication};
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
+use millrace_shard::shard::dynamic::check_deletion;
+use millrace_shard::shard::{Shard, default_replication};
 
 use super::names::{self, KAFKAS_METADATA, TopicRef};
 use super::{Caller, Intent, change};
@@ -152,11 +152,7 @@ fn refuse_metadata(name: &str) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The topic does not exist, or the caller may not describe it.
-pub fn describe(
-    shard: &Shard,
-    caller: &Caller<'_>,
-    name: &str,
-) -> Result<ClusterTopic, Refusal> {
+pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<ClusterTopic, Refusal> {
     caller.may(Operation::Describe, Resource::topic(name))?;
     let cluster = shard.metadata().cluster();
     let known = cluster.topic_named(name).cloned();

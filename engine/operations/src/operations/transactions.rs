@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_transactions::{ListFilter, ListedTransaction, Request, Response};
 use millrace_wire::{MarkerToWrite, TransactionRequest, TransactionResponse};
 

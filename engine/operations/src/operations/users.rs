@@ -4,9 +4,8 @@
 //! others: it is either listed in `super.users` or gets ACLs that allow everything. With
 //! `security = open` no client is locked out, and the first user is not special.
 
-use millrace_model::ErrorCode;
 use millrace_config::config::Config;
-use millrace_shard::shard::Shard;
+use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, Cluster, ClusterRequest, Command, CredentialChange, Operation,
@@ -14,6 +13,7 @@ use millrace_replication::cluster::{
 };
 use millrace_security::Principal;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 
 use super::{Caller, Intent, change};
 
@@ -29,11 +29,7 @@ pub struct Login {
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn logins(
-    shard: &Shard,
-    caller: &Caller<'_>,
-    user: &str,
-) -> Result<Vec<Login>, Refusal> {
+pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Login>, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let credentials = cluster.credentials(user).iter();

@@ -196,7 +196,7 @@ impl Trail {
     }
 }
 
-#[cfg(test)]
+/// An audit without a file and with metrics of its own, for tests.
 impl Default for Audit {
     fn default() -> Self {
         let metrics = ShardMetrics::new(millrace_model::ShardId(0));

@@ -187,20 +187,12 @@ impl ShardMetrics {
 
     /// Returns the snapshot at the start of a window and the window's actual length, or `None` if
     /// the window reaches back to startup.
-    pub fn window_base(
-        &self,
-        window: Duration,
-        now: Instant,
-    ) -> Option<(Rc<Minute>, Duration)> {
+    pub fn window_base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
         self.inner.stages.base(window, now)
     }
 
     /// Records a topic separately for [`WATCH_TIME`]. Returns how long it has been recorded so far.
-    pub fn watch_topic(
-        &self,
-        topic: TopicId,
-        now: Instant,
-    ) -> Result<Duration, TooManyWatched> {
+    pub fn watch_topic(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
         self.inner.stages.watch(topic, now)
     }
 

@@ -14,10 +14,7 @@ impl Partition {
     /// # Errors
     /// This broker is not the leader, the topic is compact-only, the offset is above the high
     /// watermark, the log is read-only, or the disk failed.
-    pub async fn delete_before(
-        self: &Rc<Self>,
-        before: Option<Offset>,
-    ) -> Result<Offset, Refusal> {
+    pub async fn delete_before(self: &Rc<Self>, before: Option<Offset>) -> Result<Offset, Refusal> {
         self.check_leads()?;
         if !self.log.settings().cleanup_policy.deletes() {
             let name = self.name();

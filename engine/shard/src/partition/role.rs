@@ -132,7 +132,8 @@ impl Partition {
             let identity = (self.context.broker, self.context.session(broker_epoch));
             let mut settings = self.context.settings.clone();
             settings.min_in_sync = self.log.settings().min_insync_replicas;
-            *self.role.replica.borrow_mut() = Some(Replica::new(identity.0, identity.1, view, settings));
+            *self.role.replica.borrow_mut() =
+                Some(Replica::new(identity.0, identity.1, view, settings));
             self.role.told.set(ends);
         }
         let epoch = self.role.epoch.get().max(assignment.leader_epoch);
@@ -324,12 +325,7 @@ impl Partition {
     }
 
     /// Returns whether this stream should still send frames for this session of a follower.
-    pub fn serves(
-        &self,
-        from: BrokerId,
-        stream: &Rc<FollowerStream>,
-        session: SessionId,
-    ) -> bool {
+    pub fn serves(&self, from: BrokerId, stream: &Rc<FollowerStream>, session: SessionId) -> bool {
         let followers = self.role.followers.borrow();
         self.is_leader()
             && self.ended.raised().is_none()

@@ -94,12 +94,7 @@ impl Troubles {
     }
 
     /// Records a log's current problem, or `None` if the log is healthy.
-    pub fn note(
-        &self,
-        log: LogId,
-        trouble: Option<&LogTrouble>,
-        now: Timestamp,
-    ) -> TroubleChange {
+    pub fn note(&self, log: LogId, trouble: Option<&LogTrouble>, now: Timestamp) -> TroubleChange {
         let mut known = self.known.borrow_mut();
         let Some(trouble) = trouble else {
             return match known.remove(&log) {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_config::config::Voter;
+use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_model::{BrokerId, ShardCount, ShardId};
 use millrace_net::{initial_cid_for, initial_cid_for_first_shard};
-use millrace_replication::cluster::{PeerAddress, Broker, Cluster, MAX_PEER_ADDRESSES};
+use millrace_replication::cluster::{Broker, Cluster, MAX_PEER_ADDRESSES, PeerAddress};
 use quinn::ConnectionId;
-
 
 /// Generates the initial connection ID for a connection attempt.
 pub(super) type FirstId = Arc<dyn Fn() -> ConnectionId + Send + Sync>;

@@ -13,7 +13,7 @@ use millrace_controller::PeerTransport;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{PeerAddress, FoundingClaim};
+use millrace_replication::cluster::{FoundingClaim, PeerAddress};
 use millrace_runtime::sleep;
 use millrace_wire::{QuorumOpen, Request, Response, StreamKind, encode, reset_error};
 

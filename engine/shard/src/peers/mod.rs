@@ -33,8 +33,8 @@ mod port_probe;
 mod requests;
 mod resolver;
 
-use millrace_runtime::collections::HashMap;
 use millrace_config::config::{Config, Voter};
+use millrace_runtime::collections::HashMap;
 use std::cell::{OnceCell, RefCell};
 use std::future::Future;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -50,7 +50,7 @@ use millrace_net::transport::Connection;
 use millrace_net::{
     PeerFiles, PeerIdentity, ShardRuntime, TransportLimits, outgoing_endpoint, proven_peer,
 };
-use millrace_replication::cluster::{PeerAddress, Cluster};
+use millrace_replication::cluster::{Cluster, PeerAddress};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, Endpoint};

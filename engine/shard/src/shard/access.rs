@@ -9,8 +9,8 @@
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millrace_replication::cluster::{Changed, Cluster};
 use millrace_config::config::Config;
+use millrace_replication::cluster::{Changed, Cluster};
 use millrace_security::rules::{Policy, Rules};
 
 use super::Shard;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use crate::budget::MemoryBudget;
-use millrace_config::config::Config;
 use crate::stall::{self, StallWatches};
+use millrace_config::config::Config;
 
 /// Maximum streams waiting for memory. Further ones get a throttling error.
 const MAX_BUDGET_WAITERS: usize = 16 * 1024;

@@ -12,9 +12,9 @@ use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_controller::{ControllerSettings, Rebalance};
 use millrace_config::catalogue;
 use millrace_config::config::{Config, Unlimited, differences};
+use millrace_controller::{ControllerSettings, Rebalance};
 use millrace_groups::OwnSettings;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};

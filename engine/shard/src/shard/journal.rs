@@ -10,8 +10,8 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_model::{LeaderEpoch, LogId, ShardCount, ShardId};
 use millrace_config::data_dir::admit_journals;
+use millrace_model::{LeaderEpoch, LogId, ShardCount, ShardId};
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{JournalPlan, Storage};
@@ -165,7 +165,9 @@ pub(super) async fn make(shard: Rc<Shard>) {
         }
         match make_now(&shard).await {
             Ok(()) => {
-                millrace_log::info!("small batches of many partitions go through a journal from now on");
+                millrace_log::info!(
+                    "small batches of many partitions go through a journal from now on"
+                );
                 return journaling.opened();
             }
             Err(error) => {

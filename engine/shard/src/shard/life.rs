@@ -4,8 +4,8 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_controller::{ControllerClient, Published};
 use millrace_config::config::Config;
+use millrace_controller::{ControllerClient, Published};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ServerIdentity, ShardEndpoint, Spinner};

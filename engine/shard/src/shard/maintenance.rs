@@ -11,8 +11,8 @@
 //! no log is open and no client transfer is in progress, only the slow scan of unopened logs has a
 //! timer.
 
-use millrace_runtime::collections::HashMap;
 use millrace_config::file_system;
+use millrace_runtime::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 

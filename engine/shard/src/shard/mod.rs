@@ -44,8 +44,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use millrace_controller::ControllerClient;
 use millrace_config::config::Config;
+use millrace_controller::ControllerClient;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId, ShardCount, ShardId, TopicSettings};
 use millrace_net::Spinner;
 use millrace_net::task_watch::TaskWatch;
@@ -355,10 +355,7 @@ impl Shard {
     }
 
     /// Runs a task on the catch-up queue and waits for it. Dropping the future cancels it.
-    pub async fn spawn_catch_up<T: 'static>(
-        &self,
-        task: impl Future<Output = T> + 'static,
-    ) -> T {
+    pub async fn spawn_catch_up<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> T {
         tasks::catch_up(task).await
     }
 

@@ -40,10 +40,7 @@ impl Shard {
     ///
     /// # Errors
     /// This broker has no replica, it is out of sync, or its log cannot be opened.
-    pub async fn in_sync_replica(
-        self: &Rc<Self>,
-        id: LogId,
-    ) -> Result<Rc<Partition>, Refusal> {
+    pub async fn in_sync_replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
         self.metadata.in_sync(id)?;
         self.replica(id).await
     }
@@ -349,6 +346,8 @@ pub(super) async fn remove_files(shard: &Shard, id: LogId) {
     match shard.storage.remove_log(id).await {
         Ok(()) => millrace_log::debug!(log = %id, "removed the log of a deleted topic"),
         // Remaining files are removed at the next start.
-        Err(error) => millrace_log::warn!(log = %id, %error, "a deleted topic's log was not removed"),
+        Err(error) => {
+            millrace_log::warn!(log = %id, %error, "a deleted topic's log was not removed")
+        }
     }
 }

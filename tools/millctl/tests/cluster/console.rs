@@ -139,7 +139,9 @@ fn a_broker_that_says_nothing_is_named_and_holds_nobody_up() {
         (told["brokers"][2]["answers"] == false).then_some(told)
     });
     assert!(
-        told["troubles"].to_string().contains("Broker 3 is unavailable"),
+        told["troubles"]
+            .to_string()
+            .contains("Broker 3 is unavailable"),
         "{told}"
     );
     let records = get(&cluster, 1, "topics/orders/records");

@@ -100,7 +100,10 @@ fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
     assert_eq!(report["records"], 3600);
     for broker in 1..=3 {
         let log = cluster.log(broker);
-        for fault in ["is not signed by this broker's CA", "refuses our certificate"] {
+        for fault in [
+            "is not signed by this broker's CA",
+            "refuses our certificate",
+        ] {
             assert!(!log.contains(fault), "broker {broker}: {log}");
         }
     }
@@ -110,7 +113,8 @@ fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
 fn take_up(cluster: &Cluster, broker: usize) {
     let taken = || {
         let log = cluster.log(broker);
-        log.matches("SIGHUP: the certificates were reloaded").count()
+        log.matches("SIGHUP: the certificates were reloaded")
+            .count()
     };
     let before = taken();
     cluster.signal(broker, "-HUP");

@@ -42,7 +42,12 @@ impl History {
     }
 
     /// Injects a fault when a broker's proposal, or the response to it, starts being delayed.
-    pub(super) fn ambush(&self, fault_point: FaultPointHit, nemesis: &mut Nemesis, random: &mut fastrand::Rng) {
+    pub(super) fn ambush(
+        &self,
+        fault_point: FaultPointHit,
+        nemesis: &mut Nemesis,
+        random: &mut fastrand::Rng,
+    ) {
         self.setting.faults.borrow_mut().add(Fault::LateProposal);
         let leader = BrokerId(fault_point.process.0);
         let mut led = self.machine(leader).replicas(self.setting.topic);

@@ -1,8 +1,8 @@
 //! `GET access`: the authentication mode, the users and the access rules.
 
 use millrace_console::answers::{Access, Rule, User};
-use millrace_operations::operations::{rules, users};
 use millrace_console::sentences;
+use millrace_operations::operations::{rules, users};
 use millrace_replication::cluster::{Acl, AclFilter, PatternFilter, PatternType, Permission};
 use millrace_security::sasl::Mechanism;
 

@@ -4,15 +4,6 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use millrace_shard::clock;
-use millrace_operations::operations::Intent;
-use millrace_operations::operations::browse::{Direction, From};
-use millrace_operations::operations::names::TopicRef;
-use millrace_operations::operations::produce::NewRecord;
-use millrace_operations::operations::records::Position;
-use millrace_operations::operations::settings::{Change, Resource, Subject};
-use millrace_operations::operations::topic_settings;
-use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long};
@@ -21,8 +12,17 @@ use millrace_model::text::unhex;
 use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, Timestamp, is_internal_topic, partition_of_key,
 };
+use millrace_operations::operations::Intent;
+use millrace_operations::operations::browse::{Direction, From};
+use millrace_operations::operations::names::TopicRef;
+use millrace_operations::operations::produce::NewRecord;
+use millrace_operations::operations::records::Position;
+use millrace_operations::operations::settings::{Change, Resource, Subject};
+use millrace_operations::operations::topic_settings;
+use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
+use millrace_shard::clock;
 use serde::Deserialize;
 use serde_json::Value;
 

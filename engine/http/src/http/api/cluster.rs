@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use millrace_console::answers::{
     Acknowledged, Broker, Changes, Cluster, Missing, Move, Rates, Severity, Trouble,
 };
-use millrace_shard::audit::Change;
-use millrace_shard::clock;
-use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
-use millrace_operations::observe::{self, ClusterSummary};
-use millrace_operations::operations;
-use millrace_shard::shard::Shard;
 use millrace_console::{commands, sentences};
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::{Counts, TroubleEntry};
 use millrace_model::BrokerId;
+use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
+use millrace_operations::observe::{self, ClusterSummary};
+use millrace_operations::operations;
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_security::rules::Resource;
+use millrace_shard::audit::Change;
+use millrace_shard::clock;
+use millrace_shard::shard::Shard;
 use millrace_wire::Trouble as PartitionProblem;
 
 use super::{Answer, Request, json};

@@ -7,19 +7,19 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use millrace_shard::clock;
-use millrace_operations::cluster_queries::FailedBroker;
-use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
-use millrace_shard::shard::pace::{Pace, beside, discard};
 use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
 use millrace_console::sentences::{self, Worst};
 use millrace_console::verdict::{LOOKS, Sample, Verdict, judge, speeds};
 use millrace_model::BrokerId;
 use millrace_net::http::Reply;
+use millrace_operations::cluster_queries::FailedBroker;
+use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 use millrace_security::Principal;
+use millrace_shard::clock;
+use millrace_shard::shard::pace::{Pace, beside, discard};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};

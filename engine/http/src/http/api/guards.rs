@@ -9,9 +9,9 @@
 use std::net::IpAddr;
 
 use hyper::{Method, StatusCode};
-use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_net::http::HttpRequest;
+use millrace_shard::shard::Shard;
 
 use super::problem::Problem;
 

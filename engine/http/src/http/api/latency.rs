@@ -5,18 +5,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::zip;
-use millrace_operations::cluster_queries::FailedBroker;
-use millrace_shard::join;
-use millrace_operations::observe::{self, PageError};
-use millrace_operations::operations::topics;
 use hyper::StatusCode;
 use millrace_console::answers::{Before, Core, CoresTold, Latency, StageTold};
 use millrace_console::sentences;
 use millrace_latency::{Document, ShardDocument, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_operations::cluster_queries::FailedBroker;
+use millrace_operations::observe::{self, PageError};
+use millrace_operations::operations::topics;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
+use millrace_shard::join;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 

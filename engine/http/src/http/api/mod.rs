@@ -34,13 +34,13 @@ mod topics;
 use std::rc::Rc;
 
 use hyper::StatusCode;
-use millrace_operations::operations::Caller;
-use millrace_shard::shard::Shard;
 use millrace_console::address::{Query, parts};
 use millrace_console::answers::Understood;
 use millrace_console::query;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Reply};
+use millrace_operations::operations::Caller;
+use millrace_shard::shard::Shard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

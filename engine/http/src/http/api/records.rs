@@ -6,10 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_shard::clock;
-use millrace_shard::join;
-use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
-use millrace_operations::operations::topics;
 use futures_lite::stream::unfold;
 use hyper::StatusCode;
 use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records};
@@ -18,8 +14,12 @@ use millrace_console::record::{LISTED_BYTES, Long, OPENED_BYTES, Record};
 use millrace_console::time;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_net::http::Reply;
+use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
+use millrace_operations::operations::topics;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
+use millrace_shard::clock;
+use millrace_shard::join;
 
 use super::groups::read_by;
 use super::problem::Problem;

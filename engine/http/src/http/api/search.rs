@@ -17,10 +17,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_shard::budget::Permit;
-use millrace_shard::clock;
-use millrace_operations::operations::browse::{Direction, From, RecordRange};
-use millrace_operations::operations::topics;
 use futures_lite::stream::unfold;
 use millrace_console::answers::{Following, Missing, Progress, SearchEnd};
 use millrace_console::keys::likely_partitions;
@@ -29,7 +25,11 @@ use millrace_console::record::{LISTED_BYTES, Record};
 use millrace_console::time;
 use millrace_model::Timestamp;
 use millrace_net::http::Reply;
+use millrace_operations::operations::browse::{Direction, From, RecordRange};
+use millrace_operations::operations::topics;
 use millrace_runtime::sleep;
+use millrace_shard::budget::Permit;
+use millrace_shard::clock;
 use serde::Serialize;
 
 use super::problem::Problem;

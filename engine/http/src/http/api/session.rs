@@ -1,13 +1,13 @@
 //! Identifies API clients by session cookie, by Basic authentication, or as anonymous.
 
 use hyper::StatusCode;
-use millrace_shard::shard::Shard;
 use millrace_console::answers::Session;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Reply};
 use millrace_replication::cluster::Operation;
 use millrace_security::Secret;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 use serde::Deserialize;
 
 use super::problem::Problem;

@@ -1,9 +1,9 @@
 //! `GET topics/NAME/timeline`: record counts over time.
 
 use millrace_console::answers::{Missing, Timeline};
-use millrace_shard::clock;
-use millrace_operations::operations::topics;
 use millrace_console::time;
+use millrace_operations::operations::topics;
+use millrace_shard::clock;
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, HashSet};
 
 use millrace_console::answers::{Missing, OneTopic, Partition, Partitions, Setting, Topic, Topics};
+use millrace_console::record::Long;
+use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::observe::count_partition;
 use millrace_operations::operations::figures;
 use millrace_operations::operations::listing::{self, TopicFilter};
 use millrace_operations::operations::{topic_settings, topics};
-use millrace_shard::shard::{Shard, partition_count, topic_settings_of};
-use millrace_console::record::Long;
-use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_replication::cluster::{Cluster, ClusterTopic};
 use millrace_runtime::collections::HashMap;
+use millrace_shard::shard::{Shard, partition_count, topic_settings_of};
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;

@@ -16,10 +16,6 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use futures_lite::future::{or, pending};
-use millrace_shard::metrics::Counter;
-use millrace_shard::partition::PartitionLog;
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::dynamic::of_groups;
 use millrace_groups::{
     Client, Coordinator as Machinery, Effect as GroupEffect, Failure, Input, ListedGroup, Request,
     Response, TransactionalCommit,
@@ -32,6 +28,10 @@ use millrace_model::{
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Changed, NamedKind};
 use millrace_runtime::across;
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::PartitionLog;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::dynamic::of_groups;
 use millrace_storage::Guard;
 
 use super::answer::Awaited;

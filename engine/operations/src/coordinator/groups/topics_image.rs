@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_groups::{AlterOffsets, Input, Request, TopicsImage};
-use millrace_shard::shard::Shard;
 use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use millrace_runtime::{sleep, yield_to_all};
+use millrace_shard::shard::Shard;
 
 use super::GroupMachine;
 use crate::coordinator::{Coordinator, Coordinators, ShardCoordinators};

@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, TRANSACTIONS};
 use millrace_runtime::sleep;
+use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, ListFilter, ListedTransaction, Request, Response};
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
@@ -97,10 +97,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// The coordinator rejects the request or is unreachable.
-    pub async fn ask(
-        self,
-        request: TransactionRequest,
-    ) -> Result<TransactionResponse, Refusal> {
+    pub async fn ask(self, request: TransactionRequest) -> Result<TransactionResponse, Refusal> {
         let id = match &request {
             TransactionRequest::Begin { id, .. }
             | TransactionRequest::End { id, .. }
@@ -182,11 +179,7 @@ impl<'a> Transactions<'a> {
             let message = format!("broker {broker} did not answer in time");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
-        or(
-            self.shard.ask_about_transaction(broker, to, request),
-            late,
-        )
-        .await
+        or(self.shard.ask_about_transaction(broker, to, request), late).await
     }
 
     /// Returns the coordinator's log, if the transaction topic exists.

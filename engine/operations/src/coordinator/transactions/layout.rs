@@ -3,11 +3,11 @@
 
 use std::cell::Cell;
 
-use millrace_model::ErrorCode;
 use millrace_config::data_dir::admit_transactions;
-use millrace_shard::shard::Shard;
+use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
+use millrace_shard::shard::Shard;
 
 use super::TransactionMachine;
 use crate::coordinator::ShardCoordinators;

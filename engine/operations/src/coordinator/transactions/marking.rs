@@ -12,12 +12,6 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::join::Together;
-use millrace_shard::lane::{Outcome, LaneSlot, Settle};
-use millrace_shard::notice::Signal;
-use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
-use millrace_shard::planted::{Planted, is_planted};
-use millrace_shard::shard::{Shard, partition_count};
 use millrace_model::{
     ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, PartitionId, ShardId, TransactionFlow,
     TransactionMarker, TransactionResult,
@@ -25,6 +19,12 @@ use millrace_model::{
 use millrace_replication::partition::Acks;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::{Class, sleep, spawn};
+use millrace_shard::join::Together;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_wire::MarkerToWrite;
 
 use super::TransactionMachine;

@@ -25,11 +25,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::coordinator::{LogBatch, RecordError};
-use millrace_shard::metrics::Counter;
-use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, TRANSACTION_STATE_TOPIC, Timestamp};
 use millrace_replication::cluster::{Changed, Cluster, NamedKind, NamedOwner, TRANSACTIONS};
 use millrace_runtime::sleep;
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
 use millrace_transactions::{
     Coordinator as Machinery, Effect as TransactionEffect, Input, Leader, Marker, Response,
     TransactionSettings, TransactionVersion,

@@ -10,12 +10,12 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_shard::notice::Notice;
-use millrace_shard::peers::strange;
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
+use millrace_shard::notice::Notice;
+use millrace_shard::peers::strange;
+use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, Marker};
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
@@ -39,7 +39,7 @@ const QUIESCED_AFTER: Duration = Duration::from_secs(1);
 
 /// A shard's outgoing marker queues, one per broker.
 #[derive(Default)]
-pub struct Senders {
+pub(crate) struct Senders {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
     /// The number of unanswered markers of each coordinator.
     unanswered: RefCell<BTreeMap<Leadership, usize>>,

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_replication::Refusal;
 use millrace_shard::pages::{Run, count_out};
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
-use millrace_replication::Refusal;
 
 use super::aborted::without_aborted;
 use super::{Source, check_offset, read};

@@ -21,14 +21,13 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use futures_lite::future::poll_once;
+use millrace_model::{ErrorCode, Offset};
+use millrace_replication::Refusal;
 use millrace_shard::metrics::{Counter, Stage};
 use millrace_shard::pages::Run;
 use millrace_shard::partition::{Partition, nanos};
 use millrace_shard::shard::Shard;
-use millrace_model::{ErrorCode, Offset};
-use millrace_replication::Refusal;
 use millrace_storage::{AbortedTransaction, ReadError};
-
 
 pub use cursor::{Cursor, Opened, open};
 pub use request::{Fetch, Fetched, Portion, fetch, unread_len};

@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 
 use millrace_controller::KAFKA_LISTENER;
-use millrace_shard::partition::Partition;
-use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, Offset};
 use millrace_replication::cluster::{Broker, BrokerState};
-
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 
 /// Returns the replica to which the leader redirects a consumer in `rack`: in sync, in that rack,
 /// running, and caught up to `offset`. Returns `None` if the leader serves the consumer itself.

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_net::Stint;
 use millrace_shard::pages::{Run, count_out, records_in};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
-use millrace_net::Stint;
 use millrace_storage::AbortedTransaction;
 
 use super::nearest::nearer;

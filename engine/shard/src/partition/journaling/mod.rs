@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use millrace_model::ShardCount;
 use millrace_config::config::JournalUse;
+use millrace_model::ShardCount;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::Storage;

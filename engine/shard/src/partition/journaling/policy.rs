@@ -8,9 +8,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use millrace_model::ShardCount;
 use millrace_config::config::JournalUse;
-
+use millrace_model::ShardCount;
 
 /// Length of one observation slot. Slots are evaluated when an event arrives; there is no timer.
 const SLOT: Duration = Duration::from_millis(100);

@@ -7,8 +7,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_controller::FullFiles;
 use millrace_config::file_system;
+use millrace_controller::FullFiles;
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, ShardId, Timestamp};
 use millrace_replication::partition::{
     FollowerInput, FollowerMessage, Input, Proposal, ReplicaSettings, SessionId,
@@ -29,7 +29,7 @@ use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
 
 /// Collects the producer statistics of all shards of this broker.
-pub type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
+pub(crate) type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
 
 /// The arguments for creating a [`ReplicaContext`].
 pub struct ReplicaContextParts {

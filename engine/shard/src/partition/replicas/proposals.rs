@@ -33,7 +33,7 @@ pub const PROPOSAL: &str = "proposal";
 pub const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
-pub type Propose =
+pub(crate) type Propose =
     Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<Answer, Refusal>>>>>;
 
 /// The shard's queue of in-sync set proposals.

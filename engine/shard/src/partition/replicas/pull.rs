@@ -47,7 +47,7 @@ pub trait Link {
 type Running = RefCell<HashMap<(BrokerId, ShardId), Rc<Puller>>>;
 
 /// Routes followers' messages to the puller for their leader's shard.
-pub struct Pullers {
+pub(crate) struct Pullers {
     shard_of: Box<dyn Fn(BrokerId, LogId) -> Option<ShardId>>,
     start: Box<dyn Fn(Rc<Puller>)>,
     running: Running,
