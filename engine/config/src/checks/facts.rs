@@ -62,7 +62,7 @@ pub enum DirectIo {
     Works,
     /// Direct I/O failed, with the reason.
     Refused(String),
-    /// Not known, because the directory is not writable.
+    /// Not known, because the directory is not writable or the disk is full.
     Unknown,
 }
 
@@ -97,6 +97,12 @@ impl Facts {
         let direct_io = match (&unwritable, try_direct_io(&config.data_dir)) {
             (Some(_), _) => DirectIo::Unknown,
             (None, Ok(())) => DirectIo::Works,
+            // A full disk says nothing about the file system, and is reported where it matters.
+            (None, Err(error))
+                if matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT)) =>
+            {
+                DirectIo::Unknown
+            }
             (None, Err(error)) => DirectIo::Refused(error.to_string()),
         };
         Self {

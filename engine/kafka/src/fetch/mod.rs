@@ -62,6 +62,12 @@ const MIN_RESERVED: usize = 1 << 20;
 /// How long a Fetch waits for that memory before it is answered without records: well below the timeouts of clients.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
+/// Bytes that a Fetch may return without a reservation: the smallest socket buffer.
+const SMALL_READ: usize = 32 << 10;
+
+/// How often a Fetch that waits for memory tries such a read.
+const SMALL_READ_INTERVAL: Duration = Duration::from_millis(500);
+
 /// How often a waiting Fetch that holds records checks whether others need their memory.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -238,8 +244,15 @@ impl<'a> FetchState<'a> {
     }
 
     async fn run(mut self) -> Vec<PartitionResult> {
-        let Some(mut memory) = self.reserve().await else {
-            return self.without_records().await;
+        let reserved = async { Ok(self.reserve().await) };
+        let small = async { Err(self.small_read().await) };
+        let mut memory = match or(reserved, small).await {
+            Ok(Some(memory)) => memory,
+            Ok(None) => return self.without_records().await,
+            Err(results) => {
+                self.take(results);
+                return self.trim();
+            }
         };
         let news = self.look(self.terms(false)).await;
         self.take(news);
@@ -297,6 +310,23 @@ impl<'a> FetchState<'a> {
             None
         };
         or(reserved, given_up).await
+    }
+
+    /// Resolves with a few records that need no reservation, so that slow readers who hold the
+    /// budget do not stall consumers of small batches.
+    async fn small_read(&self) -> Vec<PartitionResult> {
+        loop {
+            sleep(SMALL_READ_INTERVAL).await;
+            let terms = Terms {
+                max_bytes: self.max_bytes.min(SMALL_READ),
+                at_least_one: false,
+                ..self.terms(false)
+            };
+            let results = Box::pin(self.look(terms)).await;
+            if results.iter().any(|it| !it.records.is_empty()) {
+                return results;
+            }
+        }
     }
 
     /// Returns only the partitions' offsets and errors, so the client has to fetch again.
