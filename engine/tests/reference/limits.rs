@@ -55,7 +55,7 @@ keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
 rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
-topics whose sizes | engine/src/neighbours/answer.rs | MAX_TOPICS
+topics whose sizes | engine/operations/src/cluster_queries/answer.rs | MAX_TOPICS
 connections in one list | engine/operations/src/observe/connections.rs | MAX_LIMIT
 size of a Fetch response | engine/kafka/src/fetch/mod.rs | MAX_RESPONSE
 idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG

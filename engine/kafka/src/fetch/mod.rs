@@ -317,7 +317,7 @@ impl<'a> FetchState<'a> {
     async fn small_read(&self) -> Vec<PartitionResult> {
         loop {
             sleep(SMALL_READ_INTERVAL).await;
-            let terms = Terms {
+            let terms = ReadOptions {
                 max_bytes: self.max_bytes.min(SMALL_READ),
                 at_least_one: false,
                 ..self.terms(false)
