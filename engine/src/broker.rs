@@ -517,7 +517,7 @@ impl Threads {
                 SHARD.set(Some(id));
                 let _alive: flume::Sender<Infallible> = alive;
                 if let Err(error) = slice::shorten() {
-                    tracing::debug!(%error, "this shard has a time slice like any other thread");
+                    tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
                 }
                 life::run(inputs, None, |_| {}).await
             });
@@ -706,7 +706,7 @@ impl RunningBroker {
         let certificate = self.identity.server().certificate();
         if self.identity.server().fingerprint() != before {
             let deed = ChangeKind {
-                message: "the broker shows another certificate",
+                message: "certificate changed",
                 operation: "Alter",
                 resource: "certificate",
             };

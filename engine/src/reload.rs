@@ -104,7 +104,7 @@ impl Reloader {
         }
         let names = changed.join(", ");
         let deed = ChangeKind {
-            message: "settings are changed",
+            message: "settings changed",
             operation: "Alter",
             resource: "setting",
         };

@@ -13,7 +13,7 @@ pub(crate) fn tell(state: &str) {
         return;
     };
     if let Err(error) = send(&socket, state) {
-        tracing::warn!(%error, ?socket, "cannot tell the supervisor: {state}");
+        tracing::warn!(%error, ?socket, "cannot notify the supervisor: {state}");
     }
 }
 

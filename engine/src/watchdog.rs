@@ -111,7 +111,7 @@ pub(crate) fn log(sight: StallEvent) {
             task = doing.work.name(),
             log = doing.log.map(field),
             stalled_ms = lasts.as_millis(),
-            "a task does not yield and blocks its shard"
+            "a task is blocking its shard without yielding"
         ),
         StallEvent::WentOn(shard, doing, lasted) => tracing::warn!(
             %shard,

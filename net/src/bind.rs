@@ -106,7 +106,7 @@ pub(crate) fn bind_widely<S>(
     let bound = bind_exactly(addr, bind, local_addr)?;
     if refused.kind() == io::ErrorKind::AddrInUse {
         let port = addr.port();
-        tracing::warn!("another process has [::]:{port}, so this one serves IPv4 alone there");
+        tracing::warn!("another process is using [::]:{port}, so this broker listens on IPv4 only");
     }
     Ok(bound)
 }

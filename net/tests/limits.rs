@@ -51,7 +51,10 @@ fn a_connection_over_the_limit_is_told_so() {
     };
     let code = millrace_wire::reset_error(close.error_code.into_inner());
     assert_eq!(code, millrace_model::ErrorCode::ThrottlingQuotaExceeded);
-    assert_eq!(close.reason, "this shard serves its limit of 4 connections");
+    assert_eq!(
+        close.reason,
+        "this shard has reached its limit of 4 connections"
+    );
     let counts = broker.counts(0);
     assert_eq!((counts.accepted, counts.turned_away), (LIMIT as u64, 1));
 }

@@ -42,7 +42,7 @@ impl SegmentTransactions {
         let last = self.aborted.last();
         assert!(
             last.is_none_or(|last| last.marker < aborted.marker),
-            "markers follow each other"
+            "markers must be in offset order"
         );
         self.aborted.push(aborted);
     }
@@ -138,7 +138,7 @@ impl SegmentTransactions {
             open_from: open_from.map(Offset),
         };
         match transactions.is_empty() {
-            true => Err(DecodeError::Content("this form is for transactions")),
+            true => Err(DecodeError::Content("the transaction section is empty")),
             false => Ok(transactions),
         }
     }

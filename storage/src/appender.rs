@@ -139,7 +139,7 @@ impl<D: Disk> Appender<D> {
         assert_eq!(
             tail.len(),
             end.position.in_block(),
-            "the tail reaches to the end"
+            "the tail must extend to the end of the log"
         );
         Self {
             disk,
@@ -185,14 +185,14 @@ impl<D: Disk> Appender<D> {
         let open = self
             .open
             .as_mut()
-            .expect("a frame is staged before it is committed");
+            .expect("a frame must be staged before it is committed");
         let write_at = open.is_empty().then(|| open.start.plus(open.header_at));
         let frame_at = open.end();
         open.len += len;
         open.next = next;
         assert!(
             open.len <= open.bytes.as_ref().len(),
-            "a frame is committed as it was staged"
+            "the committed frame must match the staged one"
         );
         self.accepted.position = open.end();
         self.accepted.offset = next;
@@ -259,7 +259,7 @@ impl<D: Disk> Appender<D> {
         let write = self
             .in_flight
             .clone()
-            .expect("a write is carried out after it was submitted");
+            .expect("a write must be submitted before it is issued");
         if write.durable_end == self.in_log {
             return write;
         }
@@ -284,7 +284,7 @@ impl<D: Disk> Appender<D> {
         let write = self
             .in_flight
             .take()
-            .expect("a write completes after it was submitted");
+            .expect("a write must be submitted before it completes");
         self.pending_bytes -= write.frames.len();
         self.given_bytes = self.given_bytes.saturating_sub(write.frames.len());
         self.written = LogPosition {
@@ -306,7 +306,7 @@ impl<D: Disk> Appender<D> {
     pub(crate) fn advance_in_log(&mut self, end: Offset) {
         assert!(
             self.in_log <= end && end <= self.written.offset,
-            "in the log is what was written to it"
+            "only written data can be in the log file"
         );
         self.in_log = end;
         self.durable = self.durable.max(end);
@@ -319,7 +319,7 @@ impl<D: Disk> Appender<D> {
     pub(crate) fn advance_durable(&mut self, end: Offset) {
         assert!(
             end <= self.accepted.offset,
-            "what was given to a journal is not taken back"
+            "journaled data must not be discarded"
         );
         self.durable = self.durable.max(end);
         if checks_invariants() {

@@ -137,7 +137,7 @@ impl<D: Disk> Cache<D> {
     fn change<T>(&self, change: impl FnOnce(&mut Lru<BlockKey, Rc<Stretch<D>>>) -> T) -> T {
         let mut stretches = self.stretches.borrow_mut();
         let changed = change(&mut stretches);
-        let bytes = usize::try_from(stretches.weight()).expect("it is in memory");
+        let bytes = usize::try_from(stretches.weight()).expect("the data fits in memory");
         self.above.set(bytes.saturating_sub(self.usual));
         changed
     }
@@ -219,7 +219,7 @@ impl<D: Disk> Cache<D> {
         scanned.bytes += bytes;
         while scanned.bytes > scanned.part.bytes() {
             let oldest = scanned.stretches.pop_front();
-            let (oldest, bytes) = oldest.expect("the bytes are those of the stretches");
+            let (oldest, bytes) = oldest.expect("the byte count is the sum of the cached ranges");
             scanned.bytes -= bytes;
             if let Some(oldest) = oldest.upgrade().filter(|oldest| oldest.passes.get() == 1) {
                 self.change(|stretches| stretches.remove(&oldest.key));

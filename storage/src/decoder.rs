@@ -10,10 +10,10 @@ pub enum DecodeError {
     #[error("the checksum does not match")]
     Checksum,
     /// The input is truncated.
-    #[error("the bytes end too early")]
+    #[error("the data ends too early")]
     Short,
     /// The checksum matches, but the content is inconsistent.
-    #[error("the content contradicts itself: {0}")]
+    #[error("the content is inconsistent: {0}")]
     Content(&'static str),
 }
 

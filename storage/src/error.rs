@@ -147,7 +147,7 @@ pub enum ChangeError {
         end: Offset,
     },
     /// The log has records of a later epoch.
-    #[error("epoch {epoch} cannot begin, the log has records of epoch {latest}")]
+    #[error("epoch {epoch} cannot begin because the log has records of epoch {latest}")]
     Epoch {
         /// The requested epoch.
         epoch: LeaderEpoch,

@@ -153,7 +153,7 @@ fn longer(mut frame: Vec<u8>, more: usize, seed: u32) -> Vec<u8> {
     if more == 0 {
         return frame;
     }
-    let header = FrameHeader::parse(&frame, seed).expect("it was just made");
+    let header = FrameHeader::parse(&frame, seed).expect("the frame was just built");
     let batch_len = header.batch_len as usize + more;
     frame.resize(frame.len() + more, 0);
     let batch = &mut frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch_len];

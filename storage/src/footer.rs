@@ -106,7 +106,9 @@ impl Footer {
         let footer = Self::decode_body(&mut Decoder::new(&body[16..]), has_transactions)?;
         match footer.base == base && footer.next == next {
             true => Ok(footer),
-            false => Err(DecodeError::Content("the footer is another segment's")),
+            false => Err(DecodeError::Content(
+                "the footer belongs to another segment",
+            )),
         }
     }
 
@@ -131,7 +133,7 @@ impl Footer {
             false => SegmentTransactions::default(),
         };
         if from.remaining() != 0 {
-            return Err(DecodeError::Content("bytes behind the last part"));
+            return Err(DecodeError::Content("trailing bytes after the last part"));
         }
         let index = Index::from_entries(entries);
         let index = index.ok_or(DecodeError::Content("the index is out of order"))?;

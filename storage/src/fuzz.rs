@@ -27,7 +27,7 @@ pub fn footer(bytes: &[u8]) {
     let (base, next) = (Offset(0), Offset(0));
     if let Ok(footer) = Footer::decode(bytes, SEED, base, next) {
         let again = Footer::decode(&footer.encode(SEED), SEED, base, next);
-        let again = again.expect("what was accepted is accepted again");
+        let again = again.expect("re-encoded input is accepted");
         assert_eq!((again.index, again.epochs), (footer.index, footer.epochs));
     }
 }
@@ -35,7 +35,11 @@ pub fn footer(bytes: &[u8]) {
 /// Fuzzes the trailer decoder.
 pub fn trailer(bytes: &[u8]) {
     if let Ok(trailer) = Trailer::decode(bytes, SEED, Offset(0), 3 * bytes.len() as u64) {
-        assert_eq!(trailer.encode(SEED), bytes, "one meaning has one form");
+        assert_eq!(
+            trailer.encode(SEED),
+            bytes,
+            "the encoding must be canonical"
+        );
     }
 }
 
@@ -51,7 +55,7 @@ pub fn producer_snapshot(bytes: &[u8]) {
     if let Ok(known) = producers::decode(bytes) {
         let mut again = Vec::new();
         producers::encode(&known, &mut again);
-        assert_eq!(again.len(), bytes.len(), "one meaning has one form");
+        assert_eq!(again.len(), bytes.len(), "the encoding must be canonical");
     }
 }
 
@@ -65,7 +69,7 @@ pub fn segment(bytes: &[u8]) {
         };
         match scanner.step(window, true) {
             Step::Item(at, _) => assert!(at == before && scanner.position() > before),
-            Step::Need(_) => unreachable!("the scanner was told that there is no more"),
+            Step::Need(_) => unreachable!("the scanner has reached the end of its input"),
             Step::Stop(_) => return,
         }
     }

@@ -81,7 +81,7 @@ pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Vec<Lost>, DecodeError> 
     }
     match lost.iter().all(|one| one.from < one.to) {
         true => Ok(lost),
-        false => Err(DecodeError::Content("a loss without records")),
+        false => Err(DecodeError::Content("an empty range of lost records")),
     }
 }
 

@@ -55,7 +55,7 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
         let is_above = self.weight > self.limit;
         if is_above {
             let oldest = self.by_use.first_key_value().map(|(_, key)| *key);
-            self.remove(&oldest.expect("weight comes from slots"));
+            self.remove(&oldest.expect("a nonzero weight implies an occupied slot"));
         }
         is_above
     }

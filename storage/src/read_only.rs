@@ -234,7 +234,7 @@ impl<D: Disk> Look<'_, D> {
                     .await?;
                 if let Some((at, durable)) = beyond.vouches {
                     let reason = format!(
-                        "{}, while the write at {at} vouches for all below offset {durable}",
+                        "{}, but the write at {at} records that all offsets below {durable} are durable",
                         scanned.stop
                     );
                     self.problem(&name, position, reason);

@@ -21,7 +21,7 @@ pub enum ReplicaError {
     #[error("a run of {0} bytes is too short or too long")]
     Length(usize),
     /// A frame does not start at the end of the previous frame or of the log.
-    #[error("a frame begins at {found} where {expected} would go on")]
+    #[error("a frame begins at offset {found}, expected {expected}")]
     Gap {
         /// The expected offset.
         expected: Offset,

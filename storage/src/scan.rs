@@ -104,7 +104,7 @@ pub enum Stop {
         epoch: LeaderEpoch,
     },
     /// A frame is longer than its write, or a write has an invalid length.
-    #[error("a length that cannot be")]
+    #[error("an invalid length")]
     Length,
 }
 

@@ -61,7 +61,7 @@ impl ScannedPart {
             self.in_order.push_back(first);
         }
         if self.in_order.len() > REMEMBERED {
-            let oldest = self.in_order.pop_front().expect("there are many");
+            let oldest = self.in_order.pop_front().expect("the queue is not empty");
             self.gone.remove(&oldest);
         }
     }

@@ -199,7 +199,7 @@ impl Segment {
         let index = self
             .index
             .as_mut()
-            .expect("a segment that is not sealed has its index");
+            .expect("an unsealed segment has its index in memory");
         Rc::make_mut(index)
     }
 }

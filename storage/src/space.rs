@@ -117,7 +117,7 @@ impl Space {
     pub(crate) fn claim(&mut self, at: Position, len: usize) -> bool {
         assert!(
             !self.is_preparing(at, len),
-            "no write begins where the file is being prepared"
+            "a write must not start in a range that is being preallocated"
         );
         let end = at.plus(len);
         let is_there = end <= self.reserved;
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "no write begins where the file is being prepared")]
+    #[should_panic(expected = "a write must not start in a range that is being preallocated")]
     fn a_write_into_what_is_being_zeroed_is_a_defect() {
         let mut space = after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();

@@ -61,7 +61,7 @@ impl<D: Disk> Tail<D> {
     /// Drops the pages that extend above `end`, after a rollback.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while self.pages.back().is_some_and(|last| last.frames.next > end) {
-            let last = self.pages.pop_back().expect("the loop has seen it");
+            let last = self.pages.pop_back().expect("the loop found the entry");
             self.let_go(&last);
         }
     }
@@ -103,7 +103,7 @@ impl<D: Disk> Tail<D> {
             .front()
             .is_some_and(|p| p.frames.next <= self.written);
         if evictable {
-            let first = self.pages.pop_front().expect("it was just seen");
+            let first = self.pages.pop_front().expect("the entry was just found");
             self.let_go(&first);
         }
         evictable

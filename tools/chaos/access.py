@@ -12,7 +12,7 @@ from cluster import Cluster, Violation
 
 ADMIN = "admin"
 # What brokers write down when they refuse a login or a request.
-REFUSALS = ("a login is refused", "an operation is refused")
+REFUSALS = ("login refused", "operation refused")
 
 
 class Access:

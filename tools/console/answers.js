@@ -62,8 +62,8 @@ export const cluster = {
 const change = (ago, user, text, resource, operation, name) => ({ at_ms: NOW - ago, user, address: '10.0.0.31', text, resource, operation, name, broker: 0 })
 export const changes = {
   changes: [
-    change(4 * MINUTE, 'ann', 'settings are changed', 'setting', 'Alter', 'topic "orders": retention.ms'), change(31 * MINUTE, null, 'a group is deleted', 'group', 'Delete', MARKUP),
-    change(3 * DAY, 'ben', 'a topic is created', 'topic', 'Create', 'shipments'),
+    change(4 * MINUTE, 'ann', 'settings changed', 'setting', 'Alter', 'topic "orders": retention.ms'), change(31 * MINUTE, null, 'group deleted', 'group', 'Delete', MARKUP),
+    change(3 * DAY, 'ben', 'topic created', 'topic', 'Create', 'shipments'),
   ],
 }
 

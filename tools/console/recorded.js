@@ -379,7 +379,7 @@ export const recorded = require => [
       await page.getByRole('link', { name: 'Users and ACLs' }).click()
       await says(page, 'ben may read each topic that begins with orders')
       await page.goto(base)
-      await says(page, 'Settings are changed: topic "orders": retention.ms by ann at 10.0.0.31')
+      await says(page, 'Settings changed: topic "orders": retention.ms by ann at 10.0.0.31')
     },
   },
   {

@@ -114,11 +114,17 @@ impl Invocation {
             }
             Some(("health", inner)) => (Task::Health, inner),
             Some(("completions", inner)) => {
-                let shell = inner.get_one("shell").copied().expect("clap demands it");
+                let shell = inner
+                    .get_one("shell")
+                    .copied()
+                    .expect("clap requires this argument");
                 (Task::Completions(shell), inner)
             }
             Some(("man", inner)) => {
-                let into = inner.get_one("into").cloned().expect("clap demands it");
+                let into = inner
+                    .get_one("into")
+                    .cloned()
+                    .expect("clap requires this argument");
                 (Task::Manual { into }, inner)
             }
             Some(("version", inner)) => (Task::Version, inner),

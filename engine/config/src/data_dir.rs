@@ -127,7 +127,7 @@ pub enum DataDirError {
         reason: String,
     },
     /// The start epoch has reached its maximum.
-    #[error("the data directory was started 4294967295 times, and has no epoch left")]
+    #[error("the data directory has been opened 4294967295 times and has no epochs left")]
     EpochsSpent,
 }
 

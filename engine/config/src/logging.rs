@@ -93,7 +93,7 @@ pub fn start(effective: &Effective) {
     let own = BTreeMap::new();
     let levels = Mutex::new(Levels { configured, own });
     let is_first = LOG.set(Log { exchange, levels }).is_ok();
-    assert!(is_first, "a second subscriber would have been refused");
+    assert!(is_first, "only one subscriber can be installed");
 }
 
 /// Unlike the builder's `init`, this behaves the same whichever features other crates enable in `tracing-subscriber`.

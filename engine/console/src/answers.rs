@@ -61,7 +61,7 @@ pub struct Session {
 
 /// `GET cluster`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Cluster {
     pub cluster_id: String,
     pub version: &'static str,
@@ -85,7 +85,7 @@ pub struct Cluster {
 
 /// `GET changes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Changes {
     pub changes: Vec<Change>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -94,7 +94,7 @@ pub struct Changes {
 
 /// A recorded change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Change {
     pub at_ms: i64,
     pub user: Option<String>,
@@ -108,7 +108,7 @@ pub struct Change {
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Move {
     pub topic: String,
     pub partition: u32,
@@ -118,7 +118,7 @@ pub struct Move {
 
 /// A broker of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Broker {
     pub id: u32,
     pub state: &'static str,
@@ -138,7 +138,7 @@ pub struct Broker {
 
 /// A broker's throughput per second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Rates {
     pub seconds: f64,
     pub in_bytes: f64,
@@ -149,7 +149,7 @@ pub struct Rates {
 
 /// The acknowledgement latency of producers.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Acknowledged {
     pub p50_us: f64,
     pub p99_us: f64,
@@ -167,7 +167,7 @@ pub enum Severity {
 
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Trouble {
     pub severity: Severity,
     pub text: String,
@@ -179,7 +179,7 @@ pub struct Trouble {
 
 /// `GET access`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Access {
     pub logins: bool,
     pub rules_hold: bool,
@@ -191,7 +191,7 @@ pub struct Access {
 
 /// A user who can log in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct User {
     pub name: String,
     pub mechanisms: Vec<&'static str>,
@@ -200,7 +200,7 @@ pub struct User {
 
 /// An access rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Rule {
     pub text: String,
     pub principal: String,
@@ -214,7 +214,7 @@ pub struct Rule {
 
 /// `GET topics`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Topics {
     pub total: usize,
     pub next: Option<String>,
@@ -226,7 +226,7 @@ pub struct Topics {
 
 /// A topic in a list.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Topic {
     pub name: String,
     pub id: String,
@@ -243,7 +243,7 @@ pub struct Topic {
 
 /// `GET topics/NAME`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct OneTopic {
     #[serde(flatten)]
     pub topic: Topic,
@@ -255,7 +255,7 @@ pub struct OneTopic {
 
 /// A setting of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Setting {
     pub name: String,
     pub value: String,
@@ -269,7 +269,7 @@ pub struct Setting {
 
 /// `GET topics/NAME/partitions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Partitions {
     pub total: u32,
     pub next: Option<u32>,
@@ -280,7 +280,7 @@ pub struct Partitions {
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Partition {
     pub partition: u32,
     pub leader: Option<u32>,
@@ -298,7 +298,7 @@ pub struct Partition {
 
 /// `GET topics/NAME/records`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Records {
     pub records: Vec<Record>,
     pub next: Option<String>,
@@ -311,7 +311,7 @@ pub struct Records {
 
 /// The amount of data scanned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct LookedAt {
     pub records: u64,
     pub bytes: u64,
@@ -319,7 +319,7 @@ pub struct LookedAt {
 
 /// The readable offset range of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Ends {
     pub partition: u32,
     pub log_start: Long,
@@ -328,7 +328,7 @@ pub struct Ends {
 
 /// `GET topics/NAME/records/P/OFFSET`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct OneRecord {
     #[serde(flatten)]
     pub record: Record,
@@ -339,7 +339,7 @@ pub struct OneRecord {
 
 /// A group that reads a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct ReadBy {
     pub group: String,
     pub committed: Long,
@@ -348,7 +348,7 @@ pub struct ReadBy {
 
 /// `GET topics/NAME/timeline`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Timeline {
     pub from_ms: i64,
     pub step_ms: i64,
@@ -359,7 +359,7 @@ pub struct Timeline {
 
 /// `GET query`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Understood {
     pub terms: Vec<String>,
     pub error: Option<Fault>,
@@ -367,7 +367,7 @@ pub struct Understood {
 
 /// `GET groups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Groups {
     pub total: usize,
     pub next: Option<String>,
@@ -378,7 +378,7 @@ pub struct Groups {
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Group {
     pub group: String,
     pub state: String,
@@ -393,7 +393,7 @@ pub struct Group {
 
 /// `GET group`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct OneGroup {
     pub group: String,
     pub state: String,
@@ -412,7 +412,7 @@ pub struct OneGroup {
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Member {
     pub member: String,
     pub client_id: String,
@@ -423,7 +423,7 @@ pub struct Member {
 
 /// A group's position in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct GroupOffset {
     pub topic: String,
     pub partition: u32,
@@ -438,7 +438,7 @@ pub struct GroupOffset {
 
 /// `GET latency`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Latency {
     pub window: String,
     pub seconds: f64,
@@ -452,7 +452,7 @@ pub struct Latency {
 
 /// The baseline that a window is compared with.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Before {
     pub sentence: String,
     pub stages: Vec<StageTold>,
@@ -460,7 +460,7 @@ pub struct Before {
 
 /// The latencies of a stage.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct StageTold {
     pub stage: String,
     pub words: &'static str,
@@ -475,7 +475,7 @@ pub struct StageTold {
 
 /// `GET cores`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct CoresTold {
     pub seconds: f64,
     pub shards: Vec<Core>,
@@ -485,7 +485,7 @@ pub struct CoresTold {
 
 /// The activity of a shard.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Core {
     pub broker: u32,
     pub name: String,
@@ -511,7 +511,7 @@ pub struct Done {
 
 /// `POST topics/NAME/records`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct ProducedRecord {
     #[serde(flatten)]
     pub done: Done,
@@ -521,7 +521,7 @@ pub struct ProducedRecord {
 
 /// `POST group/reset`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Reset {
     #[serde(flatten)]
     pub done: Done,
@@ -531,7 +531,7 @@ pub struct Reset {
 
 /// A group's offset in one partition before and after a reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct ResetRow {
     pub topic: String,
     pub partition: u32,
@@ -542,7 +542,7 @@ pub struct ResetRow {
 
 /// The `progress` message of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Progress {
     pub records: u64,
     pub bytes: u64,
@@ -553,7 +553,7 @@ pub struct Progress {
 
 /// The `progress` message while following a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Following {
     pub records: u64,
     pub shown: u64,
@@ -561,7 +561,7 @@ pub struct Following {
 
 /// The last message of a search: `end`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "docs/api.md has them")]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct SearchEnd {
     pub why: &'static str,
     pub cursor: Option<String>,

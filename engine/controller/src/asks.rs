@@ -504,7 +504,7 @@ impl Core {
         let cause = self.failure()?;
         Some(Refusal::new(
             ErrorCode::KafkaStorageError,
-            format!("the metadata takes no changes: {cause}; restart the broker"),
+            format!("the metadata cannot be changed: {cause}; restart the broker"),
         ))
     }
 }
@@ -588,7 +588,7 @@ fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
         true => Ok(()),
         false => Err(Refusal::new(
             ErrorCode::ClusterAuthorizationFailed,
-            format!("broker {from} may not ask for this change"),
+            format!("broker {from} is not allowed to request this change"),
         )),
     }
 }
@@ -605,7 +605,7 @@ fn is_not_controller(outcome: &Outcome) -> bool {
 fn timed_out() -> Refusal {
     Refusal::new(
         ErrorCode::RequestTimedOut,
-        "the metadata quorum did not make the change in time; the outcome is unknown",
+        "the metadata quorum did not commit the change in time; the outcome is unknown",
     )
 }
 

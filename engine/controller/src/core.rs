@@ -277,7 +277,9 @@ impl Core {
             Ok(message) => {
                 tracing::warn!(%from, claimed = %message.from, "a quorum message names another broker as its sender");
             }
-            Err(error) => tracing::warn!(%from, %error, "a message of the metadata quorum"),
+            Err(error) => {
+                tracing::warn!(%from, %error, "received an invalid metadata quorum message")
+            }
         }
         self.tend_asks(now);
     }
@@ -380,7 +382,7 @@ impl Core {
             Effect::BecameFollower { term, leader } => self.follow(now, term, leader),
             Effect::Refused { id, why } => self.ask_refused(now, id, why),
             Effect::Violated { from, violation } => {
-                tracing::warn!(%from, %violation, "a message of the metadata quorum was ignored");
+                tracing::warn!(%from, %violation, "ignored a metadata quorum message");
             }
         }
     }
@@ -433,7 +435,7 @@ impl Core {
                 self.commit_founding();
                 self.applied = snapshot.meta.index;
                 self.backlog = Backlog::default();
-                tracing::info!(index = %self.applied, "took the metadata from a snapshot of the leader");
+                tracing::info!(index = %self.applied, "installed a metadata snapshot from the leader");
             }
             Err(error) => self.fail(format!("the leader's snapshot: {error}")),
         }
@@ -480,9 +482,9 @@ impl Core {
                 tracing::info!(%term, %leader, "became a follower in the metadata quorum")
             }
             None if self.votes_alone() => {
-                tracing::debug!(%term, "is about to lead the metadata quorum, of which it is the only voter");
+                tracing::debug!(%term, "this broker is the only voter and will lead the metadata quorum");
             }
-            None => tracing::info!(%term, "the metadata quorum has no leader that is known here"),
+            None => tracing::info!(%term, "this broker knows no leader of the metadata quorum"),
         }
         if self.leading.take().is_some() {
             self.feed_leases(now, LeaseInput::Resign);

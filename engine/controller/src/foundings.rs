@@ -266,7 +266,7 @@ impl Core {
             tracing::error!("{}", self.estrangement(broker, &copy));
         }
         if !was_invited && self.is_invited() {
-            tracing::info!(%broker, "the cluster is there already: joins it instead of founding one");
+            tracing::info!(%broker, "the cluster already exists; joining it instead of creating one");
         }
     }
 
@@ -294,26 +294,27 @@ impl Core {
         // Without a leader, a broker does not know how much of its log is committed.
         let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
         let advice = match (own, copy.topics) {
-            _ if !is_sure => "Decide which one stays. Then stop the brokers of the other, move their data directories away, and keep \
-                              these until you are sure that nothing in them is needed; start those brokers again with \
-                              controller.quorum.voters naming one broker of the one that stays"
+            _ if !is_sure => "Decide which cluster to keep. Then stop the brokers of the other one, move \
+                              their data directories away, keep those until their data is no longer \
+                              needed, and start the brokers with controller.quorum.voters set to a \
+                              broker of the remaining cluster"
                 .to_owned(),
             (0, 1..) => format!(
-                "To join that one, which has the topics: stop this broker, move its data directory away, and start it \
-                 again with controller.quorum.voters = {broker}@HOST:PORT alone"
+                "To join the other cluster, which has the topics: stop this broker, move its data \
+                 directory away, and start it with only controller.quorum.voters = {broker}@HOST:PORT"
             ),
             (_, 0) => format!(
-                "To have broker {broker} join this one: stop it, move its data directory away, and start it again with \
-                 controller.quorum.voters = {me}@HOST:PORT alone"
+                "To make broker {broker} join this cluster: stop it, move its data directory away, and \
+                 start it with only controller.quorum.voters = {me}@HOST:PORT"
             ),
-            _ => "Both have topics: copy those that you need from one to the other as between any two clusters, then stop \
-                  the brokers of the one that is to go, move their data directories away, and start them again with \
-                  controller.quorum.voters naming one broker of the one that stays"
+            _ => "Both have topics: copy the topics that you need to the cluster that you keep. Then \
+                  stop the brokers of the other cluster, move their data directories away, and start \
+                  them with controller.quorum.voters set to a broker of the remaining cluster"
                 .to_owned(),
         };
         format!(
-            "two clusters carry the id {id}: broker {broker} belongs to another one than broker {me}, founded apart from \
-             it. They are kept apart, and neither loses anything. {advice}"
+            "two clusters have the id {id}: broker {broker} and broker {me} belong to clusters that were \
+             created separately. The clusters stay isolated, and no data is lost. {advice}"
         )
     }
 
@@ -378,7 +379,7 @@ impl Core {
         match command.named_founding() {
             Some(_) if !may => Err(Refusal::new(
                 ErrorCode::InvalidConfig,
-                "the founding of a cluster never changes",
+                "a cluster's founding record never changes",
             )),
             _ => Ok(()),
         }

@@ -35,7 +35,7 @@ impl Core {
                 let _ = reply.try_send(Err(refusal));
             }
             None => {
-                let message = "the metadata quorum has no leader that is known here; try again";
+                let message = "this broker knows no leader of the metadata quorum; try again";
                 let refusal = Refusal::new(ErrorCode::LeaderNotAvailable, message);
                 let _ = reply.try_send(Err(refusal));
             }

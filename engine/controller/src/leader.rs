@@ -134,8 +134,8 @@ impl Core {
             if present.iter().any(|it| it.name != FOUNDING_SETTING) {
                 tracing::warn!(
                     ?changes,
-                    "this broker leads the metadata, so its topic defaults apply to all brokers, \
-                    whatever these are configured with"
+                    "this broker leads the metadata quorum, so its topic defaults override those \
+                     configured on the other brokers"
                 );
             }
             let owner = ConfigOwner::AllBrokers;
@@ -244,7 +244,7 @@ impl Core {
             .iter()
             .any(|it| it.id == from && it.has_lost_entries);
         if !status.membership.contains(from) {
-            tracing::info!(broker = %from, "joins the metadata quorum as a learner");
+            tracing::info!(broker = %from, "adding a learner to the metadata quorum");
             self.change_membership(MembershipChange::AddLearner(from));
         } else if has_lost_entries && status.membership.voters.contains(&from) {
             tracing::warn!(broker = %from, "a voter has lost its metadata log and continues as a learner");

@@ -169,7 +169,7 @@ impl Core {
             let me = self.identity().broker;
             self.complain(&Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,
-                format!("another process is broker {me}, and leads the metadata quorum"),
+                format!("another process is running as broker {me} and leads the metadata quorum"),
             ));
         }
     }

@@ -234,9 +234,9 @@ pub enum ControllerError {
     Command(String),
     /// A formerly standalone broker is configured as one of several initial voters.
     #[error(
-        "the data directory is of broker {broker} alone, but controller.quorum.voters names \
-         {configured:?}: a cluster grows out of a broker when that broker, and each that joins it, \
-         names only {broker}@HOST:PORT there; the others become voters by themselves"
+        "the data directory belongs to standalone broker {broker}, but controller.quorum.voters names \
+         {configured:?}: to expand it into a cluster, list only {broker}@HOST:PORT in that setting, on \
+         this broker and on each new one; the new brokers become voters automatically"
     )]
     Founders {
         /// This broker.
@@ -246,7 +246,7 @@ pub enum ControllerError {
     },
     /// A member of a larger cluster is configured as a standalone broker.
     #[error(
-        "the data directory is of one broker of several: {others:?} are others; start it with \
+        "the data directory belongs to a cluster that also has brokers {others:?}; start the broker with \
          controller.quorum.voters, cluster.id and its certificates"
     )]
     Others {
@@ -254,7 +254,9 @@ pub enum ControllerError {
         others: Vec<u32>,
     },
     /// The data directory belongs to another cluster.
-    #[error("the metadata belongs to cluster {found}, but this broker to {configured}")]
+    #[error(
+        "the metadata belongs to cluster {found}, but this broker is configured for {configured}"
+    )]
     Cluster {
         /// The stored cluster ID.
         found: ClusterId,
@@ -264,11 +266,11 @@ pub enum ControllerError {
     /// The metadata is in a format that predates the first release.
     #[error(
         "the data directory was written by a build from before the first release; start the first \
-         release (commit feb7924) on it once, which converts it, or name another directory"
+         release (commit feb7924) on it once to convert it, or use another directory"
     )]
     Unreleased,
     /// The cluster state rejects this broker's registration.
-    #[error("this broker cannot start on its metadata: {0}")]
+    #[error("this broker cannot load its metadata: {0}")]
     Refused(Refusal),
 }
 

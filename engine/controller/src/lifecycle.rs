@@ -162,7 +162,7 @@ impl Core {
 
     pub(super) fn complain(&mut self, refusal: &Refusal) {
         if self.lifecycle.complaint.replace(refusal.code) != Some(refusal.code) {
-            tracing::warn!(%refusal, "this broker is not registered in the cluster, and tries again");
+            tracing::warn!(%refusal, "this broker is not registered in the cluster; retrying");
         }
     }
 

@@ -109,7 +109,7 @@ impl PeerTransport for NoPeers {
     async fn call(&self, to: BrokerId, _: Bytes) -> Result<Bytes, Refusal> {
         Err(Refusal::new(
             millrace_model::ErrorCode::NotController,
-            format!("this broker is alone, and does not know broker {to}"),
+            format!("this broker is standalone and does not know broker {to}"),
         ))
     }
 }

@@ -38,7 +38,10 @@ impl Core {
         match self.voter_step_for(now, change) {
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
             Ok(VoterStep::Change(change)) => {
-                tracing::info!(?change, "changing the metadata quorum membership, as asked");
+                tracing::info!(
+                    ?change,
+                    "changing the metadata quorum membership on request"
+                );
                 self.propose_change(pending, change);
             }
             Ok(VoterStep::HandOver(to)) => {

@@ -40,7 +40,7 @@ impl GroupAnswers {
     /// If the ticket is already in use, which is a bug in the caller.
     pub(crate) fn open(&mut self, ticket: Ticket, group: &str) {
         let before = self.open.insert(ticket, group.to_owned());
-        assert!(before.is_none(), "a ticket names one request");
+        assert!(before.is_none(), "each ticket belongs to one request");
     }
 
     /// Withdraws a request and returns its group.

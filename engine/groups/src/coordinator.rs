@@ -148,7 +148,7 @@ impl Coordinator {
         assert_eq!(
             self.phase,
             Phase::Serving,
-            "inputs come after the log is loaded, and none after a failed write"
+            "inputs must arrive after the log is loaded, and never after a failed write"
         );
         match input {
             Input::Request {

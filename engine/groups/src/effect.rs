@@ -11,7 +11,7 @@ use crate::{Client, Request, Response, TopicsImage};
 #[derive(Clone, Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "one input lives at a time, and nearly all are requests"
+    reason = "only one input exists at a time, and nearly all are requests"
 )]
 pub enum Input {
     /// A client request.

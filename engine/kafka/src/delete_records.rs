@@ -40,7 +40,7 @@ pub(super) async fn delete_records(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|asked| {
-            let answer = answers.next().expect("one answer a partition");
+            let answer = answers.next().expect("there is one result per partition");
             let (code, low_watermark) = match answer {
                 Ok(start) => (ErrorCode::None, signed(start.offset)),
                 Err(refusal) => (refusal.code, -1),
@@ -72,7 +72,7 @@ fn before(offset: i64) -> Result<Option<Offset>, Refusal> {
         (_, Ok(offset)) => Ok(Some(Offset(offset))),
         _ => Err(Refusal::new(
             ErrorCode::OffsetOutOfRange,
-            "a negative offset",
+            "the offset is negative",
         )),
     }
 }

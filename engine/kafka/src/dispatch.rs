@@ -92,7 +92,7 @@ pub(super) fn encode(version: i16, correlation_id: i32, response: &Response) -> 
     encode_response(version, correlation_id, response)
         .inspect_err(|error| {
             let api = response.api().name();
-            millrace_log::error!(api, version, %error, "a response cannot be encoded");
+            millrace_log::error!(api, version, %error, "cannot encode a response");
         })
         .ok()
 }

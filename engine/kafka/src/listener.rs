@@ -171,7 +171,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
         .permit(wanted, buffers)
     else {
         metrics.count(Counter::KafkaConnectionsRefused);
-        millrace_log::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
+        millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds the connection limit");
         return;
     };
     let account = shard.quotas().of_address(socket.peer().ip());
@@ -179,7 +179,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
         let owed = account.owed();
         if !owed.is_zero() {
             metrics.count(Counter::KafkaConnectionsRefused);
-            millrace_log::debug!(peer = %socket.peer(), "a Kafka connection over connection_creation_rate is closed");
+            millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds connection_creation_rate");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.
                 sleep(owed.min(LONGEST_REFUSAL)).await;
@@ -192,7 +192,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     if let Some(len) = permit.buffers.as_ref().and_then(|share| share.len)
         && let Err(error) = socket.limit_buffers(len)
     {
-        millrace_log::debug!(%error, "the buffers of a Kafka connection are not limited");
+        millrace_log::debug!(%error, "cannot limit the socket buffers of a Kafka connection");
     }
     metrics.count(Counter::KafkaConnectionsOpened);
     begin(shard, socket, Handoff::new(permit));
@@ -205,7 +205,9 @@ pub(crate) fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
             shard.metrics().count(Counter::KafkaConnectionsMoved);
             begin(shard, socket.with_tls(moving.tls), moving.handoff);
         }
-        Err(error) => millrace_log::debug!(%error, "a Kafka connection ended while it moved"),
+        Err(error) => {
+            millrace_log::debug!(%error, "a Kafka connection ended while it was moving to another shard")
+        }
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) async fn list(
     let found = records::find_offsets(shard, &context.caller(), isolation, questions).await;
     let mut answers = found.into_iter();
     let mut partition = |asked: &ListOffsetsPartition| {
-        let answer = answers.next().expect("one answer a partition");
+        let answer = answers.next().expect("there is one result per partition");
         let (error_code, found) = match answer {
             // No record is tiered.
             Ok(_) if asked.timestamp == LATEST_TIERED => (ErrorCode::None, None),
@@ -173,7 +173,7 @@ pub(super) async fn for_leader_epoch(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|asked| {
-            let answer = answers.next().expect("one answer a partition");
+            let answer = answers.next().expect("there is one result per partition");
             let (code, found) = match answer {
                 Ok(found) => (ErrorCode::None, found),
                 Err(refusal) => (refusal.code, None),

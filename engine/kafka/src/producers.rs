@@ -88,7 +88,7 @@ pub(super) async fn describe(
     for topic in request.topics {
         pace.steps(topic.partition_indexes.len()).await;
         let partitions = topic.partition_indexes.iter().map(|&partition_index| {
-            match answers.next().expect("one answer a partition") {
+            match answers.next().expect("there is one result per partition") {
                 Ok(producers) => DescribeProducersPartitionResponse {
                     partition_index,
                     active_producers: producers.into_iter().map(state).collect(),

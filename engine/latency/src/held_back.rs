@@ -55,14 +55,14 @@ impl HeldBackEntry {
 impl fmt::Display for HeldBackDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.partitions.is_empty() {
-            return writeln!(f, "no reader waits for the end of a transaction");
+            return writeln!(f, "no consumer is blocked by an open transaction");
         }
         for entry in &self.partitions {
             writeln!(f, "{entry}")?;
         }
         match self.total.saturating_sub(self.partitions.len() as u64) {
             0 => Ok(()),
-            more => writeln!(f, "and {more} partitions more"),
+            more => writeln!(f, "and {more} more partitions"),
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn a_line_says_who_holds_a_partition_back_and_since_when() {
         let mut document = HeldBackDocument::default();
-        assert!(document.to_string().starts_with("no reader waits"));
+        assert!(document.to_string().starts_with("no consumer is blocked"));
         document.total = 2;
         document.partitions.push(HeldBackEntry {
             topic: "orders".to_owned(),
@@ -108,7 +108,7 @@ mod tests {
             is_late: true,
         });
         let expected = "orders-7: 4 offsets wait for a transaction of producer 4000 (epoch 3), open since 2024-02-29 12:34 UTC, \
-                        which is too long\nand 1 partitions more\n";
+                        which is too long\nand 1 more partitions\n";
         assert_eq!(document.to_string(), expected);
     }
 }

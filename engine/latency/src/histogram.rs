@@ -41,7 +41,7 @@ impl Latency {
 
     fn new(digits: u8) -> Self {
         let histogram = Histogram::new_with_bounds(SHORTEST_NANOS, LONGEST_NANOS, digits)
-            .expect("the bounds are constants that a histogram can have");
+            .expect("the histogram bounds are valid constants");
         Self {
             histogram,
             sum_nanos: 0,

@@ -72,7 +72,10 @@ fn read_point(name: &str, point: &[u8]) -> Result<Option<ClientMetric>, NoMetric
     while let Some((field, content)) = fields.next()? {
         match (field, content) {
             (4, Content::Eight(bits)) => value = Some(f64::from_bits(bits)),
-            #[allow(clippy::cast_precision_loss, reason = "a number of a client's own")]
+            #[allow(
+                clippy::cast_precision_loss,
+                reason = "client-reported values need not be exact"
+            )]
             (6, Content::Eight(bits)) => value = Some(bits.cast_signed() as f64),
             (7, Content::Bytes(attribute)) if attributes.len() < MAX_ATTRIBUTES => {
                 attributes.push(read_attribute(attribute)?);
@@ -122,7 +125,7 @@ fn for_each(
     way: &[u64],
     visit: &mut dyn FnMut(&[u8]) -> Result<(), NoMetrics>,
 ) -> Result<(), NoMetrics> {
-    let (first, rest) = way.split_first().expect("a way has a field");
+    let (first, rest) = way.split_first().expect("the field path is not empty");
     let mut fields = Fields(message);
     while let Some((field, content)) = fields.next()? {
         if let (true, Content::Bytes(inner)) = (field == *first, content) {

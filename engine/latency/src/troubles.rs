@@ -63,7 +63,7 @@ impl fmt::Display for TroublesDocument {
         }
         match self.total.saturating_sub(self.troubles.len() as u64) {
             0 => Ok(()),
-            more => writeln!(f, "and {more} partitions more: /troubles names them"),
+            more => writeln!(f, "and {more} more partitions: /troubles lists them"),
         }
     }
 }
@@ -101,7 +101,7 @@ mod tests {
             message: "no\nspace".to_owned(),
         });
         let expected = "ready\norders-7: disk full since 2024-02-29 12:34 UTC: no\\nspace\n\
-                        and 2 partitions more: /troubles names them\n";
+                        and 2 more partitions: /troubles lists them\n";
         assert_eq!(document.to_string(), expected);
         document.not_ready = Some("the broker is shutting down".to_owned());
         document

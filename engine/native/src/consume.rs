@@ -71,7 +71,7 @@ const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
 /// Returns the read options for a kind of consume stream.
 fn reading(kind: StreamKind) -> ConsumeOptions {
     let found = KINDS.into_iter().find(|(of, ..)| *of == kind);
-    let (_, source, isolation) = found.expect("it is a consume stream");
+    let (_, source, isolation) = found.expect("the stream is a consume stream");
     ConsumeOptions { source, isolation }
 }
 

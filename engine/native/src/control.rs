@@ -277,7 +277,7 @@ async fn find_offset(
 
 /// Returns the result of a single query.
 fn only<T>(mut answers: Vec<Result<T, Refusal>>) -> Result<T, Refusal> {
-    answers.pop().expect("one answer a question")
+    answers.pop().expect("there is one result per query")
 }
 
 fn told_partition(log: LogId, status: &PartitionStatus) -> PartitionState {

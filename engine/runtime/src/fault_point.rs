@@ -5,7 +5,11 @@
 /// other runtimes this does nothing.
 #[cfg_attr(
     not(feature = "simulated"),
-    allow(unused_variables, clippy::unused_async, reason = "it is nothing then")
+    allow(
+        unused_variables,
+        clippy::unused_async,
+        reason = "the function is a no-op without the simulator"
+    )
 )]
 pub async fn fault_point(name: &'static str) {
     #[cfg(feature = "simulated")]

@@ -164,7 +164,7 @@ pub fn read<M: AsMut<[u8]> + 'static>(
     async move {
         let (read, memory) = waiting.outcome().await;
         let memory = memory.and_then(|memory| memory.downcast::<(M, Handle)>().ok());
-        let (memory, _) = *memory.expect("the runtime gives back what it had");
+        let (memory, _) = *memory.expect("the runtime returns the buffer that it was given");
         (read, memory)
     }
 }

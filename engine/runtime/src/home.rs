@@ -37,7 +37,7 @@ pub(crate) struct Home {
 }
 
 /// The backend that executes operations.
-#[allow(clippy::large_enum_variant, reason = "a shard has one")]
+#[allow(clippy::large_enum_variant, reason = "each shard has only one")]
 pub(crate) enum Backend {
     Uring(Ring),
     Portable(Epoll),
@@ -74,7 +74,7 @@ pub(crate) fn current() -> Rc<Home> {
             return Rc::clone(home);
         }
         let home = Home::new(|bell| Ok(Backend::Uring(Ring::new(bell)?)));
-        let home = Rc::new(home.expect("the kernel has a ring for each executor"));
+        let home = Rc::new(home.expect("the kernel provides an io_uring for each executor"));
         *current = Some(Current(Rc::clone(&home)));
         uring::start_driver(&home);
         home
@@ -168,7 +168,7 @@ impl Home {
                 }
             }
             #[cfg(feature = "simulated")]
-            Backend::Simulated(_) => unreachable!("no readiness is ever awaited there"),
+            Backend::Simulated(_) => unreachable!("a simulated shard never waits for readiness"),
         }
     }
 

@@ -170,7 +170,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         let _ = tell.send(outcome.map_err(|_| "a blocking task panicked"));
     }));
     let outcome = across(told).await;
-    match outcome.expect("what was given to the threads is done") {
+    match outcome.expect("the thread pool completes all submitted work") {
         Ok(outcome) => outcome,
         // Panic again on the shard, because a shard's panic terminates the process.
         Err(panicked) => panic!("{panicked}"),

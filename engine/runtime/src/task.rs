@@ -44,7 +44,7 @@ impl Class {
 
 /// A spawned task. It resolves to the task's output, and dropping it cancels the task.
 #[derive(Debug)]
-#[must_use = "a task ends when this is dropped; `detach` lets it go on"]
+#[must_use = "dropping this cancels the task; call `detach` to keep it running"]
 pub struct Task<T>(Kind<T>);
 
 #[derive(Debug)]

@@ -71,7 +71,7 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another_one() {
 }
 
 #[test]
-#[should_panic(expected = "tasks run in circles")]
+#[should_panic(expected = "livelock: ")]
 fn a_loop_that_lets_no_time_pass_is_found() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
@@ -85,7 +85,7 @@ fn a_loop_that_lets_no_time_pass_is_found() {
 }
 
 #[test]
-#[should_panic(expected = "a loop waits for time to go on")]
+#[should_panic(expected = "a busy loop is waiting for the clock")]
 fn a_loop_that_watches_the_clock_is_found() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
@@ -229,7 +229,7 @@ async fn sleep_for(time: Duration) {
 }
 
 #[test]
-#[should_panic(expected = "another thread has woken a simulated task")]
+#[should_panic(expected = "another thread woke a simulated task")]
 fn a_thread_that_meddles_is_noticed() {
     let world = World::new(1);
     let (to, from) = flume::bounded::<()>(1);

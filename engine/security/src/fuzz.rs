@@ -29,7 +29,8 @@ pub fn login(data: &[u8]) {
         steady_ms: 0,
         unix_ms: 0,
     };
-    let settings = SaslSettings::new(Mechanism::ALL.to_vec(), 0).expect("there are some");
+    let settings =
+        SaslSettings::new(Mechanism::ALL.to_vec(), 0).expect("the mechanism list is not empty");
     let secret = Secret::default();
     let tokens = verifier(KEYS);
     let by = Verifiers {

@@ -42,7 +42,7 @@ struct Waiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetError {
     /// The request exceeds the whole budget and can never be granted.
-    #[error("{bytes} bytes are over the shard's memory budget of {limit}")]
+    #[error("{bytes} bytes exceed the shard's memory budget of {limit}")]
     TooLarge {
         /// The requested size in bytes.
         bytes: usize,
@@ -50,7 +50,7 @@ pub enum BudgetError {
         limit: usize,
     },
     /// The wait queue is full. A retry may succeed.
-    #[error("{0} streams wait for memory already")]
+    #[error("{0} streams are already waiting for memory")]
     TooManyWaiters(usize),
 }
 
@@ -148,7 +148,7 @@ impl MemoryBudget {
         state.used = state
             .used
             .checked_sub(bytes)
-            .expect("a permit returns what it took");
+            .expect("a permit releases only what it acquired");
         let wake = state.head_waker();
         drop(state);
         wake_up(wake);
@@ -186,7 +186,7 @@ impl State {
             .front()
             .is_some_and(|head| head.ticket == ticket && head.bytes <= free);
         if first {
-            let head = self.queue.pop_front().expect("the queue has a first");
+            let head = self.queue.pop_front().expect("the queue is not empty");
             self.used += head.bytes;
         } else if let Some(own) = self.queue.iter_mut().find(|waiter| waiter.ticket == ticket) {
             own.waker = Some(context.waker().clone());
@@ -243,7 +243,7 @@ impl Drop for Acquire<'_> {
 
 /// Bytes acquired from a budget. Dropping the permit releases them.
 #[derive(Debug)]
-#[must_use = "dropping a permit gives its bytes back"]
+#[must_use = "dropping a permit releases its bytes"]
 pub struct Permit {
     budget: MemoryBudget,
     bytes: usize,
@@ -262,7 +262,7 @@ impl Permit {
     pub fn absorb(&mut self, mut other: Self) {
         debug_assert!(
             Rc::ptr_eq(&self.budget.state, &other.budget.state),
-            "permits are of one budget"
+            "both permits must belong to the same budget"
         );
         self.bytes += std::mem::take(&mut other.bytes);
     }

@@ -83,7 +83,7 @@ fn strike_one(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
         return Ok(());
     };
     fault.count -= 1;
-    let refusal = Refusal::new(fault.error, "a test has asked for this error");
+    let refusal = Refusal::new(fault.error, "this error was injected by a test");
     all.retain(|fault| fault.count > 0);
     ANY.store(!all.is_empty(), Ordering::Relaxed);
     Err(refusal)

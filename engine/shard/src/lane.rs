@@ -89,12 +89,12 @@ impl<T> Lane<T> {
         let at = place
             .0
             .checked_sub(self.front.get())
-            .expect("a place is settled once");
+            .expect("a slot is completed only once");
         let at = usize::try_from(at).expect("a lane is short");
         let first = {
             let mut entries = self.entries.borrow_mut();
             let entry = &mut entries[at];
-            assert!(entry.is_none(), "a place is settled once");
+            assert!(entry.is_none(), "a slot is completed only once");
             *entry = Some(answer);
             at == 0
         };

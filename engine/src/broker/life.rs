@@ -256,7 +256,7 @@ fn open_to_clients(
         .map(|listener| TcpAcceptor::new(listener, shard.spinner()))
     {
         Some(Ok(acceptor)) => kafka::serve(shard, acceptor),
-        Some(Err(error)) => tracing::error!(%error, "Kafka clients cannot be served"),
+        Some(Err(error)) => tracing::error!(%error, "cannot serve Kafka clients"),
         None => {}
     }
     if let Some(listener) = sockets.http {
@@ -333,9 +333,9 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     endpoint
         .shut_down("the broker is shutting down", FAREWELL)
         .await;
-    tracing::debug!(shard = %shard.id(), "no client is served any more");
+    tracing::debug!(shard = %shard.id(), "stopped serving clients");
     let unwritten = shard.flush().await;
-    tracing::debug!(shard = %shard.id(), unwritten, "logs are closed");
+    tracing::debug!(shard = %shard.id(), unwritten, "closed the logs");
     or(quiesce(), sleep(QUIESCENCE)).await;
     unwritten
 }

@@ -101,7 +101,7 @@ fn units(layout: Layout) -> Option<(Class, u32)> {
     };
     let is_ours = layout.align() == ALIGN && (ALIGN..=Class::Large.chunk()).contains(&size);
     let units = || u32::try_from(size.div_ceil(class.unit()));
-    is_ours.then(|| (class, units().expect("a chunk has a hundred units or so")))
+    is_ours.then(|| (class, units().expect("a chunk has about a hundred units")))
 }
 
 impl Chunks {
@@ -136,7 +136,7 @@ impl Chunks {
     fn give_back(&mut self, buffer: *mut u8, count: u32) {
         let address = buffer.expose_provenance();
         let (unit, len) = (self.class.unit(), self.class.chunk());
-        let at = u32::try_from(address % len / unit).expect("a chunk has a hundred units or so");
+        let at = u32::try_from(address % len / unit).expect("a chunk has about a hundred units");
         if self
             .occupancy
             .give_back(address & !(len - 1), at, count)

@@ -241,7 +241,7 @@ impl Shares {
         self.grow_from = Some(now + CAUTION);
         let left = |bytes: u64| {
             let part = u128::from(bytes) * u128::from(self.allowed) / u128::from(held);
-            u64::try_from(part).expect("it is a part of it") / STEP * STEP
+            u64::try_from(part).expect("a share does not exceed the total") / STEP * STEP
         };
         let shards = self.shards.iter_mut().enumerate();
         let with_some = shards.filter(|(_, share)| share.bytes > 0);

@@ -226,7 +226,7 @@ async fn each_route_has_its_answer() {
     assert_eq!(timeline["records"], json!([10]));
     let change = |name: &str| {
         json!({
-            "at_ms": "*", "user": null, "address": "*", "text": "a topic is created", "resource": "topic",
+            "at_ms": "*", "user": null, "address": "*", "text": "topic created", "resource": "topic",
             "operation": "Create", "name": name, "broker": 0
         })
     };

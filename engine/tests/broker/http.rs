@@ -119,7 +119,7 @@ fn the_list_of_pages_leads_to_all_others() {
     for page in pages {
         assert!(get(&rig, page).starts_with("HTTP/1.1 200"), "{page}");
     }
-    assert!(get(&rig, "/else").contains("/ lists the pages"));
+    assert!(get(&rig, "/else").contains("/ lists the available pages"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -34,7 +34,10 @@ impl TransactionAnswers {
     /// # Panics
     /// If the ticket is already in use, which is a bug in the caller.
     pub(crate) fn open(&mut self, ticket: Ticket) {
-        assert!(self.open.insert(ticket), "a ticket names one request");
+        assert!(
+            self.open.insert(ticket),
+            "each ticket belongs to one request"
+        );
     }
 
     /// Withdraws a request.

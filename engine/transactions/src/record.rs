@@ -143,7 +143,7 @@ impl TransactionValue {
             value.string(topic);
             value.count(partitions.len());
             for partition in partitions {
-                value.i32(i32::try_from(*partition).expect("partitions are counted in 31 bits"));
+                value.i32(i32::try_from(*partition).expect("a partition number fits in 31 bits"));
             }
             value.end();
         }

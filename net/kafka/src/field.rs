@@ -44,7 +44,7 @@ macro_rules! numbers {
                 w.put(&self.to_be_bytes());
                 Ok(())
             }
-            #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+            #[allow(clippy::cast_possible_truncation, reason = "any value is a valid sample")]
             fn sample(s: &mut Sampler<'_>) -> Self {
                 s.number() as Self
             }
@@ -66,7 +66,7 @@ impl Field for f64 {
         Ok(())
     }
     /// Never generates NaN.
-    #[allow(clippy::cast_precision_loss, reason = "any number will do")]
+    #[allow(clippy::cast_precision_loss, reason = "any value is a valid sample")]
     fn sample(s: &mut Sampler<'_>) -> Self {
         s.number() as Self / 4.0
     }

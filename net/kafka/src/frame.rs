@@ -30,7 +30,7 @@ pub enum RequestError {
     #[error("no request header: {0}")]
     Header(DecodeError),
     /// The API is unknown.
-    #[error("an API of key {key} (version {version}) is not offered")]
+    #[error("API key {key} (version {version}) is not supported")]
     UnknownApi {
         /// Key of the API.
         key: i16,
@@ -41,7 +41,7 @@ pub enum RequestError {
     },
     /// The API is known but the version is not supported. An ApiVersions request still gets a
     /// response: version 0, with the error and the supported versions.
-    #[error("version {version} of {name} is not offered", name = api.name())]
+    #[error("version {version} of {name} is not supported", name = api.name())]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
@@ -150,7 +150,11 @@ fn write_request(
     request: &Request,
 ) -> Result<Writer, EncodeError> {
     let RequestHeader { api, version, .. } = *header;
-    assert_eq!(request.api(), api, "a request of the API in its header");
+    assert_eq!(
+        request.api(),
+        api,
+        "the request matches the API in its header"
+    );
     if !api.has_version(version) {
         return Err(EncodeError::Version(version));
     }
@@ -214,7 +218,7 @@ fn write_response(
 }
 
 fn one_piece(mut pieces: Vec<Bytes>) -> Result<Bytes, EncodeError> {
-    debug_assert_eq!(pieces.len(), 1, "all was copied into one piece");
+    debug_assert_eq!(pieces.len(), 1, "the frame was copied into one buffer");
     Ok(pieces.pop().unwrap_or_default())
 }
 

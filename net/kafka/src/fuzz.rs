@@ -98,28 +98,32 @@ fn split_choice(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
 }
 
 fn resend_request(header: &RequestHeader, request: &Request) {
-    let frame = encode_request_contiguous(header, request).expect("its version can express it");
-    let pieces = encode_request(header, request).expect("its version can express it");
+    let frame =
+        encode_request_contiguous(header, request).expect("the message is valid in its version");
+    let pieces = encode_request(header, request).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
     let (header_again, again) =
-        decode_request(without_len(frame)).expect("what was encoded can be decoded");
+        decode_request(without_len(frame)).expect("an encoded message can be decoded");
     assert_eq!(header_again, *header);
     assert!(is_same(&again, request), "{again:?} after {request:?}");
     // Comparing the bytes also covers fields that `Debug` hides.
-    let sent_again = encode_request(&header_again, &again).expect("it was sent so before");
+    let sent_again =
+        encode_request(&header_again, &again).expect("the message was encoded successfully before");
     assert_eq!(sent_again.concat(), pieces.concat(), "{request:?}");
 }
 
 fn resend_response(version: i16, id: i32, response: &Response) {
-    let frame =
-        encode_response_contiguous(version, id, response).expect("its version can express it");
-    let pieces = encode_response(version, id, response).expect("its version can express it");
+    let frame = encode_response_contiguous(version, id, response)
+        .expect("the message is valid in its version");
+    let pieces =
+        encode_response(version, id, response).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
     let again = decode_response(response.api(), version, without_len(frame));
-    let (id_again, again) = again.expect("what was encoded can be decoded");
+    let (id_again, again) = again.expect("an encoded message can be decoded");
     assert_eq!(id_again, id);
     assert!(is_same(&again, response), "{again:?} after {response:?}");
-    let sent_again = encode_response(version, id, &again).expect("it was sent so before");
+    let sent_again =
+        encode_response(version, id, &again).expect("the message was encoded successfully before");
     assert_eq!(sent_again.concat(), pieces.concat(), "{response:?}");
 }
 
@@ -132,7 +136,7 @@ fn is_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) -> bool {
 fn without_len(mut frame: Bytes) -> Bytes {
     let len: [u8; FRAME_LEN_LEN] = frame.split_to(FRAME_LEN_LEN)[..]
         .try_into()
-        .expect("a frame has its length in front");
+        .expect("a frame starts with its length");
     assert_eq!(u32::from_be_bytes(len) as usize, frame.len());
     frame
 }

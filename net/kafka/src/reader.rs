@@ -41,7 +41,7 @@ pub struct DecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The frame ends inside a field.
-    #[error("{needed} bytes are needed, {left} are left")]
+    #[error("expected {needed} bytes, but only {left} remain")]
     Truncated {
         /// The minimum length of the field.
         needed: usize,
@@ -73,7 +73,7 @@ pub enum Fault {
     #[error("{0} tagged fields are over the limit of {limit}", limit = MAX_TAGGED_FIELDS)]
     TooManyTaggedFields(usize),
     /// A tagged field's length differs from its declared length.
-    #[error("a tagged field said to have {said} bytes has {found}")]
+    #[error("a tagged field declares {said} bytes but has {found}")]
     TaggedFieldLength {
         /// The declared length.
         said: usize,
@@ -138,7 +138,7 @@ impl Reader {
         self.need(N)?;
         let array = *self.bytes[self.at..]
             .first_chunk()
-            .expect("as many bytes are left");
+            .expect("enough bytes remain");
         self.at += N;
         Ok(array)
     }

@@ -16,7 +16,7 @@ pub enum EncodeError {
     #[error("version {0} is not supported")]
     Version(i16),
     /// A field has a non-default value, but the version lacks the field and it may not be omitted.
-    #[error("{field} is not its default, and version {version} does not have it")]
+    #[error("{field} has a non-default value, but version {version} does not have this field")]
     Absent {
         /// The field.
         field: &'static str,
@@ -24,7 +24,7 @@ pub enum EncodeError {
         version: i16,
     },
     /// A field is null but not nullable in this version.
-    #[error("{field} is null, which version {version} does not have")]
+    #[error("{field} is null, which version {version} does not allow")]
     Null {
         /// The field.
         field: &'static str,
@@ -103,7 +103,8 @@ impl Writer {
             _ if self.flexible => return self.put_len(len),
             None => self.put(&(-1i16).to_be_bytes()),
             Some(len) => {
-                let len = i16::try_from(len).expect("the limit of a string fits");
+                let len =
+                    i16::try_from(len).expect("the maximum string length fits the length field");
                 self.put(&len.to_be_bytes());
             }
         }

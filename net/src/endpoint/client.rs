@@ -50,6 +50,6 @@ pub fn outgoing_endpoint(bind: SocketAddr, runtime: ShardRuntime) -> io::Result<
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(millrace_wire::MAX_DATAGRAM_LEN)
-        .expect("a payload above QUIC's least of 1,200 bytes is a legal size");
+        .expect("the payload size is above QUIC's minimum of 1,200 bytes");
     Endpoint::new(config, None, socket, Arc::new(runtime))
 }

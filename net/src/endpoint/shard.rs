@@ -230,7 +230,7 @@ fn endpoint_config(options: &EndpointOptions) -> EndpointConfig {
     config
         .cid_generator(move || Box::new(ShardCidGenerator::new(shard, shards)))
         .max_udp_payload_size(millrace_wire::MAX_DATAGRAM_LEN)
-        .expect("a payload above QUIC's least of 1,200 bytes is a legal size");
+        .expect("the payload size is above QUIC's minimum of 1,200 bytes");
     config
 }
 
@@ -319,7 +319,7 @@ impl Shared {
     fn turn_away(&self, connection: &quinn::Connection) {
         let code = millrace_wire::reset_code(ErrorCode::ThrottlingQuotaExceeded);
         let limit = self.limits.get().connections;
-        let reason = format!("this shard serves its limit of {limit} connections");
+        let reason = format!("this shard has reached its limit of {limit} connections");
         connection.close(VarInt::from_u32(code), reason.as_bytes());
     }
 }
@@ -336,7 +336,7 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
                 add(&shared.counters.retried, 1);
                 incoming
                     .retry()
-                    .expect("an address that is not proved may be asked to be");
+                    .expect("an unvalidated address can be sent a retry packet");
             }
             verdict => {
                 // Count the handshake now, because the next attempt is checked before the task

@@ -181,7 +181,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         let from = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
         let stream = match HyperStream::new(stream, self.limits.idle_timeout) {
             Ok(stream) => stream,
-            Err(error) => return tracing::debug!(%error, "an HTTP connection ended at once"),
+            Err(error) => return tracing::debug!(%error, "an HTTP connection ended immediately"),
         };
         let lifetime = async {
             sleep(self.limits.lifetime).await;
@@ -283,7 +283,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         match collected.or(too_late).await {
             Some(Ok(collected)) => Ok(collected.to_bytes()),
             Some(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
-            Some(Err(_)) => Err(self.refuse(StatusCode::BAD_REQUEST, "the body is cut off")),
+            Some(Err(_)) => Err(self.refuse(StatusCode::BAD_REQUEST, "the body is truncated")),
             None => {
                 let message = "the body did not arrive in time";
                 Err(self.refuse(StatusCode::REQUEST_TIMEOUT, message))

@@ -26,7 +26,10 @@ impl<T> ThreadBound<T> {
 
     #[inline]
     fn assert_owner(&self) {
-        assert!(self.owner == place(), "a part of a shard left its thread");
+        assert!(
+            self.owner == place(),
+            "a shard-local value was used on another thread"
+        );
     }
 }
 
@@ -54,7 +57,7 @@ impl<T> Drop for ThreadBound<T> {
             // SAFETY: this is the wrapper's drop, so the value is never used again.
             unsafe { ManuallyDrop::drop(&mut self.value) }
         } else {
-            tracing::error!("a part of a shard was dropped on another thread: leaked");
+            tracing::error!("leaked a shard-local value that was dropped on another thread");
         }
     }
 }

@@ -48,7 +48,7 @@ pub fn initial_cid_for(shard: ShardId, shards: ShardCount) -> ConnectionId {
     let mut bytes = [0; CID_LEN];
     SystemRandom::new()
         .fill(&mut bytes)
-        .expect("the system gives random bytes");
+        .expect("the system provides random bytes");
     bytes[0] = byte_for(shard, shards, bytes[0]);
     ConnectionId::new(&bytes)
 }
@@ -64,7 +64,7 @@ pub fn initial_cid_for_first_shard() -> ConnectionId {
     let mut bytes = [0; CID_LEN + 1];
     SystemRandom::new()
         .fill(&mut bytes[1..])
-        .expect("the system gives random bytes");
+        .expect("the system provides random bytes");
     ConnectionId::new(&bytes)
 }
 

@@ -70,7 +70,7 @@ impl Forwarding {
         u8::try_from(self.outgoing.len())
             .ok()
             .and_then(ShardCount::new)
-            .expect("made for 1 to 255 shards")
+            .expect("the shard count must be from 1 to 255")
     }
 
     /// Starts receiving forwarded datagrams on the current shard, and returns the route for its

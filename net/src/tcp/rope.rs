@@ -45,10 +45,16 @@ impl Rope {
 
     /// Removes `written` bytes from the front.
     pub(super) fn advance(&mut self, mut written: usize) {
-        assert!(written <= self.len, "no more is written than there was");
+        assert!(
+            written <= self.len,
+            "the bytes written do not exceed the bytes buffered"
+        );
         self.len -= written;
         while written > 0 {
-            let first = self.chunks.front_mut().expect("the length counts chunks");
+            let first = self
+                .chunks
+                .front_mut()
+                .expect("the length is the sum of the chunks");
             if written < first.len() {
                 first.advance(written);
                 return;

@@ -181,7 +181,9 @@ impl TcpSocket {
         match &self.0 {
             Carrier::System(stream) => {
                 let len = libc::c_int::try_from(len).unwrap_or(libc::c_int::MAX);
-                let size = size_of_val(&len).try_into().expect("an int is short");
+                let size = size_of_val(&len)
+                    .try_into()
+                    .expect("the size of an int fits");
                 let (value, fd) = ((&raw const len).cast(), stream.as_raw_fd());
                 // SAFETY: the option's value is an int, which lives until the call returns.
                 let set = unsafe {

@@ -90,7 +90,7 @@ impl ServerIdentity {
     pub fn check_time(&self) -> Result<(), TlsError> {
         let shown = self.shown.now();
         let certificate = shown.key.end_entity_cert();
-        let certificate = certificate.expect("what is shown has a certificate");
+        let certificate = certificate.expect("the served identity has a certificate");
         check_time(&shown.certificate, certificate, UnixTime::now())
     }
 

@@ -96,7 +96,7 @@ pub enum TlsError {
     },
     /// The certificate was not issued for this broker.
     #[error(
-        "{path} is not the certificate of {expected}, but of {found}; make one with `millctl certs`",
+        "{path} is the certificate of {found}, not of {expected}; create the right one with `millctl certs`",
         path = path.display()
     )]
     Another {
@@ -109,7 +109,7 @@ pub enum TlsError {
     },
     /// The other brokers would reject the certificate.
     #[error(
-        "{path} would be refused by the other brokers, which trust {authority}: {source}; make one with `millctl certs`",
+        "{path} would be refused by the other brokers, which trust {authority}: {source}; create a new certificate with `millctl certs`",
         path = path.display(), authority = authority.display()
     )]
     Refused {
@@ -121,6 +121,6 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// The certificate could not be generated.
-    #[error("no certificate could be made: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Generate(#[from] rcgen::Error),
 }

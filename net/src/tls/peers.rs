@@ -261,7 +261,7 @@ fn check_trusted(
 
 fn server_name(name: PeerName) -> ServerName<'static> {
     let name = ServerName::try_from(name.to_string());
-    name.expect("a broker's name is a legal DNS name; a test says so for the longest")
+    name.expect("a broker's name is a valid DNS name; a test checks the longest one")
 }
 
 fn client_config(

@@ -83,7 +83,7 @@ impl ChunkQueue {
             let front = self
                 .chunks
                 .front_mut()
-                .expect("the length counts the chunks");
+                .expect("the length is the sum of the chunks");
             if front.len() > len {
                 each(front.split_to(len));
                 return;

@@ -34,7 +34,7 @@ fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
     if let Ok(message) = M::from_archive(data) {
         let bytes = encode(StreamKind::Control, &message)
             .expect("a decoded message fits within the size limit");
-        let (_, again) = decode::<M>(&bytes).expect("what was encoded can be decoded");
+        let (_, again) = decode::<M>(&bytes).expect("an encoded message can be decoded");
         assert_eq!(again, message);
     }
 }

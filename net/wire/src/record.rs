@@ -35,7 +35,7 @@ macro_rules! records {
 
             fn put(&self, out: &mut BytesMut) {
                 let archive = to_archive(self).expect("a record is far below the limit");
-                assert_eq!(archive.len(), Self::LEN, "a record holds nothing by reference");
+                assert_eq!(archive.len(), Self::LEN, "a record contains no references");
                 out.put_slice(&archive);
             }
 

@@ -246,8 +246,8 @@ impl Cluster {
                 return refuse(
                     ErrorCode::InvalidReplicationFactor,
                     format!(
-                        "{} has {} replicas, and without broker {broker} there are {others} brokers to hold them: \
-                         add a broker first, or give the partition fewer replicas",
+                        "{} has {} replicas, but only {others} brokers would remain without broker \
+                         {broker}: add a broker first, or give the partition fewer replicas",
                         self.title(log),
                         partition.target().len()
                     ),

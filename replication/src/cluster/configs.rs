@@ -45,7 +45,8 @@ impl Cluster {
         let before = self.clone();
         match owner {
             ConfigOwner::Topic(id) => {
-                self.replace_overrides(id, merged).expect("it was found");
+                self.replace_overrides(id, merged)
+                    .expect("the entry was found earlier");
             }
             _ => {
                 Arc::make_mut(&mut self.configs).insert(owner, merged);
@@ -70,7 +71,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::PolicyViolation,
                 format!(
-                    "{MAX_NAMED_OWNERS} groups, subscriptions and brokers have settings, the limit"
+                    "at most {MAX_NAMED_OWNERS} groups, subscriptions and brokers may have settings"
                 ),
             );
         }
@@ -160,8 +161,9 @@ impl Cluster {
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!(
-                    "the cluster works at feature level {}, and these settings need {NAMED_SETTINGS}: once every broker runs this \
-                    version, `kafka-features upgrade --feature millrace.version={NAMED_SETTINGS}` allows them",
+                    "the cluster is at feature level {}, but these settings need {NAMED_SETTINGS}: once \
+                     every broker runs this version, run `kafka-features upgrade --feature \
+                     millrace.version={NAMED_SETTINGS}`",
                     self.feature_level
                 ),
             );
@@ -229,7 +231,7 @@ pub(super) fn check_owner(owner: &NamedOwner) -> Result<(), Refusal> {
     }
     refuse(
         ErrorCode::InvalidRequest,
-        format!("a name has 1 to {MAX_NAME_LEN} bytes"),
+        format!("a name must have 1 to {MAX_NAME_LEN} bytes"),
     )
 }
 

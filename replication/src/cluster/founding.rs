@@ -136,7 +136,9 @@ impl FoundingClaim {
     /// Decodes a claim, ignoring trailing fields that later versions may add.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; CLAIM_LEN]) -> Self {
-        let (founding, rest) = bytes.split_first_chunk().expect("a claim is longer");
+        let (founding, rest) = bytes
+            .split_first_chunk()
+            .expect("a claim is longer than its founding id");
         let founding = (rest[0] == 1).then_some(Founding(*founding));
         Self {
             founding,

@@ -20,7 +20,7 @@ impl Cluster {
             Some(id) if id == cluster => Ok(Applied::done(Vec::new())),
             Some(id) => refuse(
                 ErrorCode::InconsistentClusterId,
-                format!("the cluster is {id}"),
+                format!("the cluster already has the id {id}"),
             ),
             None => {
                 self.id = Some(cluster);
@@ -106,7 +106,7 @@ impl Cluster {
         if self.id != Some(*cluster) {
             return refuse(
                 ErrorCode::InconsistentClusterId,
-                format!("broker {id} belongs to cluster {cluster}, this is another"),
+                format!("broker {id} belongs to a different cluster, {cluster}"),
             );
         }
         let features = registration.features;
@@ -114,7 +114,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::UnsupportedVersion,
                 format!(
-                    "the cluster works at feature level {}, broker {id} at {} to {}",
+                    "the cluster is at feature level {}, but broker {id} supports {} to {}",
                     self.feature_level, features.least, features.most
                 ),
             );
@@ -126,7 +126,7 @@ impl Cluster {
         if is_too_long || registration.endpoints.len() > MAX_ENDPOINTS || id.0 > i32::MAX as u32 {
             return refuse(
                 ErrorCode::InvalidRequest,
-                format!("broker {id} registers with an invalid ID, rack or endpoint list"),
+                format!("broker {id} tried to register with an invalid ID, rack or endpoint list"),
             );
         }
         match self.broker(*id) {
@@ -136,12 +136,14 @@ impl Cluster {
             {
                 refuse(
                     ErrorCode::DuplicateBrokerRegistration,
-                    format!("another process is broker {id}; it is fenced when it is silent"),
+                    format!(
+                        "another process is running as broker {id}; it is fenced when its heartbeats stop"
+                    ),
                 )
             }
             None if self.brokers.len() >= MAX_BROKERS => refuse(
                 ErrorCode::InvalidRequest,
-                format!("there are {MAX_BROKERS} brokers, the limit"),
+                format!("the cluster has reached its limit of {MAX_BROKERS} brokers"),
             ),
             _ => Ok(()),
         }
@@ -309,7 +311,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::FeatureUpdateFailed,
                 format!(
-                    "broker {} works at feature levels {} to {}",
+                    "broker {} supports feature levels {} to {}",
                     broker.id, broker.features.least, broker.features.most
                 ),
             );
@@ -317,7 +319,10 @@ impl Cluster {
         match level < self.feature_level {
             true => refuse(
                 ErrorCode::FeatureUpdateFailed,
-                format!("feature levels only grow, and it is {}", self.feature_level),
+                format!(
+                    "the feature level is {} and cannot be lowered",
+                    self.feature_level
+                ),
             ),
             false => Ok(()),
         }
@@ -330,7 +335,7 @@ impl Cluster {
 
     fn enter_state(&mut self, broker: BrokerId, state: BrokerState) -> Vec<Changed> {
         let known = Arc::make_mut(&mut self.brokers).get_mut(&broker);
-        let known = known.expect("its life was checked");
+        let known = known.expect("the broker epoch was checked");
         if known.state == state {
             return Vec::new();
         }

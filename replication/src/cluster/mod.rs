@@ -185,10 +185,16 @@ impl Cluster {
     /// # Panics
     /// If `index` is not greater than that of the previous command.
     pub fn apply(&mut self, index: Index, command: &Command) -> Result<Applied, Refusal> {
-        assert!(index > self.applied, "commands are applied in order, once");
+        assert!(
+            index > self.applied,
+            "commands must be applied once and in order"
+        );
         self.applied = index;
         if self.id.is_none() && !matches!(command, Command::Found { .. }) {
-            return refuse(ErrorCode::InvalidRequest, "the cluster is not founded");
+            return refuse(
+                ErrorCode::InvalidRequest,
+                "the cluster has not been created yet",
+            );
         }
         match command {
             Command::Found { cluster, level } => self.found(*cluster, *level),

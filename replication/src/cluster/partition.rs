@@ -22,7 +22,7 @@ pub struct ClusterTopic {
 
 impl ClusterTopic {
     pub(super) fn partition_count(&self) -> u32 {
-        u32::try_from(self.partitions.len()).expect("it is within the limit")
+        u32::try_from(self.partitions.len()).expect("the replica count is within the limit")
     }
 
     /// Returns each partition with its log ID.
@@ -81,13 +81,13 @@ pub struct Partition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionFault {
     /// The replica list is empty, too long or has a duplicate.
-    #[error("a partition has 1 to {MAX_REPLICAS} replicas, each once")]
+    #[error("a partition must have 1 to {MAX_REPLICAS} distinct replicas")]
     Replicas,
     /// A broker is in sync, eligible, or being added or removed, but is not a replica.
-    #[error("broker {0} is no replica")]
+    #[error("broker {0} is not a replica")]
     NoReplica(BrokerId),
     /// A broker appears twice in a list, or in two mutually exclusive lists.
-    #[error("broker {0} is there twice")]
+    #[error("broker {0} is listed twice")]
     Twice(BrokerId),
     /// The leader is not in sync.
     #[error("leader {0} is not in sync")]

@@ -122,13 +122,13 @@ pub enum PeerAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerCodecError {
     /// The magic is wrong.
-    #[error("these bytes are no request or answer of a controller")]
+    #[error("not a controller request or response")]
     Magic,
     /// A later version of Millrace sent the message.
-    #[error("a controller's message of version {0}, but this broker knows up to {VERSION}")]
+    #[error("controller message of version {0}, but this broker supports up to {VERSION}")]
     Version(u16),
     /// The archive fails validation.
-    #[error("a damaged message of a controller: {0}")]
+    #[error("damaged controller message: {0}")]
     Damaged(String),
 }
 

@@ -47,7 +47,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
-                    "{replication} replicas, with {} brokers to hold them",
+                    "cannot place {replication} replicas on {} available brokers",
                     loads.len()
                 ),
             );

@@ -225,7 +225,7 @@ impl Cluster {
             Some(other) if !internal => refuse(
                 ErrorCode::InvalidTopicException,
                 format!(
-                    "topic `{name}` collides with `{other}`: names that differ only in . and _ are one name in metrics"
+                    "topic `{name}` collides with `{other}`: names that differ only in . and _ have the same metric name"
                 ),
             ),
             _ => Ok(()),
@@ -244,7 +244,9 @@ impl Cluster {
         if total <= present {
             return refuse(
                 ErrorCode::InvalidPartitions,
-                format!("topic `{name}` has {present} partitions, which only grow"),
+                format!(
+                    "topic `{name}` has {present} partitions, and the count can only be increased"
+                ),
             );
         }
         let more = total - present;
@@ -254,7 +256,7 @@ impl Cluster {
                 return refuse(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
-                        "replicas of {} partitions for {more} new ones",
+                        "replicas are assigned for {} partitions, but {more} are being added",
                         chosen.len()
                     ),
                 );

@@ -33,7 +33,7 @@ impl Cluster {
             None => {
                 return refuse(
                     ErrorCode::NoReassignmentInProgress,
-                    format!("the replicas of {} are not changing", self.title(log)),
+                    format!("no reassignment of {} is in progress", self.title(log)),
                 );
             }
         };
@@ -43,7 +43,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
-                    "none of the replicas that would be left of {} is in sync",
+                    "none of the remaining replicas of {} would be in sync",
                     self.title(log)
                 ),
             );
@@ -70,7 +70,7 @@ impl Cluster {
         match added.into_iter().find(is_cordoned) {
             Some(broker) => refuse(
                 ErrorCode::InvalidReplicaAssignment,
-                format!("broker {broker} is cordoned: it gets no new replicas"),
+                format!("broker {broker} is cordoned and cannot be assigned new replicas"),
             ),
             None => Ok(()),
         }

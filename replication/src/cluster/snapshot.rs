@@ -84,11 +84,11 @@ struct TopicImage {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSnapshotError {
     /// The magic is wrong.
-    #[error("a snapshot of the cluster's metadata starts with MRCS")]
+    #[error("a cluster metadata snapshot must start with MRCS")]
     Magic,
     /// A later version of Millrace wrote the snapshot.
     #[error(
-        "cluster snapshot of version {0}, but this broker knows up to {VERSION}; run the version that wrote it or a later one"
+        "cluster snapshot of version {0}, but this broker supports up to {VERSION}; run the version that wrote it or a later one"
     )]
     Version(u16),
     /// The snapshot fails validation.
@@ -164,7 +164,7 @@ impl Cluster {
         };
         let NamedImage { named, rest: image } = rest;
         if image.next_producer_id < 0 {
-            return Err(damaged("a producer id below zero"));
+            return Err(damaged("a negative producer id"));
         }
         let mut state = Self {
             id: image.id,
@@ -213,7 +213,7 @@ impl Cluster {
             return Err(damaged("too many partitions, or a topic without any"));
         }
         if self.topic_named(&topic.name).is_some() || self.topic(topic.id).is_some() {
-            return Err(damaged(format!("topic {} is there twice", topic.id)));
+            return Err(damaged(format!("topic {} is listed twice", topic.id)));
         }
         self.insert_topic(ClusterTopic {
             name: topic.name.into(),

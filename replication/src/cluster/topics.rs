@@ -21,7 +21,7 @@ impl Cluster {
         next_producer_id: i64,
     ) -> Result<Applied, Refusal> {
         if !self.topics.is_empty() || self.next_producer_id != 0 {
-            return refuse(ErrorCode::InvalidRequest, "the cluster has topics already");
+            return refuse(ErrorCode::InvalidRequest, "the cluster already has topics");
         }
         if !self.is_active(broker) {
             return refuse(
@@ -42,7 +42,8 @@ impl Cluster {
                 leader_epoch: LeaderEpoch(epoch.0.saturating_add(1)),
                 ..Partition::default()
             });
-            let count = usize::try_from(topic.partitions).expect("it is within the limit");
+            let count =
+                usize::try_from(topic.partitions).expect("the partition count is within the limit");
             let partitions = vec![partition; count];
             changes.push(grown.add_topic(&topic.name, topic.id, &topic.overrides, partitions));
         }
@@ -81,7 +82,7 @@ impl Cluster {
             return refuse(
                 ErrorCode::InvalidPartitions,
                 format!(
-                    "topic `{}` has {before} partitions meanwhile, not {present}",
+                    "topic `{}` now has {before} partitions, not {present}",
                     topic.name
                 ),
             );
@@ -101,7 +102,8 @@ impl Cluster {
             };
             changes.push(Changed::partition(log, partition));
         }
-        self.add_partitions(id, partitions).expect("it was found");
+        self.add_partitions(id, partitions)
+            .expect("the topic was found earlier");
         Ok(Applied::done(changes))
     }
 
@@ -148,7 +150,7 @@ impl Cluster {
                 return refuse(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
-                        "{} replicas beside partitions of {replication}",
+                        "a new partition has {} replicas, but the existing ones have {replication}",
                         replicas.len()
                     ),
                 );
@@ -176,7 +178,9 @@ impl Cluster {
         if replicas.is_empty() || replicas.len() > MAX_REPLICAS || once(replicas).is_err() {
             return refuse(
                 ErrorCode::InvalidReplicaAssignment,
-                format!("a partition has 1 to {MAX_REPLICAS} replicas, each on another broker"),
+                format!(
+                    "a partition must have 1 to {MAX_REPLICAS} replicas, each on a different broker"
+                ),
             );
         }
         match replicas

@@ -315,9 +315,9 @@ impl View<'_> {
                     format!("broker {broker} is not registered"),
                 );
             }
-            _ if membership.voters.contains(&broker) => "votes already",
+            _ if membership.voters.contains(&broker) => "is already a voter",
             Some(known) if known.cordoned => "is being decommissioned",
-            Some(known) if known.state != BrokerState::Active => "does not serve",
+            Some(known) if known.state != BrokerState::Active => "is not active",
             _ if !membership.learners.contains(&broker) => "is not a learner yet; try again",
             _ if self.silence_ms(broker) > VOTER_ALIVE_MS => {
                 "is not responding to the quorum leader"
@@ -335,7 +335,7 @@ impl View<'_> {
         if !voters.contains(&broker) {
             return refuse(
                 ErrorCode::InvalidRequest,
-                format!("broker {broker} is no voter"),
+                format!("broker {broker} is not a voter"),
             );
         }
         if voters.len() == 1 {

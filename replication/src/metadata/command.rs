@@ -27,7 +27,7 @@ pub enum CommandError {
     Magic,
     /// A later version of Millrace wrote the command.
     #[error(
-        "metadata command of version {0}, but this broker knows up to {VERSION}; run the version that wrote it or a later one"
+        "metadata command of version {0}, but this broker supports up to {VERSION}; run the version that wrote it or a later one"
     )]
     Version(u16),
     /// The archive fails validation.

@@ -74,7 +74,7 @@ pub(crate) fn refuse_internal(name: &str) -> Result<(), Refusal> {
     if !is_internal_topic(name) {
         return Ok(());
     }
-    let message = format!("`{name}` belongs to the broker; clients only read it");
+    let message = format!("`{name}` is an internal topic and is read-only for clients");
     Err(Refusal::new(ErrorCode::InvalidTopicException, message))
 }
 

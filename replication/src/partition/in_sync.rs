@@ -115,7 +115,10 @@ impl InSync {
 
     /// Starts a proposal and returns the first attempt's id.
     pub(super) fn propose(&mut self, wanted: BTreeSet<BrokerId>) -> ProposalId {
-        assert!(self.pending.is_none(), "one change is under way at a time");
+        assert!(
+            self.pending.is_none(),
+            "only one ISR change may be in flight"
+        );
         let id = self.next_id();
         self.pending = Some(Pending {
             id,

@@ -160,15 +160,15 @@ impl Leader {
     ) -> Self {
         let (broker, replicas) = (leadership.broker, &leadership.replicas);
         let in_sync = &leadership.in_sync.in_sync;
+        assert!(in_sync.contains(&broker), "the leader must be in the ISR");
         assert!(
-            in_sync.contains(&broker),
-            "the leader is in sync with itself"
+            in_sync.is_subset(replicas),
+            "the ISR must contain only replicas"
         );
-        assert!(in_sync.is_subset(replicas), "only replicas are in sync");
         let ends = log.ends();
         assert!(
             ends.all_accepted_counts(),
-            "an epoch begins where the log is sure to end"
+            "an epoch must begin at the durable end of the log"
         );
         let standing = |replica| leadership.standings.get(replica).copied();
         let others = replicas.iter().filter(|replica| **replica != broker);
@@ -709,7 +709,7 @@ impl Leader {
                 member.map_or(self.broker_epoch, Member::broker_epoch),
             )
         };
-        let wanted = self.in_sync.wanted().expect("a proposal is under way");
+        let wanted = self.in_sync.wanted().expect("a proposal is in flight");
         effects.push(Effect::Propose(Proposal {
             id,
             leader_epoch: self.epoch,
@@ -723,7 +723,7 @@ impl Leader {
             return;
         }
         let lowest = self.in_sync.maximal().map(|replica| self.end_of(replica));
-        let lowest = lowest.min().expect("the leader is in the set");
+        let lowest = lowest.min().expect("the leader is in the ISR");
         let falls = lowest < self.high_watermark && is_planted(Planted::FallingHighWatermark);
         if lowest > self.high_watermark || falls {
             self.high_watermark = lowest;

@@ -65,7 +65,7 @@ impl LogView {
     pub fn position(&self) -> Position {
         assert!(
             self.ends.all_accepted_counts(),
-            "a position is stated when it is durable"
+            "a position is reported only when it is durable"
         );
         Position {
             end: self.ends.durable,
@@ -100,7 +100,7 @@ impl LogView {
                 && ends.start <= ends.durable
                 && ends.durable <= ends.streamable
                 && ends.streamable <= ends.accepted,
-            "a log starts before it ends, and what is durable was accepted: {ends:?}"
+            "the log start, durable end and accepted end must be in order: {ends:?}"
         );
         self.ends = ends;
         self.epochs.truncate_start(ends.start);

@@ -157,7 +157,7 @@ impl Replica {
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         assert!(
             effects.is_empty(),
-            "effects are carried out before the next input"
+            "effects must be drained before the next input"
         );
         let is_tick = matches!(input, Input::Tick);
         match input {
@@ -194,7 +194,7 @@ impl Replica {
         }
         debug_assert!(
             !is_tick || self.next_deadline().is_none_or(|next| next > now),
-            "{:?} is over at {now:?}: {:?}",
+            "deadline {:?} has passed at {now:?}: {:?}",
             self.next_deadline(),
             self.role
         );

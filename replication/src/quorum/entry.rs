@@ -20,7 +20,7 @@ impl Term {
         Self(
             self.0
                 .checked_add(1)
-                .expect("terms from peers are far below"),
+                .expect("terms from peers are bounded far below overflow"),
         )
     }
 }
@@ -35,7 +35,11 @@ impl Index {
     /// On overflow of `u64`, which no log reaches.
     #[must_use]
     pub const fn next(self) -> Self {
-        Self(self.0.checked_add(1).expect("no log is that long"))
+        Self(
+            self.0
+                .checked_add(1)
+                .expect("a log index does not overflow"),
+        )
     }
 
     pub(super) const fn before(self) -> Self {

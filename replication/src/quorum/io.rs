@@ -155,7 +155,7 @@ pub enum Refused {
         leader: Option<BrokerId>,
     },
     /// Too many entries are uncommitted. The caller can retry.
-    #[error("too many metadata changes are under way; try again")]
+    #[error("too many metadata changes are in progress; try again")]
     Busy,
     /// The command exceeds the size limit.
     #[error("a metadata command of {len} bytes is over the limit")]
@@ -170,16 +170,16 @@ pub enum Refused {
     #[error("another leader took over; whether the change was made is unknown")]
     Unknown,
     /// Another membership change is in progress.
-    #[error("another change of the quorum's members is under way")]
+    #[error("another quorum membership change is in progress")]
     ChangeInProgress,
     /// The leader has not committed anything in its term yet.
-    #[error("the leader is too new; try again")]
+    #[error("the leader was only just elected; try again")]
     NotReady,
     /// The node is already a member.
-    #[error("it is a member already")]
+    #[error("the broker is already a member")]
     AlreadyMember,
     /// The node is not a member of the kind that the change requires.
-    #[error("it is not a member with the required role")]
+    #[error("the broker is not a member with the required role")]
     NotMember,
     /// The learner lags and would delay the majority as a voter.
     #[error("the learner lags behind by {entries} entries")]
@@ -188,7 +188,7 @@ pub enum Refused {
         entries: u64,
     },
     /// The leader is not in contact with a majority of the new voters.
-    #[error("of the {voters} voters that there would be, only {alive} are alive")]
+    #[error("only {alive} of the resulting {voters} voters are alive")]
     MajorityAway {
         /// The number of live voters, including the leader.
         alive: usize,

@@ -136,7 +136,10 @@ impl Log {
 
     /// Appends an entry, replacing any entries from its index on.
     pub(super) fn put(&mut self, entry: Entry) {
-        assert!(entry.index > self.base, "what is in a snapshot stays");
+        assert!(
+            entry.index > self.base,
+            "entries in a snapshot must not be truncated"
+        );
         if entry.index <= self.last_index() {
             self.truncate(entry.index);
         }

@@ -352,7 +352,7 @@ impl Quorum {
 
     /// Enters a later term, with no vote cast.
     fn enter_term(&mut self, term: Term) {
-        assert!(term > self.hard.term, "terms only grow");
+        assert!(term > self.hard.term, "the term must not decrease");
         self.hard = HardState { term, vote: None };
         self.writes.hard_changed = true;
         // Promises from an earlier term must not be sent after this one has begun.

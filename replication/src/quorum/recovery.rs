@@ -36,7 +36,7 @@ impl Recovered {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
     /// An entry is missing.
-    #[error("the metadata log has entry {found} after {after}: what is between is lost")]
+    #[error("the metadata log has entry {found} after {after}: the entries in between are lost")]
     Gap {
         /// The last index before the gap.
         after: Index,
@@ -44,7 +44,7 @@ pub enum RecoveryError {
         found: Index,
     },
     /// An entry has an earlier term than the one before it.
-    #[error("entry {0} of the metadata log is of an earlier term than the one before it")]
+    #[error("entry {0} of the metadata log has an earlier term than the previous entry")]
     Order(Index),
     /// An index exceeds the maximum.
     #[error("{0} is not a valid index in a metadata log")]

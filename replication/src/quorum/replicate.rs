@@ -102,7 +102,7 @@ impl Quorum {
         };
         let peer = peers
             .get_mut(&to)
-            .expect("the caller took it from the peers");
+            .expect("the caller selected a known peer");
         let previous = peer.next.before();
         let Some(previous_term) = self.log.term_at(previous) else {
             peer.mode = Mode::Snapshot {
@@ -251,7 +251,10 @@ impl Quorum {
         let until = self.commit.min(self.log.durable());
         while self.applied < until {
             self.applied = self.applied.next();
-            let entry = self.log.entry(self.applied).expect("it is behind the base");
+            let entry = self
+                .log
+                .entry(self.applied)
+                .expect("the index is after the log's base");
             let entry = entry.clone();
             let mut proposal = None;
             while let Some((&(index, term), &id)) = self.proposals.first_key_value()

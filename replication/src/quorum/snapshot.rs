@@ -25,10 +25,13 @@ impl Quorum {
     /// Stores a snapshot of the state machine at an applied index. It is dropped if it is outdated
     /// or another snapshot is being written.
     pub(super) fn snapshot_taken(&mut self, index: Index, data: Bytes) {
-        assert!(index <= self.applied, "a snapshot of what is not applied");
+        assert!(
+            index <= self.applied,
+            "a snapshot must not include unapplied entries"
+        );
         assert!(
             data.len() as u64 <= MAX_SNAPSHOT_LEN,
-            "the limits of the metadata keep its snapshot short"
+            "the metadata limits bound the snapshot size"
         );
         let busy = self.compacting.is_some() || self.restoring.is_some();
         if busy || index <= self.log.snapshot().meta.index {
@@ -54,7 +57,7 @@ impl Quorum {
         };
         let peer = peers
             .get_mut(&to)
-            .expect("the caller took it from the peers");
+            .expect("the caller selected a known peer");
         let Mode::Snapshot {
             index,
             received,

@@ -14,10 +14,10 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// The message is addressed to another node.
-    #[error("a message of the metadata quorum for broker {0} arrived here")]
+    #[error("received a metadata quorum message addressed to broker {0}")]
     Receiver(BrokerId),
     /// The sender is this node or the reserved ID.
-    #[error("a message of the metadata quorum claims to be from broker {0}")]
+    #[error("a metadata quorum message claims to be from broker {0}")]
     Sender(BrokerId),
     /// The term is implausibly far ahead.
     #[error("term {0} is too far ahead")]
@@ -26,7 +26,7 @@ pub enum Violation {
     #[error("an entry of term {0} in a message of an earlier term")]
     Future(Term),
     /// The entries have gaps or decreasing terms.
-    #[error("entry {0} does not continue the one before it")]
+    #[error("entry {0} does not follow the previous entry")]
     Order(Index),
     /// An index exceeds the maximum.
     #[error("{0} is not a valid index in a log")]
@@ -44,16 +44,16 @@ pub enum Violation {
         total: u64,
     },
     /// Two leaders in one term.
-    #[error("it leads in a term in which broker {0} leads")]
+    #[error("the sender claims to lead in a term that broker {0} leads")]
     SecondLeader(BrokerId),
     /// The leader's log conflicts with a committed entry.
-    #[error("it contradicts entry {0}, which is committed")]
+    #[error("the message contradicts committed entry {0}")]
     ConflictsWithCommitted(Index),
     /// A follower acknowledges an entry that the leader does not have.
-    #[error("it holds entry {0}, which the leader does not have")]
+    #[error("the sender reports entry {0}, which the leader does not have")]
     BeyondLog(Index),
     /// A follower acknowledges more bytes than the snapshot has.
-    #[error("it holds {0} bytes of a shorter snapshot")]
+    #[error("the sender reports {0} bytes of a snapshot that is shorter")]
     BeyondSnapshot(u64),
 }
 

@@ -27,10 +27,10 @@ const VERSION: u16 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The magic is wrong.
-    #[error("a message of the metadata quorum starts with MRQM")]
+    #[error("a metadata quorum message must start with MRQM")]
     Magic,
     /// A later version of Millrace sent the message.
-    #[error("message of version {0} of the metadata quorum, but this broker knows up to {VERSION}")]
+    #[error("metadata quorum message of version {0}, but this broker supports up to {VERSION}")]
     Version(u16),
     /// A kind or flag has an unknown value.
     #[error("{0} is not a known message, entry or response type")]
@@ -53,7 +53,7 @@ pub enum WireError {
         limit: usize,
     },
     /// A list of members is not in order.
-    #[error("members are sorted, each once")]
+    #[error("members must be sorted and unique")]
     Unsorted,
 }
 

@@ -72,7 +72,7 @@ pub fn settings(data: &[u8]) {
     for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
         let before = settings.clone();
         if settings.set(name, value).is_err() {
-            assert_eq!(settings, before, "a refused setting changes nothing");
+            assert_eq!(settings, before, "a rejected setting must change nothing");
         }
     }
     let entries: Vec<_> = settings
@@ -81,10 +81,10 @@ pub fn settings(data: &[u8]) {
         .map(|(name, value)| (name.to_owned(), value))
         .collect();
     match TopicSettings::resolve(&TopicSettings::default(), &entries) {
-        Ok(read) => assert_eq!(read, settings, "what is shown can be read back"),
+        Ok(read) => assert_eq!(read, settings, "a displayed setting can be parsed"),
         Err(error) => assert!(
             settings.min_compaction_lag_ms > settings.max_compaction_lag_ms,
-            "what is shown contradicts itself: {error}"
+            "the displayed settings are inconsistent: {error}"
         ),
     }
 }
@@ -115,7 +115,7 @@ fn check_marker(frame: &Frame<'_>, seed: u32) {
     let header = frame.header();
     if let Some(marker) = TransactionMarker::of(&frame.batch()) {
         let again = marker.frame(header.base_offset, header.leader_epoch, NOW, seed);
-        let again = Frame::check_stored(&again, seed).expect("a marker's frame is one");
+        let again = Frame::check_stored(&again, seed).expect("a marker frame is valid");
         assert_eq!(TransactionMarker::of(&again.batch()), Some(marker));
     }
 }
@@ -134,7 +134,7 @@ fn check_filtered(frame: &Frame<'_>, seed: u32) {
         && filtered.removed > 0
         && filter.write(frame, NOW, seed, &mut out).is_ok()
     {
-        let left = Frame::check_stored(&out, seed).expect("what is left is a frame");
+        let left = Frame::check_stored(&out, seed).expect("the compacted frame is valid");
         assert_eq!(left.next_offset(), frame.next_offset());
         let again = filter.filter(&left, even);
         assert_eq!(
@@ -144,7 +144,7 @@ fn check_filtered(frame: &Frame<'_>, seed: u32) {
     }
     let empty = EmptyFrame::of(frame);
     let bytes = empty.encode(seed);
-    let read = Frame::check_stored(&bytes, seed).expect("an empty frame is a frame");
+    let read = Frame::check_stored(&bytes, seed).expect("an empty frame is valid");
     assert_eq!(EmptyFrame::of(&read), empty);
 }
 
@@ -153,7 +153,7 @@ fn check_produced(bytes: &[u8], seed: u32) {
     for timestamp_type in ["CreateTime", "LogAppendTime"] {
         settings
             .set("message.timestamp.type", timestamp_type)
-            .expect("it is a legal value");
+            .expect("the value is valid");
         let limits = settings.produce_limits();
         let mut buffer = bytes.to_vec();
         let is_plain = ProducedFrame::check(&mut buffer, seed, &limits, NOW).is_ok();
@@ -169,7 +169,8 @@ fn check_produced(bytes: &[u8], seed: u32) {
         assert_eq!(is_plain, !produced.batch().attributes.is_transactional());
         let frame = produced.assign(Offset(77), LeaderEpoch(3), NOW);
         let (sealed, next) = (frame.header().seal(seed), frame.next_offset());
-        let stored = Frame::check_stored(&buffer, seed).expect("what was assigned is a frame");
+        let stored =
+            Frame::check_stored(&buffer, seed).expect("a frame with assigned offsets is valid");
         assert_eq!(stored.bytes()[..FRAME_HEADER_LEN], sealed);
         assert_eq!(stored.next_offset(), next);
         assert_eq!(stored.header().append_timestamp, NOW);
@@ -206,19 +207,19 @@ fn check_rebuilt(header: &BatchHeader, records: Records<'_>) {
     for record in records.clone() {
         let record = record.expect("the records were validated");
         let added = builder.append(record.key, record.value, record.headers(), record.timestamp);
-        added.expect("what was in a batch fits a batch");
+        added.expect("records from one batch fit in a batch");
     }
     let rebuilt = builder
         .build(&BatchSpec::default())
         .expect("there are records");
-    let rebuilt = RecordBatch::check(&rebuilt).expect("what was built is a batch");
+    let rebuilt = RecordBatch::check(&rebuilt).expect("the built batch is valid");
     let mut scratch = Decompressor::new();
     let again = rebuilt
         .records(&mut scratch, LIMIT)
-        .expect("uncompressed records are there");
+        .expect("uncompressed records are available");
     for (record, again) in records.zip(again) {
         let record = record.expect("the records were validated");
-        let mut again = again.expect("what was built can be read");
+        let mut again = again.expect("the built batch can be read");
         again.offset = header.base_offset.plus(again.offset.0);
         assert!(record.headers().eq(again.headers()));
         assert_eq!((record.key, record.value), (again.key, again.value));

@@ -189,16 +189,16 @@ fn records_that_lie_about_themselves_are_refused() {
             &[0, 0, 1, 1, 1, 0],
             "its offset does not match its position in the batch",
         ),
-        (&[0, 0, 0, 40, 1, 0], "its key is cut off"),
-        (&[0, 0, 0, 3, 1, 0], "its key is cut off"),
-        (&[0, 0, 0, 1, 40, 0], "its value is cut off"),
-        (&[0, 0, 0, 1, 1, 2], "a header is cut off"),
+        (&[0, 0, 0, 40, 1, 0], "its key is truncated"),
+        (&[0, 0, 0, 3, 1, 0], "its key is truncated"),
+        (&[0, 0, 0, 1, 40, 0], "its value is truncated"),
+        (&[0, 0, 0, 1, 1, 2], "a header is truncated"),
         (
             &[0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f],
-            "a header is cut off",
+            "a header is truncated",
         ),
         (&[0, 0, 0, 1, 1, 1], "its header count is negative"),
-        (&[0, 0, 0, 1, 1, 2, 1, 1], "a header is cut off"),
+        (&[0, 0, 0, 1, 1, 2, 1, 1], "a header is truncated"),
         (&[0, 0, 0, 1, 1, 0, 0], "bytes remain after its headers"),
     ];
     let mut scratch = Decompressor::new();

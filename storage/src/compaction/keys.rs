@@ -40,7 +40,10 @@ impl NewestOffsets {
         let random = || RandomState::new().build_hasher().finish();
         Self {
             hasher: SipHasher13::new_with_keys(random(), random()),
-            slots: vec![[0; 3]; usize::try_from(slots).expect("it is below the memory")],
+            slots: vec![
+                [0; 3];
+                usize::try_from(slots).expect("the size is below the memory limit")
+            ],
             free: slots / FILLED_OF * (FILLED_OF - 1),
         }
     }

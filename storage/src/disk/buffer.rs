@@ -50,14 +50,14 @@ impl Buffer {
 
     /// Truncates the buffer to `len` bytes and makes it immutable and shareable.
     pub(super) fn freeze(mut self, len: usize) -> Page {
-        assert!(len <= self.len, "a page is cut from its buffer");
+        assert!(len <= self.len, "a page must lie within its buffer");
         self.len = len;
         Page(Rc::new(self))
     }
 }
 
 fn layout(len: usize) -> Layout {
-    Layout::from_size_align(len, BLOCK_LEN).expect("memory has room for a buffer")
+    Layout::from_size_align(len, BLOCK_LEN).expect("the buffer can be allocated")
 }
 
 impl Drop for Buffer {

@@ -160,7 +160,7 @@ pub trait Disk: Clone + 'static {
 )]
 #[allow(
     clippy::len_without_is_empty,
-    reason = "the length is asked of the system, for itself"
+    reason = "the length requires a system call, and no caller tests for emptiness"
 )]
 pub trait File: 'static {
     /// See [`Disk::Buf`].

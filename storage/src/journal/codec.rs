@@ -132,7 +132,7 @@ impl Label {
     fn decode_copy(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut from = checked(bytes, LABEL_MAGIC, 0)?;
         if from.u32()? != VERSION {
-            return Err(DecodeError::Content("a version that is not known"));
+            return Err(DecodeError::Content("unknown format version"));
         }
         let (chunk_blocks, bytes, id) = (from.u32()?, from.u64()?, from.u64()?);
         let chunk_len = u64::from(chunk_blocks) * BLOCK_LEN as u64;
@@ -141,7 +141,7 @@ impl Label {
         let shape = shape.and_then(|chunks| Shape::new(chunk_blocks, chunks));
         match shape.filter(|shape| shape.bytes() == bytes) {
             Some(shape) => Ok(Self { shape, id }),
-            None => Err(DecodeError::Content("no journal has these lengths")),
+            None => Err(DecodeError::Content("invalid journal lengths")),
         }
     }
 
@@ -288,7 +288,7 @@ impl JournalWrite {
         }
         match runs.len() == self.runs as usize {
             true => Ok(runs),
-            false => Err(DecodeError::Content("another number of runs")),
+            false => Err(DecodeError::Content("the number of runs does not match")),
         }
     }
 }

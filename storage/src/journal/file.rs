@@ -98,9 +98,9 @@ pub(super) async fn make<D: Disk>(
 ) -> Result<(), DiskError> {
     let (disk, path) = (&storage.disk, path(storage, name));
     let shape = Shape::new(plan.chunk_blocks, plan.chunks).ok_or_else(|| DiskError {
-        operation: "make the journal",
+        operation: "create the journal",
         path: path.clone(),
-        source: io::Error::new(io::ErrorKind::InvalidInput, "no journal has these lengths"),
+        source: io::Error::new(io::ErrorKind::InvalidInput, "invalid journal lengths"),
     })?;
     let dir = storage.root.join(JOURNALS_DIR);
     disk.create_dir_all(&dir).await?;

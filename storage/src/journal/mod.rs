@@ -107,7 +107,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         };
         header.seal(&mut file[at..end], runs, label.seed());
     }
-    let (_, found) = read_image(&file).expect("the label was just made");
+    let (_, found) = read_image(&file).expect("the label was just created");
     for write in &found.writes {
         let blocks = &write.blocks;
         assert!(blocks.start < blocks.end && blocks.end <= shape.blocks());

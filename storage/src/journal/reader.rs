@@ -268,7 +268,7 @@ impl<B: Blocks> Reader<'_, B> {
             let bytes = self.blocks.read(start..self.shape.end_of(chunk)).await?;
             self.chunk = Some((chunk, bytes));
         }
-        let (_, bytes) = self.chunk.as_ref().expect("it was just read");
+        let (_, bytes) = self.chunk.as_ref().expect("the data was just read");
         Ok(bytes
             .get((block - start) as usize * BLOCK_LEN..)
             .unwrap_or_default())

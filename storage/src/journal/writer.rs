@@ -74,7 +74,7 @@ impl<D: Disk> Journal<D> {
                 file::open(storage, name).await?
             }
         };
-        let opened = opened.expect("it was just made");
+        let opened = opened.expect("the journal was just created");
         Ok(Self::new(opened, plan.epoch))
     }
 

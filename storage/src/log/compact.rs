@@ -73,7 +73,7 @@ impl<T> FrameProcessor<T> {
 
     /// Returns the processor. Must not be called while a frame is being processed.
     pub(super) fn at_rest(&mut self) -> &mut T {
-        self.tool.as_mut().expect("it was given back")
+        self.tool.as_mut().expect("the processor was returned")
     }
 }
 
@@ -118,7 +118,7 @@ impl<D: Disk> Log<D> {
             Err(Halt::Damaged(base, position, reason)) => {
                 let (log, path) = (self.name(), self.path(base));
                 if self.suspect(base) {
-                    tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged, compaction ends here");
+                    tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged; compaction stops at this position");
                 }
                 done.found_damage = true;
             }
@@ -256,7 +256,7 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
-        let survey = survey.tool.expect("it was given back");
+        let survey = survey.tool.expect("the processor was returned");
         Ok((survey.newest, end))
     }
 
@@ -268,12 +268,13 @@ impl<D: Disk> Log<D> {
         with: &mut FrameProcessor<T>,
         work: fn(&mut T, &Frame<'_>) -> R,
     ) -> Result<R, Halt> {
-        let mut tool = with.tool.take().expect("it was given back");
+        let mut tool = with.tool.take().expect("the processor was returned");
         let is_compressed = frame.batch().compression() != Compression::None;
         let result = if is_compressed && frame.len() > COMPRESSED_HERE {
             let (bytes, seed) = (frame.bytes().to_vec(), self.shared.id.checksum_seed());
             let apart = self.shared.storage.disk.apart(move || {
-                let frame = Frame::check_stored(&bytes, seed).expect("it is a copy of a frame");
+                let frame =
+                    Frame::check_stored(&bytes, seed).expect("the data is a copy of a valid frame");
                 let result = work(&mut tool, &frame);
                 (tool, result)
             });

@@ -60,7 +60,7 @@ impl<D: Disk> Log<D> {
             (state.seed, state.stated(), state.appender.written().offset)
         };
         let journal = self.shared.storage.journal();
-        let journal = journal.expect("the hole lies before what it holds");
+        let journal = journal.expect("a hole implies that the log has a journal");
         let mut bytes: Vec<u8> = Vec::new();
         for found in journal.runs_of(self.shared.id, self.life()) {
             let (page, range) = journal.read(&found.frames).await?;

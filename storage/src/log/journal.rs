@@ -307,7 +307,7 @@ impl<D: Disk> Log<D> {
             for frame in frames::each(&filler) {
                 let taken = state.accept_replica(frame.len(), |room| room.copy_from_slice(frame));
                 state.appender.unstage();
-                taken.expect("the frame was just made for this place");
+                taken.expect("the frame was just built for this position");
             }
             filler
         };

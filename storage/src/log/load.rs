@@ -286,7 +286,7 @@ impl<D: Disk> Log<D> {
             ..
         } = segment.stage
         else {
-            panic!("a segment that is not sealed has its index");
+            panic!("an unsealed segment has its index in memory");
         };
         let Some(file) = self.file_as(self.key_of(segment)).await? else {
             return Ok(None);
@@ -297,7 +297,7 @@ impl<D: Disk> Log<D> {
             Ok(footer) => Ok(Some(footer.index)),
             Err(error) => {
                 let (log, path) = (self.name(), self.path(segment.base));
-                tracing::warn!(%log, path = %path.display(), %error, "a footer is damaged, scanning");
+                tracing::warn!(%log, path = %path.display(), %error, "a footer is damaged; scanning the segment");
                 self.scan_index(&file, segment).await
             }
         }

@@ -559,7 +559,7 @@ impl<D: Disk> Log<D> {
     /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
     /// flight completes.
     pub(crate) async fn retire(&self) -> (Pass, Pass, Pass, Pass) {
-        self.shut("the log is removed");
+        self.shut("the log has been removed");
         let alone = (
             self.without_compaction().await,
             self.shared.device.enter().await,

@@ -44,7 +44,7 @@ impl<D: Disk> Log<D> {
                 // No write depends on preparation, and a real problem will surface in the writes.
                 state.space.pause();
                 if !error.is_full() {
-                    tracing::warn!(log = %self.name(), %error, "space could not be prepared");
+                    tracing::warn!(log = %self.name(), %error, "could not preallocate space");
                 }
             }
         }

@@ -121,7 +121,7 @@ impl<D: Disk> Recovery<'_, D> {
             Err(error) => {
                 self.has_lost_start = true;
                 self.note(format!(
-                    "{} is damaged ({error}): deleted records may be back",
+                    "{} is damaged ({error}): deleted records may reappear",
                     path.display()
                 ));
             }
@@ -140,13 +140,13 @@ impl<D: Disk> Recovery<'_, D> {
             } else if self.segments[n].is_sealed() {
                 state = None;
             } else {
-                let known = state.take().expect("needed_footers has seen to it");
+                let known = state.take().expect("needed_footers has loaded the footer");
                 self.mend_segment(n, &known).await?;
                 state = Some(self.scan_segment(n, known).await?);
             }
             n += 1;
         }
-        Ok(state.expect("needed_footers has seen to it"))
+        Ok(state.expect("needed_footers has loaded the footer"))
     }
 
     /// Reads the state from the footer of each sealed segment that precedes a scan or the log end.
@@ -314,7 +314,7 @@ impl<D: Disk> Recovery<'_, D> {
         self.storage.cut(&file, end, &tail).await?;
         self.report.cut = Some(end.0);
         self.note(format!(
-            "{}: cut at {end}, what followed was never acknowledged",
+            "{}: truncated at {end}; the removed data was never acknowledged",
             segment_name(base)
         ));
         self.last_file_len = end.block_ceil().0;

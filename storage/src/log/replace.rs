@@ -219,5 +219,6 @@ impl<D: Disk> Log<D> {
 /// `written` to `read`.
 fn expected_len(written: u64, read: u64, more: u64) -> u64 {
     let stays = u128::from(written) * u128::from(more) / u128::from(read.max(1));
-    written + u64::try_from(stays).expect("what is written of a file is hardly more than it")
+    written
+        + u64::try_from(stays).expect("the output is at most slightly larger than the input file")
 }

@@ -126,7 +126,7 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             let segment = state
                 .segment(base)
-                .expect("a segment that is not sealed stays");
+                .expect("an unsealed segment is never removed");
             let Stage::Closed(closing) = &segment.stage else {
                 panic!("a segment is closed before it is sealed");
             };
@@ -145,7 +145,7 @@ impl<D: Disk> Log<D> {
         let mut state = self.shared.state.borrow_mut();
         let segment = state
             .segment_mut(base)
-            .expect("a segment that is not sealed stays");
+            .expect("an unsealed segment is never removed");
         segment.stage = end.stage();
         let next = segment.end;
         state.appender.sealed_before(next);

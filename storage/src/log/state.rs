@@ -439,7 +439,7 @@ impl<D: Disk> State<D> {
         let segment = self
             .segments
             .back_mut()
-            .expect("it was pushed if it was missing");
+            .expect("a missing entry was just pushed");
         if let Some(at) = placed.write_at {
             segment.add_write(at);
         }

@@ -159,7 +159,7 @@ impl<D: Disk> Log<D> {
                 break;
             };
             let index = segment.index.as_ref();
-            let transactions = &index.expect("it was just brought").transactions;
+            let transactions = &index.expect("the index was just loaded").transactions;
             found.extend(transactions.within(&range));
             if segment.end >= range.end && !transactions.goes_on(range.end) {
                 break;
@@ -284,7 +284,7 @@ impl<D: Disk> State<D> {
         }
         let base = self.appender.accepted().offset;
         let bytes = marker.frame(base, self.epoch, self.clock, self.seed);
-        let frame = Frame::check_stored(&bytes, self.seed).expect("it was just made");
+        let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
         let frame = FrameSummary::of(&frame);
         self.appender.stage(bytes.len()).copy_from_slice(&bytes);
         self.take(&frame);

@@ -338,7 +338,7 @@ impl Producers {
     /// Rolls back every unconfirmed batch at or after `end`.
     pub(crate) fn roll_back(&mut self, end: Offset) {
         while self.undo.back().is_some_and(|undo| undo.base >= end) {
-            let undo = self.undo.pop_back().expect("the loop has seen it");
+            let undo = self.undo.pop_back().expect("the loop found the entry");
             if let Some(undone) = self.known.remove(&undo.id) {
                 self.by_age.remove(&(undone.last_appended(), undo.id));
             }

@@ -16,7 +16,7 @@ pub enum SequenceError {
         last: Sequence,
     },
     /// The batch is older than the last five.
-    #[error("sequence {first} of producer {id} is older than the batches remembered")]
+    #[error("sequence {first} of producer {id} is older than the retained batches")]
     Forgotten {
         /// The producer.
         id: ProducerId,
@@ -35,7 +35,7 @@ pub enum SequenceError {
     },
     /// An earlier batch of the same transaction is waiting for the coordinator.
     #[error(
-        "sequence {first} of producer {id} came before {waiting}, which waits for the coordinator"
+        "sequence {first} of producer {id} arrived before {waiting}, which is waiting for the coordinator"
     )]
     Overtakes {
         /// The producer.
@@ -46,7 +46,7 @@ pub enum SequenceError {
         waiting: Sequence,
     },
     /// The batch is transactional, but its producer has no open transaction and no valid guard.
-    #[error("producer {id} has no transaction here at epoch {epoch}")]
+    #[error("producer {id} has no open transaction in this partition at epoch {epoch}")]
     NoTransaction {
         /// The producer.
         id: ProducerId,
@@ -54,7 +54,7 @@ pub enum SequenceError {
         epoch: ProducerEpoch,
     },
     /// The batch is not transactional, but its producer has an open transaction.
-    #[error("producer {id} is in a transaction, and the batch is not")]
+    #[error("producer {id} is in a transaction, but the batch is not transactional")]
     InTransaction {
         /// The producer.
         id: ProducerId,
@@ -100,7 +100,7 @@ pub enum MarkerError {
         current: ProducerEpoch,
     },
     /// A later coordinator has ended a transaction of this producer.
-    #[error("the coordinator of epoch {epoch} was replaced by that of epoch {current}")]
+    #[error("coordinator epoch {epoch} is fenced by epoch {current}")]
     CoordinatorFenced {
         /// The epoch of the coordinator that sent the marker.
         epoch: CoordinatorEpoch,

@@ -118,7 +118,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
     decode_ended(&mut from, ended, &mut producers, form)?;
     match from.remaining() {
         0 => Ok(producers),
-        _ => Err(DecodeError::Content("bytes behind the last producer")),
+        _ => Err(DecodeError::Content(
+            "trailing bytes after the last producer",
+        )),
     }
 }
 
@@ -141,7 +143,7 @@ fn decode_producer(
     let mut producer = Producer::new(ProducerEpoch(from.i16()?));
     let batches = from.i16()?;
     if !(0..=REMEMBERED_BATCHES as i16).contains(&batches) {
-        return Err(DecodeError::Content("more batches than are remembered"));
+        return Err(DecodeError::Content("too many batches for one producer"));
     }
     if form == Form::WithTransactions {
         producer.transaction = TransactionState {
@@ -189,8 +191,10 @@ fn decode_ended(
         .count();
     match producers.unstable.is_consistent(open) {
         true if form_of(producers) == form => Ok(()),
-        true => Err(DecodeError::Content("this form is for transactions")),
-        false => Err(DecodeError::Content("two transactions with one beginning")),
+        true => Err(DecodeError::Content("the transaction section is empty")),
+        false => Err(DecodeError::Content(
+            "two transactions with the same first offset",
+        )),
     }
 }
 

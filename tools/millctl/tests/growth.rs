@@ -229,11 +229,11 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
     let refused = brokers
         .millctl(2, &["cluster", "add-voter", "1"], b"")
         .unwrap_err();
-    assert!(refused.contains("votes already"), "{refused}");
+    assert!(refused.contains("is already a voter"), "{refused}");
     let refused = brokers
         .millctl(1, &["cluster", "remove-voter", "9"], b"")
         .unwrap_err();
-    assert!(refused.contains("no voter"), "{refused}");
+    assert!(refused.contains("is not a voter"), "{refused}");
 
     let replicas = [
         "cluster",
@@ -334,7 +334,7 @@ fn two_clusters_under_one_id_stay_apart_and_say_so() {
         brokers.until("it is said that they are two", || {
             let found = brokers.millctl(broker, &["cluster", "health", "--json"], b"");
             let log = std::fs::read_to_string(&brokers.commands[broker].log_file).unwrap();
-            found.is_err() && log.contains("two clusters carry the id")
+            found.is_err() && log.contains("two clusters have the id")
         });
     }
     for (broker, count) in [(0, 1), (1, 0), (2, 0)] {

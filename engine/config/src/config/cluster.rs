@@ -179,7 +179,7 @@ impl Config {
             return None;
         }
         const BUILT: &str =
-            "it is set together with the voters; that was checked when the configuration was built";
+            "the configuration was validated, so this is set together with the voters";
         Some(ClusterConfig {
             id: self.cluster_id.expect(BUILT),
             broker: BrokerId(self.node_id),
@@ -233,7 +233,7 @@ impl Config {
         for (key, factor) in factors {
             if factor.get() as usize > MAX_REPLICAS {
                 return Some(format!(
-                    "{key} is above {MAX_REPLICAS}, the most replicas of a partition"
+                    "{key} is above {MAX_REPLICAS}, the maximum number of replicas per partition"
                 ));
             }
         }

@@ -152,7 +152,7 @@ impl Config {
             "write.caching",
         ];
         let default = |setting: &str| {
-            let key = topic_default_of(setting).expect("these topic settings have a key");
+            let key = topic_default_of(setting).expect("each of these topic settings has a key");
             Override {
                 name: setting.to_owned(),
                 value: (key.value)(self),
@@ -182,7 +182,7 @@ impl Config {
     #[must_use]
     pub fn topic_defaults(&self) -> TopicSettings {
         self.resolve_topic_defaults()
-            .expect("they were resolved when the configuration was built")
+            .expect("the settings were resolved when the configuration was built")
     }
 }
 

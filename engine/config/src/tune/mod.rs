@@ -170,6 +170,6 @@ impl Findings {
     /// Never, because all fields are serializable.
     #[must_use]
     pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("the findings have names as keys") + "\n"
+        serde_json::to_string_pretty(self).expect("all map keys are strings") + "\n"
     }
 }

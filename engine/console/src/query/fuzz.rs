@@ -19,7 +19,10 @@ pub fn fuzz(data: &[u8]) {
     let query = match Query::parse(text) {
         Ok(query) => query,
         Err(fault) => {
-            assert!(fault.at <= text.len(), "a fault lies in the text");
+            assert!(
+                fault.at <= text.len(),
+                "the error position is within the text"
+            );
             return;
         }
     };
@@ -37,18 +40,18 @@ pub fn fuzz(data: &[u8]) {
         level: None,
         producer: None,
     };
-    let batch = builder.build(&spec).expect("there is a record");
-    let batch = RecordBatch::check(&batch).expect("it was just made");
+    let batch = builder.build(&spec).expect("the batch has a record");
+    let batch = RecordBatch::check(&batch).expect("the batch was just built");
     let mut scratch = millrace_model::Decompressor::new();
     let records = batch.records(&mut scratch, usize::MAX);
     for record in records
-        .expect("they are not compressed")
+        .expect("the records are not compressed")
         .map_while(Result::ok)
     {
         let found = query.matches(0, &record);
         assert!(
             !found || query.may_match(batch.bytes()) && query.may_match_in(0),
-            "a cheap test may not lose a record"
+            "the prefilter must not drop a matching record"
         );
     }
 }

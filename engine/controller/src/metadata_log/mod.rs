@@ -79,8 +79,9 @@ pub trait MetadataLog: 'static {
 }
 
 /// Advice for an operator whose metadata directory is damaged.
-pub(super) const REPAIR: &str = "restore it from a copy or, where other brokers keep the metadata too, have them \
-    forget this voter with `millctl cluster remove-voter` and start it on an empty data directory";
+pub(super) const REPAIR: &str = "restore it from a copy or, if other brokers also store the metadata, \
+                                 remove this voter with `millctl cluster remove-voter` and start it on \
+                                 an empty data directory";
 
 /// A metadata log failure.
 #[derive(Debug, thiserror::Error)]
@@ -207,7 +208,7 @@ impl<D: Disk> DiskMetadataLog<D> {
         }
         self.builder
             .append(None, Some(&value), [], (self.now)())
-            .expect("a command is bounded, far below what a frame holds");
+            .expect("the command size limit is far below the frame size limit");
         self.gathered_bytes += value.len();
         self.gathered.push(record);
         Ok(())
@@ -223,7 +224,7 @@ impl<D: Disk> DiskMetadataLog<D> {
         let mut frame = BytesMut::new();
         self.builder
             .build_frame(LOG, &BatchSpec::default(), &mut frame)
-            .expect("what is gathered is bounded, below what a frame holds");
+            .expect("the pending records are limited to less than one frame");
         let appended = match self.log.append((self.now)(), &[frame.freeze()]) {
             Ok(appended) => appended,
             Err(AppendError::Latched(Latch::Full)) => return Err(MetadataLogError::Full),

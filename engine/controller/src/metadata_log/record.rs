@@ -49,7 +49,7 @@ impl Record {
             HARD_STATE => Ok(Self::HardState(HardState::from_bytes(&body)?)),
             ENTRY => Ok(Self::Entry(Entry::from_bytes(&body)?)),
             kind => Err(MetadataLogError::Damaged(format!(
-                "a record of kind {kind}, which no version up to this one writes"
+                "unknown record kind {kind}"
             ))),
         }
     }
@@ -65,7 +65,7 @@ pub(super) struct StoredSnapshot {
 impl StoredSnapshot {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let meta = self.snapshot.meta.to_bytes();
-        let len = u32::try_from(meta.len()).expect("members are bounded");
+        let len = u32::try_from(meta.len()).expect("the number of members is limited");
         let mut out =
             Vec::with_capacity(HARD_STATE_LEN + 4 + meta.len() + self.snapshot.data.len());
         out.extend_from_slice(&self.hard_state.to_bytes());

@@ -31,7 +31,7 @@ pub(crate) async fn read<D: Disk>(
         let runs = log.read(at, READ_BYTES, end).await?;
         let Some(last) = runs.last() else {
             return Err(MetadataLogError::Damaged(format!(
-                "nothing is readable at {at}"
+                "no record can be read at offset {at}"
             )));
         };
         let reached = last.next;

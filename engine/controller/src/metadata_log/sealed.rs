@@ -112,10 +112,10 @@ fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, MetadataLogError> {
     let len = usize::try_from(field(8))
         .ok()
         .filter(|len| *len <= rest.len());
-    let len = len.ok_or_else(|| damaged("it is shorter than it states"))?;
+    let len = len.ok_or_else(|| damaged("it is shorter than its declared length"))?;
     let checksum = crc32c::crc32c(&bytes[8..HEADER_LEN + len]);
     if header[0..4] != magic || header[4..8] != checksum.to_le_bytes() {
-        return Err(damaged("its checksum does not hold"));
+        return Err(damaged("its checksum does not match"));
     }
     Ok(Sealed {
         next: Offset(field(16)),

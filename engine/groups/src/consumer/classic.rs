@@ -108,7 +108,7 @@ impl ConsumerGroup {
             )
         {
             return Err(inconsistent(
-                "the protocol is not the one that the join was answered with",
+                "the protocol does not match the JoinGroup response",
             ));
         }
         // A member that is revoking partitions rejoins by itself afterwards.
@@ -118,7 +118,7 @@ impl ConsumerGroup {
             self.await_join(moment, &id);
             return Err(failure(
                 ErrorCode::RebalanceInProgress,
-                "the group rebalances: join again",
+                "the group is rebalancing; rejoin it",
             ));
         }
         let assignment = assignment_blob(member, moment.topics);
@@ -154,7 +154,7 @@ impl ConsumerGroup {
             self.await_join(moment, &id);
             return Err(failure(
                 ErrorCode::RebalanceInProgress,
-                "the group rebalances: join again",
+                "the group is rebalancing; rejoin it",
             ));
         }
         Ok(Response::Done)
@@ -193,7 +193,7 @@ impl ConsumerGroup {
         if ids.into_iter().flatten().any(|id| id.len() > MAX_ID_LEN) {
             return Err(failure(
                 ErrorCode::InvalidRequest,
-                format!("ids of members and instances have {MAX_ID_LEN} bytes at most"),
+                format!("member ids and instance ids may have at most {MAX_ID_LEN} bytes"),
             ));
         }
         let is_new = request.member.is_empty();
@@ -230,7 +230,7 @@ impl ConsumerGroup {
         match request.protocol_type == PROTOCOL_TYPE && request.protocols.iter().any(common) {
             true => Ok(()),
             false => Err(inconsistent(
-                "the group is one of consumers, and no assignor is common to all that use the classic protocol",
+                "the member's protocol type or assignors are incompatible with the group's classic members",
             )),
         }
     }

@@ -228,13 +228,15 @@ impl ConsumerGroup {
         if !member.is_away() && !member.is_classic() {
             return Err(failure(
                 ErrorCode::UnreleasedInstanceId,
-                format!("instance id `{instance}` belongs to member `{holder}`, who has not left"),
+                format!(
+                    "instance id `{instance}` belongs to member `{holder}`, which has not left the group"
+                ),
             ));
         }
         match self.members.contains_key(id) {
             true => Err(failure(
                 ErrorCode::InvalidRequest,
-                format!("member `{id}` is there already, without instance id `{instance}`"),
+                format!("member `{id}` already exists without instance id `{instance}`"),
             )),
             false => Ok(Admission::TakesOver(holder.to_owned())),
         }
@@ -247,7 +249,7 @@ impl ConsumerGroup {
             true => Ok(()),
             false => Err(failure(
                 ErrorCode::GroupMaxSizeReached,
-                format!("the group has {max} members, as many as it may have"),
+                format!("the group has reached its maximum size of {max} members"),
             )),
         }
     }
@@ -342,7 +344,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
         false => Err(failure(
             ErrorCode::FencedMemberEpoch,
             format!(
-                "the member's epoch is {current}, not {epoch}: give up all partitions and join again"
+                "the member's epoch is {current}, not {epoch}: release all partitions and rejoin"
             ),
         )),
     }

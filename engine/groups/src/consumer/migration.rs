@@ -76,7 +76,9 @@ impl ConsumerGroup {
         let refuse = |why: &str| {
             failure(
                 ErrorCode::GroupIdNotFound,
-                format!("classic group `{name}` cannot move to the broker-driven protocol: {why}"),
+                format!(
+                    "classic group `{name}` cannot be upgraded to the consumer protocol: {why}"
+                ),
             )
         };
         if !moment.settings.migration.allows_upgrade() {

@@ -41,14 +41,14 @@ pub struct ConsumerProtocolAssignment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumerProtocolError {
     /// A length, number or string is invalid.
-    #[error("the consumer's metadata is damaged: its lengths or numbers do not hold")]
+    #[error("the consumer's metadata is damaged: its lengths or numbers are inconsistent")]
     Malformed,
     /// The version is negative.
     #[error("the consumer's metadata has version {0}; versions start at 0")]
     Version(i16),
     /// There are too many topics, or a topic name has an invalid length.
     #[error(
-        "a consumer names {MAX_SUBSCRIBED_TOPICS} topics at most, each of 1 to {MAX_TOPIC_NAME_LEN} bytes"
+        "a consumer may subscribe to at most {MAX_SUBSCRIBED_TOPICS} topics, with names of 1 to {MAX_TOPIC_NAME_LEN} bytes"
     )]
     Topics,
 }
@@ -161,7 +161,7 @@ fn write_partitions(writer: &mut Writer, all: &[(String, Vec<u32>)]) {
         writer.string(topic);
         writer.count(partitions.len());
         for partition in partitions {
-            writer.i32(i32::try_from(*partition).expect("partitions are counted in 31 bits"));
+            writer.i32(i32::try_from(*partition).expect("a partition number fits in 31 bits"));
         }
     }
 }

@@ -51,7 +51,7 @@ fn compile(expression: &str) -> Result<Regex, Failure> {
         let len = expression.len();
         return Err(failure(
             ErrorCode::InvalidRegularExpression,
-            format!("a regular expression has {MAX_REGEX_LEN} bytes at most, not {len}"),
+            format!("a regular expression may have at most {MAX_REGEX_LEN} bytes, not {len}"),
         ));
     }
     // Compile the bare expression first: unbalanced parentheses could otherwise escape the

@@ -18,14 +18,14 @@ pub(super) fn check(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Re
         JOIN_EPOCH => check_join(request)?,
         LEAVE_STATIC_EPOCH if request.instance.is_none() => {
             return Err(invalid(
-                "only a member with an instance id leaves for a while",
+                "only a member with an instance id can leave temporarily",
             ));
         }
         LEAVE_STATIC_EPOCH | LEAVE_EPOCH | 1.. if request.member.is_empty() => {
             return Err(invalid("the member id is empty"));
         }
         LEAVE_STATIC_EPOCH | LEAVE_EPOCH | 1.. => {}
-        epoch => return Err(invalid(format!("{epoch} is not an epoch of a member"))),
+        epoch => return Err(invalid(format!("{epoch} is not a valid member epoch"))),
     }
     check_names(request)?;
     check_assignor(request, settings)
@@ -56,22 +56,24 @@ fn check_ids(request: &ConsumerHeartbeat) -> Result<(), Failure> {
     match ids.into_iter().flatten().all(|id| id.len() <= MAX_ID_LEN) {
         true => Ok(()),
         false => Err(invalid(format!(
-            "ids of members, instances and racks have {MAX_ID_LEN} bytes at most"
+            "member, instance and rack ids may have at most {MAX_ID_LEN} bytes"
         ))),
     }
 }
 
 fn check_join(request: &ConsumerHeartbeat) -> Result<(), Failure> {
     if request.rebalance_timeout_ms == -1 {
-        return Err(invalid("a member that joins states its rebalance timeout"));
+        return Err(invalid(
+            "a joining member must specify its rebalance timeout",
+        ));
     }
     if !request.owned.as_ref().is_some_and(Vec::is_empty) {
         return Err(invalid(
-            "a member that joins states that it owns no partitions",
+            "a joining member must send an empty list of owned partitions",
         ));
     }
     if request.subscribed_topics.is_none() && request.subscribed_regex.is_none() {
-        return Err(invalid("a member that joins states what it subscribes to"));
+        return Err(invalid("a joining member must specify its subscription"));
     }
     Ok(())
 }
@@ -82,7 +84,7 @@ fn check_names(request: &ConsumerHeartbeat) -> Result<(), Failure> {
     match names.len() <= MAX_SUBSCRIBED_TOPICS && names.iter().all(legal) {
         true => Ok(()),
         false => Err(invalid(format!(
-            "a member names {MAX_SUBSCRIBED_TOPICS} topics at most, each of 1 to {MAX_TOPIC_NAME_LEN} bytes"
+            "a member may subscribe to at most {MAX_SUBSCRIBED_TOPICS} topics, with names of 1 to {MAX_TOPIC_NAME_LEN} bytes"
         ))),
     }
 }

@@ -99,7 +99,9 @@ impl ConsumerGroup {
         if self.regexes.len() >= MAX_GROUP_REGEXES {
             return Err(failure(
                 millrace_model::ErrorCode::InvalidRegularExpression,
-                format!("a group has {MAX_GROUP_REGEXES} different regular expressions at most"),
+                format!(
+                    "a group may have at most {MAX_GROUP_REGEXES} different regular expressions"
+                ),
             ));
         }
         regex::resolve(expression, moment.topics).map(Some)

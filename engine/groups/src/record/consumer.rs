@@ -312,7 +312,7 @@ fn topics(value: &mut Writer, topics: &[OwnedPartitions]) {
         value.uuid(topic.topic);
         value.count(topic.partitions.len());
         for partition in &topic.partitions {
-            value.i32(i32::try_from(*partition).expect("partitions are counted in 31 bits"));
+            value.i32(i32::try_from(*partition).expect("a partition number fits in 31 bits"));
         }
         value.end();
     }

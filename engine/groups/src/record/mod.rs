@@ -163,7 +163,7 @@ impl GroupRecord {
                 let mut key = Writer::new(OFFSET_KEY, Form::Classic);
                 key.string(group);
                 key.string(topic);
-                key.i32(i32::try_from(*partition).expect("partitions are counted in 31 bits"));
+                key.i32(i32::try_from(*partition).expect("a partition number fits in 31 bits"));
                 return Record {
                     key: key.finish(),
                     value: value.as_ref().map(OffsetValue::encode),

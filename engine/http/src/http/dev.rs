@@ -52,7 +52,10 @@ pub(super) async fn answer(switchboard: &Switchboard, asked: &HttpRequest) -> Re
         ("/dev/clock", false) => clock(),
         ("/dev/fault", true) => plant(&asked.body),
         ("/dev/fault", false) => json(StatusCode::OK, &faults::left()),
-        _ => refused(StatusCode::NOT_FOUND, "there are /dev/clock and /dev/fault"),
+        _ => refused(
+            StatusCode::NOT_FOUND,
+            "the available paths are /dev/clock and /dev/fault",
+        ),
     }
 }
 
@@ -122,7 +125,7 @@ fn refused(status: StatusCode, message: &str) -> Reply {
 }
 
 fn json(status: StatusCode, value: &impl Serialize) -> Reply {
-    let mut text = serde_json::to_string(value).expect("there are no maps with odd keys");
+    let mut text = serde_json::to_string(value).expect("all map keys are strings");
     text.push('\n');
     Reply::new(status, "application/json", text)
 }

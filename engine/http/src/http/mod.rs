@@ -100,7 +100,7 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboa
             _ => reply(&console, asked).await,
         };
         if let Err(error) = http::serve(listener, limits, handler).await {
-            millrace_log::error!(%error, "HTTP is not served");
+            millrace_log::error!(%error, "cannot serve HTTP");
         }
     });
 }
@@ -176,7 +176,7 @@ async fn observed(shard: &Rc<Shard>, asked: &str) -> Reply {
     };
     let status = match &error {
         PageError::Path(_) => {
-            let message = "not found; / lists the pages that there are\n";
+            let message = "not found; / lists the available pages\n";
             return Reply::text(StatusCode::NOT_FOUND, message);
         }
         PageError::Query(_) => StatusCode::BAD_REQUEST,

@@ -64,7 +64,7 @@ pub(crate) async fn elect_leaders(
     } in wanted
     {
         pace.step().await;
-        let result = log.and_then(|_| elected.next().expect("one outcome a partition"));
+        let result = log.and_then(|_| elected.next().expect("there is one outcome per partition"));
         let is_needless =
             matches!(&result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
         if names_all && is_needless {

@@ -147,7 +147,8 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
     let level = u8::try_from(update.max_version_level).ok();
     let level = level.filter(|level| *level <= LAST_TRANSACTION_VERSION);
     let level = level.ok_or_else(|| {
-        let message = format!("`{TRANSACTION_VERSION}` goes from 0 to {LAST_TRANSACTION_VERSION}");
+        let message =
+            format!("`{TRANSACTION_VERSION}` must be from 0 to {LAST_TRANSACTION_VERSION}");
         Refusal::new(ErrorCode::InvalidUpdateVersion, message)
     })?;
     cluster.check_feature_level(cluster.feature_level().max(TRANSACTIONS))?;

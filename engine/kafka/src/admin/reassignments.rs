@@ -57,7 +57,8 @@ pub(crate) async fn alter_partition_reassignments(
     drop(changes);
     let mut results = results.into_iter();
     let mut response = |partition: ReassignablePartition| {
-        let (error_code, error_message) = told(results.next().expect("one result a partition"));
+        let (error_code, error_message) =
+            told(results.next().expect("there is one result per partition"));
         ReassignablePartitionResponse {
             partition_index: partition.partition_index,
             error_code,

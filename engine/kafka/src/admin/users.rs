@@ -49,7 +49,7 @@ pub(crate) async fn describe_users(
         let (code, why) = match (doubles.contains(&user), logins.is_empty()) {
             (true, _) => (
                 ErrorCode::DuplicateResource,
-                Some("it is in the request twice"),
+                Some("the user is in the request twice"),
             ),
             (false, true) => (ErrorCode::ResourceNotFound, Some("there is no such user")),
             (false, false) => (ErrorCode::None, None),

@@ -96,7 +96,7 @@ pub(super) enum ReadEnd {
     #[error(transparent)]
     Identity(#[from] TlsError),
     /// The client disconnected in the middle of a frame.
-    #[error("the connection ended inside of a frame")]
+    #[error("the connection ended in the middle of a frame")]
     CutShort,
     /// A throttled client has kept sending, and its unread requests are about to time out.
     #[error("requests have waited too long for the client's quota")]
@@ -221,7 +221,7 @@ impl<'a> Frames<'a> {
     /// Returns `frame`, which must be the last one read, and the bytes received after it, for the
     /// shard that takes over the connection.
     pub(super) fn unserved(&mut self, frame: &Bytes) -> BytesMut {
-        let len = i32::try_from(frame.len()).expect("a frame has stated its length in 31 bits");
+        let len = i32::try_from(frame.len()).expect("a frame's length fits in 31 bits");
         let mut unserved = BytesMut::with_capacity(PREFIX_LEN + frame.len() + self.pending.len());
         unserved.put_i32(len);
         unserved.extend_from_slice(frame);

@@ -250,7 +250,7 @@ impl Connection {
             Ok(socket) => socket,
             Err(error) => {
                 let peer = self.socket.peer();
-                millrace_log::debug!(%peer, %error, "a Kafka connection cannot move and is closed");
+                millrace_log::debug!(%peer, %error, "closed a Kafka connection that could not be moved to another shard");
                 return;
             }
         };
@@ -306,7 +306,7 @@ impl Connection {
 
     fn explain(&self, end: &ReadEnd) {
         let peer = self.socket.peer();
-        millrace_log::debug!(%peer, error = %end, "a Kafka connection is closed");
+        millrace_log::debug!(%peer, error = %end, "closed a Kafka connection");
         if !matches!(end, ReadEnd::Broken(_)) {
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
         }
@@ -341,7 +341,7 @@ impl Connection {
             }
             Decoded::Refused(error) => {
                 let peer = self.socket.peer();
-                millrace_log::debug!(%peer, %error, "a Kafka connection is closed");
+                millrace_log::debug!(%peer, %error, "closed a Kafka connection");
                 self.shard.metrics().count(Counter::KafkaConnectionsRefused);
                 return ControlFlow::Break(StopReason::Close);
             }

@@ -28,7 +28,7 @@ pub(super) async fn run(connection: &Rc<Connection>) {
         metrics.add(Counter::KafkaBytesOut, len as u64);
         if let Err(error) = write(connection, &mut rope).await {
             let peer = connection.socket.peer();
-            millrace_log::debug!(%peer, %error, "a Kafka connection is closed");
+            millrace_log::debug!(%peer, %error, "closed a Kafka connection");
             return;
         }
         connection.is_writing.set(false);

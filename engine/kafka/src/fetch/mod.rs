@@ -492,7 +492,7 @@ fn by_topic(
                 },
             });
         }
-        let topic = topics.last_mut().expect("one was just pushed");
+        let topic = topics.last_mut().expect("an element was just pushed");
         let index = item.wanted.partition;
         let leader = leaders.instead(found.code, item.topic.asked(), index);
         let leader = leader.map(|leader| FetchLeaderIdAndEpoch {

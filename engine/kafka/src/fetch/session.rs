@@ -85,7 +85,10 @@ impl Session {
         let key = (item.topic.clone(), item.wanted.partition);
         match self.places.get(&key) {
             Some(place) => {
-                let known = self.items.get_mut(place).expect("a place has an item");
+                let known = self
+                    .items
+                    .get_mut(place)
+                    .expect("every indexed position has an item");
                 known.wanted = item.wanted;
             }
             None => self.append(key, item),
@@ -193,13 +196,19 @@ impl Sessions {
             let Some(place) = session.places.get(&key).copied() else {
                 continue;
             };
-            let known = session.items.get_mut(&place).expect("a place has an item");
+            let known = session
+                .items
+                .get_mut(&place)
+                .expect("every indexed position has an item");
             known.told = match found.code {
                 ErrorCode::None => Some((found.high_watermark, found.log_start)),
                 _ => None,
             };
             if !found.records.is_empty() {
-                let item = session.items.remove(&place).expect("it was just there");
+                let item = session
+                    .items
+                    .remove(&place)
+                    .expect("the entry was just found");
                 session.append(key, item);
             }
         }

@@ -44,7 +44,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
         return illegal("the member id is empty");
     }
     let Ok(owned) = request.topic_partitions.map(owned).transpose() else {
-        return illegal("a partition's number is negative");
+        return illegal("the partition number is negative");
     };
     let heartbeat = ConsumerHeartbeat {
         group: request.group_id,

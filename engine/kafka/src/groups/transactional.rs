@@ -80,7 +80,7 @@ pub(in super::super) async fn txn_offset_commit(
     let mut codes = codes.into_iter();
     let mut refused = refused.into_iter();
     let mut next = || {
-        let refused = refused.next().expect("one a partition");
+        let refused = refused.next().expect("there is one result per partition");
         let code = refused.or_else(|| codes.next());
         let code = code.unwrap_or(ErrorCode::UnknownServerError);
         code_for(Api::TxnOffsetCommit, context.version, code)

@@ -464,7 +464,7 @@ fn check(
             return refuse(ErrorCode::InvalidRecord, message);
         }
         Ordering::Greater => {
-            return refuse(ErrorCode::InvalidRecord, "the record batch is cut off");
+            return refuse(ErrorCode::InvalidRecord, "the record batch is truncated");
         }
     }
     if header.base_offset != Offset::ZERO {
@@ -502,7 +502,9 @@ fn response(
     let mut fates = fates.into_iter().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let mut partition = |topic: TopicRef<'_>, index: i32| {
-        let (mut fate, takes_append_time) = fates.next().expect("every partition has a place");
+        let (mut fate, takes_append_time) = fates
+            .next()
+            .expect("every partition has a slot in the response");
         if let Some(fate) = fate.as_mut().filter(|_| is_in_transaction) {
             fate.code = code_for(Api::Produce, context.version, fate.code);
         }

@@ -26,7 +26,7 @@ pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTran
     };
     let Some(id) = request.transactional_id.as_deref() else {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        let message = "a batch is in a transaction, and the request names no transactional id";
+        let message = "the batch is transactional, but the request has no transactional id";
         return Err(Refusal::new(code, message));
     };
     if producers.any(|producer| producer != first) {

@@ -126,7 +126,7 @@ pub(super) async fn subscriptions(
         true => match random_bits() {
             Ok(bits) => ClientInstanceId(bits),
             Err(error) => {
-                millrace_log::error!(%error, "the system gives no random number");
+                millrace_log::error!(%error, "cannot get random bytes from the system");
                 return GetTelemetrySubscriptionsResponse {
                     error_code: ErrorCode::UnknownServerError as i16,
                     ..Default::default()

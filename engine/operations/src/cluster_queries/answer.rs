@@ -158,7 +158,7 @@ fn told(answer: impl Serialize) -> Result<String, Refusal> {
 }
 
 fn encoded(told: &QueryResult<impl Serialize>) -> String {
-    serde_json::to_string(told).expect("answers have names as keys")
+    serde_json::to_string(told).expect("all map keys are strings")
 }
 
 /// Returns this broker's status.

@@ -160,7 +160,7 @@ impl ClusterQueries {
             address: caller.address,
             question,
         };
-        let asked = serde_json::to_string(&asked).expect("questions have names as keys");
+        let asked = serde_json::to_string(&asked).expect("all map keys are strings");
         let timeout = match question.is_quick() {
             true => QUICK,
             false => READ_TIMEOUT,

@@ -101,11 +101,11 @@ fn begin_epoch(partition: &Rc<Partition>) {
     }
     let mut builder = BatchBuilder::new();
     let appended = builder.append(None, None, [], clock::timestamp());
-    appended.expect("an empty record fits into a batch");
+    appended.expect("an empty record fits in a batch");
     let batch = builder.build(&BatchSpec::default());
     let now = millrace_runtime::now();
     let produced = ProducedBatch {
-        sent: BatchInput::Batch(&batch.expect("a record makes a batch").into()),
+        sent: BatchInput::Batch(&batch.expect("a batch with a record is valid").into()),
         memory: None,
         growth: None,
         receive_nanos: 0,

@@ -188,7 +188,7 @@ impl CoordinatorLog {
         let at = at.and_then(|at| usize::try_from(at).ok());
         let mut appends = self.appends.borrow_mut();
         let append = at.and_then(|at| appends.get_mut(at));
-        append.expect("an append is settled once").result = Some(result);
+        append.expect("an append completes only once").result = Some(result);
     }
 
     /// Takes the result of the oldest pending append, if it is known.

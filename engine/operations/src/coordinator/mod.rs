@@ -24,7 +24,7 @@ mod answer;
 mod checkpoint;
 #[expect(
     clippy::module_inception,
-    reason = "the module has all that coordinators are made of, and this is one"
+    reason = "the module holds the parts of a coordinator, and this is the coordinator itself"
 )]
 mod coordinator;
 mod deadline_timer;

@@ -21,7 +21,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     clients.truncate(limit);
     let told = hist::answer(shard, &Query::parse("format=json", hist::KEYS)?).await?;
     let latencies: Document =
-        serde_json::from_str(&told.text).expect("a document is read as it was written");
+        serde_json::from_str(&told.text).expect("the broker can parse its own output");
     let document = ClientsDocument {
         version: VERSION,
         broker_us: latencies.sum_of_produce_medians_us(),

@@ -85,7 +85,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     }
     let topic = query.value("topic").map(str::to_owned);
     let documents = documents(&parts, &wanted, topic, per_shard);
-    let first = documents.first().expect("there is a window");
+    let first = documents.first().expect("there is at least one window");
     match format {
         Format::Json => Ok(json(first)),
         Format::Text => {

@@ -102,7 +102,7 @@ pub async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
 async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
     let serving = async |shard: Rc<Shard>| shard.http();
     let address = shard.on(ShardId(0), serving).await?;
-    let none = || PageError::Missing("this broker serves no HTTP: `http` is none".to_owned());
+    let none = || PageError::Missing("HTTP is disabled on this broker: `http` is none".to_owned());
     address.map(|it| it.to_string()).ok_or_else(none)
 }
 
@@ -130,7 +130,7 @@ fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, PageError> {
 }
 
 fn json(value: &impl serde::Serialize) -> Page {
-    let text = serde_json::to_string(value).expect("documents have names as keys");
+    let text = serde_json::to_string(value).expect("all map keys are strings");
     let content_type = JSON;
     Page { content_type, text }
 }

@@ -64,7 +64,7 @@ impl<'a> Query<'a> {
         known.next().map(|(_, meaning)| *meaning).ok_or_else(|| {
             let all: Vec<&str> = all.iter().map(|(text, _)| *text).collect();
             PageError::Query(format!(
-                "{name} is one of {}, not `{value}`",
+                "{name} must be one of {}, not `{value}`",
                 all.join(", ")
             ))
         })

@@ -92,7 +92,8 @@ fn read(
         let message = "it has no line with name:password";
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     };
-    let rounds = NonZeroU32::new(DEFAULT_ITERATIONS).expect("there are some");
+    let rounds =
+        NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
     Ok((name, for_every_mechanism(&password, salts, rounds)))
 }
 

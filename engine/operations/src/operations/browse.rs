@@ -229,7 +229,7 @@ fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
     let message = match error {
         ReadError::OutOfRange { offset, start, end } => {
             format!(
-                "{} has no offset {offset}: it has {start} to {end}",
+                "{} has no offset {offset}: its range is {start} to {end}",
                 partition.name()
             )
         }

@@ -151,7 +151,7 @@ fn take_out<T>(all: &mut Vec<T>, is_refused: impl Fn(&T) -> bool) -> Withheld {
         return Withheld::Nothing;
     }
     let mut places = refused.iter();
-    all.retain(|_| !places.next().expect("one place for each"));
+    all.retain(|_| !places.next().expect("there is one slot per item"));
     Withheld::Places(refused)
 }
 

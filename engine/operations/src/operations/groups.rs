@@ -29,7 +29,7 @@ pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -
     let response = Groups::of(shard).ask(client(caller), request).await;
     if let (Some(group), Response::Done) = (deleted, &response) {
         caller.audit_change(
-            "a group is deleted",
+            "group deleted",
             Operation::Delete,
             "group",
             group.escape_debug(),
@@ -101,7 +101,7 @@ pub async fn commit_in_transaction(
         return answer;
     }
     let Request::CommitInTransaction(commit) = request else {
-        unreachable!("it is judged, not exchanged");
+        unreachable!("authorization does not change the request type");
     };
     let groups = Groups::of(shard);
     let committed = groups.commit_in_transaction(client(caller), transaction, commit);

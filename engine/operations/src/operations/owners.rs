@@ -74,7 +74,7 @@ where
     Together::new(all).await;
     let answered = answers.into_inner().into_iter();
     answered
-        .map(|answer| answer.expect("every owner answers all that it is asked"))
+        .map(|answer| answer.expect("each owner returns one result per query"))
         .collect()
 }
 
@@ -103,7 +103,7 @@ where
     let mut answers = ask_owners(shard, open, answer).await.into_iter();
     let answered = refused.into_iter().map(|refusal| match refusal {
         Some(refusal) => Err(refusal),
-        None => answers.next().expect("one answer a question"),
+        None => answers.next().expect("there is one result per query"),
     });
     answered.collect()
 }

@@ -55,7 +55,7 @@ pub async fn alter(
     let request = ClusterRequest::AlterQuotas { entity, changes };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change("quotas are changed", Operation::Alter, "quota", told);
+        caller.audit_change("quotas changed", Operation::Alter, "quota", told);
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ impl<'a> Resource<'a> {
         if intent == Intent::Make && !names.is_empty() {
             let subject = &self.subject;
             caller.audit_change(
-                "settings are changed",
+                "settings changed",
                 Operation::Alter,
                 "setting",
                 format_args!("{subject}: {names}"),

@@ -116,12 +116,7 @@ pub async fn create(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change(
-            "a topic is created",
-            Operation::Create,
-            "topic",
-            &topic.name,
-        );
+        caller.audit_change("topic created", Operation::Create, "topic", &topic.name);
     }
     Ok(CreatedTopic {
         id,
@@ -222,6 +217,6 @@ pub async fn delete(
     };
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
     change(shard, request, Intent::Make).await?;
-    caller.audit_change("a topic is deleted", Operation::Delete, "topic", &name);
+    caller.audit_change("topic deleted", Operation::Delete, "topic", &name);
     Ok((name, id))
 }

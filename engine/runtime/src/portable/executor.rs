@@ -74,7 +74,7 @@ impl Woken {
 /// Starts a task on this shard.
 pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 'static) -> Task<T> {
     let tasks = TASKS.with_borrow(|tasks| tasks.as_ref().map(Rc::clone));
-    let tasks = tasks.expect("a task is started by a shard that runs");
+    let tasks = tasks.expect("tasks are spawned only on a running shard");
     let mut alive = tasks.alive.borrow_mut();
     let entry = alive.vacant_entry();
     let ends = TaskGuard(Rc::clone(&tasks), entry.key());
@@ -223,7 +223,7 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
 /// event.
 fn look(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
     let Backend::Portable(epoll) = &home.backend else {
-        unreachable!("this loop is that of epoll");
+        unreachable!("this event loop uses epoll");
     };
     if can_run || home.is_turn_awaited() || epoll.has_done() {
         epoll.wait(&home.bell, Some(Duration::ZERO));

@@ -83,7 +83,7 @@ fn call(request: Request) -> isize {
     // SAFETY: the files stay open and the memory stays valid until the operation completes.
     unsafe {
         match request {
-            Request::Poll { .. } => unreachable!("readiness is epoll's business"),
+            Request::Poll { .. } => unreachable!("epoll handles readiness requests"),
             Request::Read {
                 file,
                 into,

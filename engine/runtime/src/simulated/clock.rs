@@ -26,7 +26,7 @@ impl Moment {
     pub(super) fn after(self, time: Duration) -> Self {
         let nanos = u64::try_from(time.as_nanos()).ok();
         let moment = nanos.and_then(|nanos| self.0.checked_add(nanos));
-        Self(moment.expect("a world lasts 500 years at most"))
+        Self(moment.expect("a simulation lasts at most 500 years"))
     }
 
     pub(super) fn since(self, earlier: Self) -> Duration {

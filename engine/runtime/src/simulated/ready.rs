@@ -67,7 +67,7 @@ impl ReadyTasks {
         let mut state = self.state();
         assert!(
             !state.is_disturbed,
-            "another thread has woken a simulated task: what happens does not follow from the seed"
+            "another thread woke a simulated task, so the run is not reproducible from its seed"
         );
         let count = state.tasks.len();
         (count > 0).then(|| state.tasks.swap_remove(choose(count)))

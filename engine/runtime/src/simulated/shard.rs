@@ -35,7 +35,7 @@ impl Shard {
         let ran = Cell::new(site.shared.now());
         let tasks = Tasks::new(site);
         let backend = Backend::Simulated(Rc::clone(&tasks));
-        let home = Home::new(|_| Ok(backend)).expect("the system gives an event descriptor");
+        let home = Home::new(|_| Ok(backend)).expect("the system provides an event descriptor");
         let home = Rc::new(home);
         Self {
             tasks,

@@ -70,7 +70,7 @@ impl Shared {
     }
 
     pub(super) fn go_on_to(&self, moment: Moment) {
-        assert!(moment >= self.now(), "time does not go back");
+        assert!(moment >= self.now(), "time must not go backwards");
         if self.now.replace(moment) < moment {
             self.trace.time_goes_on();
         }
@@ -175,7 +175,7 @@ pub(super) fn try_shared() -> Option<Rc<Shared>> {
 /// # Panics
 /// If called outside of a simulation.
 pub(super) fn shared() -> Rc<Shared> {
-    try_shared().expect("only processes of a world have its network")
+    try_shared().expect("only simulated processes can use the simulated network")
 }
 
 pub(crate) fn now() -> Option<Instant> {

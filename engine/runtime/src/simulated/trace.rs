@@ -73,7 +73,7 @@ impl Trace {
             self.all_polls.set(self.all_polls.get() + 1);
             assert!(
                 self.polls.get() <= MOST_POLLS,
-                "tasks run in circles: {MOST_POLLS} polls, and time stands still; the last was {event:?} of {place:?}"
+                "livelock: {MOST_POLLS} polls while the clock did not advance; the last was {event:?} of {place:?}"
             );
         }
     }
@@ -86,7 +86,7 @@ impl Trace {
         self.questions.set(self.questions.get() + 1);
         assert!(
             self.questions.get() <= MOST_QUESTIONS,
-            "a loop waits for time to go on, which stands still meanwhile: {place:?}"
+            "a busy loop is waiting for the clock, which cannot advance while it runs: {place:?}"
         );
     }
 

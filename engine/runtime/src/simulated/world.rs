@@ -118,7 +118,7 @@ impl World {
 
     fn end_by(&self, process: ProcessId, has_power: bool) {
         let calls = site::place().map(|place| place.process);
-        assert!(calls != Some(process), "a process is ended by others");
+        assert!(calls != Some(process), "a process cannot terminate itself");
         self.resume(process);
         self.late.release(&self.shared, process);
         self.shared.network.end(&self.shared, process, has_power);
@@ -381,7 +381,7 @@ impl Drop for TellsSeed<'_> {
         if std::thread::panicking() {
             let World { seed, .. } = self.0;
             eprintln!(
-                "simulated with seed {seed}, {:?} after the beginning",
+                "simulated with seed {seed}, {:?} after the start",
                 self.0.age()
             );
         }

@@ -31,7 +31,7 @@ pub(crate) fn start(home: &Rc<Home>) {
     let queue = executor.create_task_queue(Shares::Static(1), Latency::NotImportant, "ring");
     let driver = drive(Rc::clone(home));
     glommio::spawn_local_into(driver, queue)
-        .expect("the queue was just made")
+        .expect("the queue was just created")
         .detach();
 }
 
@@ -179,18 +179,18 @@ mod tests {
                     // them.
                     let works = async { std::thread::sleep(Duration::from_micros(100)) };
                     glommio::spawn_local_into(waits, others)
-                        .expect("the queue was just made")
+                        .expect("the queue was just created")
                         .detach();
                     glommio::executor().yield_task_queue_now().await;
                     glommio::spawn_local_into(works, others)
-                        .expect("the queue was just made")
+                        .expect("the queue was just created")
                         .detach();
                     round(ROUND).await;
                     assert!(ran.get(), "the driver went on first");
                 }
             };
             glommio::spawn_local_into(driver, drivers)
-                .expect("the queue was just made")
+                .expect("the queue was just created")
                 .await;
         });
     }

@@ -295,7 +295,7 @@ impl Ring {
 }
 
 fn key_of(mark: u64) -> usize {
-    usize::try_from(mark).expect("marks are keys")
+    usize::try_from(mark).expect("user data values are slab keys")
 }
 
 fn entry_of(request: Request) -> squeue::Entry {
@@ -340,7 +340,7 @@ fn entry_of(request: Request) -> squeue::Entry {
 /// not accept stay queued.
 fn submit(uring: &mut IoUring) {
     if let Err(error) = uring.submit() {
-        tracing::trace!(%error, "a ring took nothing");
+        tracing::trace!(%error, "the io_uring accepted no submissions");
     }
 }
 

@@ -15,7 +15,7 @@ pub enum LoginFailure {
     #[error("the message is malformed: it should have {0}")]
     Malformed(&'static str),
     /// The authorization id names another user.
-    #[error("the client wants to act as another user")]
+    #[error("the client tried to act as another user")]
     OtherAuthorized,
     /// The user does not exist.
     #[error("there is no such user")]
@@ -35,10 +35,10 @@ pub enum LoginFailure {
     #[error("delegation tokens are not supported")]
     DelegationToken,
     /// The token was rejected.
-    #[error("the token is refused: {0}")]
+    #[error("the token was rejected: {0}")]
     Token(#[from] TokenError),
     /// No issuer is configured.
-    #[error("no issuer of tokens is configured")]
+    #[error("no token issuer is configured")]
     NoIssuer,
     /// Re-authentication must not change the user.
     #[error("the client re-authenticated as another user")]

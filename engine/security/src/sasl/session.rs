@@ -421,7 +421,7 @@ impl AuthenticateAnswer {
     fn illegal() -> Self {
         Self {
             code: ErrorCode::IllegalSaslState,
-            message: Some("SaslAuthenticate comes after SaslHandshake".to_owned()),
+            message: Some("SaslAuthenticate must follow SaslHandshake".to_owned()),
             ..Self::good(Vec::new(), None)
         }
     }

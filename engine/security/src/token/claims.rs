@@ -101,7 +101,10 @@ fn object(json: &[u8]) -> Result<Map<String, Value>, TokenError> {
 }
 
 /// Converts a date in possibly fractional seconds since the Unix epoch to milliseconds.
-#[allow(clippy::cast_possible_truncation, reason = "it is within bounds")]
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "the value is within bounds"
+)]
 fn date_ms(value: Option<&Value>) -> Option<i64> {
     let seconds = value?.as_f64()?;
     (0.0..=MAX_DATE_S)

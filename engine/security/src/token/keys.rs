@@ -40,7 +40,7 @@ pub enum KeySetError {
     #[error("a key set may have at most {MAX_KEYS} keys")]
     TooMany,
     /// No key can verify a token.
-    #[error("there is no key for RS256, PS256, ES256 or EdDSA among them")]
+    #[error("the key set has no key for RS256, PS256, ES256 or EdDSA")]
     NoneUsable,
 }
 

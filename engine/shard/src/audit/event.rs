@@ -100,7 +100,7 @@ impl<'a> Event<'a> {
             broker: broker.0,
             event: self,
         };
-        serde_json::to_string(&line).expect("events have names as keys") + "\n"
+        serde_json::to_string(&line).expect("all map keys are strings") + "\n"
     }
 }
 

@@ -107,7 +107,7 @@ impl Audit {
             attempt.address.to_canonical(),
         );
         if let Some(times) = self.note(format!("{address} {user}")) {
-            millrace_log::info!(?user, %address, %reason, times, "a login is refused");
+            millrace_log::info!(?user, %address, %reason, times, "login refused");
         }
         self.login(attempt, Some(reason));
     }
@@ -147,7 +147,7 @@ impl Audit {
         let why = short(reason);
         let from = origin.address;
         if let Some(times) = self.note(format!("{from:?} {why}")) {
-            millrace_log::info!(%why, %by, times, "an operation is refused");
+            millrace_log::info!(%why, %by, times, "operation refused");
         }
         if self.trail.is_kept() {
             self.trail.record(&Event {

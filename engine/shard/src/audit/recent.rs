@@ -62,7 +62,7 @@ mod tests {
     fn the_newest_changes_are_kept() {
         let recent = Recent::default();
         let kind = ChangeKind {
-            message: "a topic is deleted",
+            message: "topic deleted",
             operation: "Delete",
             resource: "topic",
         };

@@ -128,7 +128,7 @@ impl ShardMetrics {
     pub fn lower(&self, gauge: Gauge, by: u64) {
         let cell = &self.inner.gauges[gauge as usize];
         let rest = cell.get().checked_sub(by);
-        cell.set(rest.expect("a gauge is lowered by what it was raised by"));
+        cell.set(rest.expect("a gauge is never decreased by more than it was increased"));
     }
 
     /// Counts a rejected append.
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "lowered by what it was raised by")]
+    #[should_panic(expected = "never decreased by more than it was increased")]
     fn a_gauge_below_zero_is_a_bug() {
         ShardMetrics::new(ShardId(0)).lower(Gauge::Connections, 1);
     }

@@ -80,7 +80,7 @@ impl SlowBatches {
         if total <= self.bar.get() {
             return;
         }
-        let (_, kept) = minutes.back_mut().expect("one was just made");
+        let (_, kept) = minutes.back_mut().expect("an entry was just created");
         let place = kept.partition_point(|other| other.total() >= total);
         kept.truncate(KEPT_A_MINUTE - 1);
         kept.insert(place, batch());

@@ -116,7 +116,7 @@ impl Partition {
                 Ok(()) => millrace_log::warn!(
                     partition = self.name(),
                     from = self.log.accepted_end().0,
-                    "stored records were damaged: this replica copies them from its leader again"
+                    "stored records were damaged: this replica is copying them from its leader again"
                 ),
                 Err(error) => {
                     millrace_log::error!(partition = self.name(), %error, "cannot truncate a corrupt log");

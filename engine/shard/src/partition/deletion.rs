@@ -40,8 +40,8 @@ impl Partition {
                 from = from.0,
                 to = log_start.0 - 1,
                 records = log_start.0 - from.0,
-                why = "a client asked for it",
-                "records are removed"
+                why = "requested by a client",
+                "records removed"
             );
         }
         Ok(log_start)

@@ -591,7 +591,8 @@ impl Partition {
 
     fn append_incoming(&self) {
         let incoming = self.role.incoming.borrow_mut().take();
-        let (run, memory) = incoming.expect("an append is asked for when frames have come");
+        let (run, memory) =
+            incoming.expect("an append is requested only after frames have arrived");
         match self.log.append_replica(clock::timestamp(), &run) {
             Ok(()) => self.memory.hold(run.end(), memory),
             Err(error) => {

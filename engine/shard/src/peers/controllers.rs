@@ -140,10 +140,10 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
                 match code {
                     // The peer is shutting down and sends this code to all brokers.
                     ErrorCode::NotLeaderOrFollower => {
-                        millrace_log::debug!(broker = %to, "a peer takes no more messages of the quorum");
+                        millrace_log::debug!(broker = %to, "a peer stopped accepting quorum messages");
                     }
                     _ => {
-                        millrace_log::warn!(broker = %to, ?code, "a peer refuses messages of the quorum");
+                        millrace_log::warn!(broker = %to, ?code, "a peer refused quorum messages");
                     }
                 }
                 sleep(PAUSE_AFTER_REFUSAL).await;
@@ -178,7 +178,7 @@ async fn carry(
         broker: peers.own_id(),
         founding: Some(claimed.to_bytes()),
     };
-    let open = encode(StreamKind::Quorum, &open).expect("it is a few bytes long");
+    let open = encode(StreamKind::Quorum, &open).expect("the message is only a few bytes long");
     if let Err(error) = send.write_chunk(open).await {
         return ended(error);
     }

@@ -161,7 +161,7 @@ impl Link {
         let Some(reason) = live.connection.close_reason() else {
             return Some(live.handle());
         };
-        let live = state.live.take().expect("it was just looked at");
+        let live = state.live.take().expect("the entry was just checked");
         self.lost(&mut state, &live, &reason);
         None
     }
@@ -176,7 +176,7 @@ impl Link {
         let mut state = self.state.borrow_mut();
         match outcome {
             Ok((connection, address)) => {
-                millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, "reached a peer");
+                millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, "connected to a peer");
                 let live = Live {
                     connection,
                     since: millrace_runtime::now(),
@@ -209,7 +209,7 @@ impl Link {
     /// Records the end of a connection.
     fn lost(&self, state: &mut State, live: &Live, reason: &ConnectionError) {
         let address = live.connection.remote_address();
-        millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost a peer");
+        millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost the connection to a peer");
         let fault = PeerFault::of(reason);
         let was_short = millrace_runtime::elapsed(live.since) < SHORT_LIFE;
         if fault.is_none() && (!was_short || *reason == ConnectionError::LocallyClosed) {
@@ -237,9 +237,11 @@ impl Link {
         // shard 0.
         let known = state.failures > 0 || self.shard != ShardId(0);
         match (known, error.needs_a_person()) {
-            (false, true) => millrace_log::warn!(%error, "a peer is not reached"),
-            (false, false) => millrace_log::info!(%error, "a peer is not reached"),
-            (true, _) => millrace_log::debug!(%error, shard = %self.shard, "a peer is not reached"),
+            (false, true) => millrace_log::warn!(%error, "a peer was not reached"),
+            (false, false) => millrace_log::info!(%error, "a peer was not reached"),
+            (true, _) => {
+                millrace_log::debug!(%error, shard = %self.shard, "a peer was not reached")
+            }
         }
         state.failures = state.failures.saturating_add(1);
         let pause = pause_after(state.failures, error.needs_a_person());

@@ -149,7 +149,7 @@ pub enum PeerError {
         fault: PeerFault,
     },
     /// The broker does not respond, or the connection broke.
-    #[error("broker {broker} at {address} is not reached: {reason}")]
+    #[error("broker {broker} at {address} was not reached: {reason}")]
     Unreachable {
         /// The broker.
         broker: BrokerId,

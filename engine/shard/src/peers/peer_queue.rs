@@ -40,7 +40,7 @@ impl PeerQueue {
         if message.len() > quorum::MAX_MESSAGE_LEN {
             millrace_log::error!(
                 bytes = message.len(),
-                "a message of the quorum is too long to be sent"
+                "a quorum message is too long to send"
             );
             return;
         }
@@ -50,7 +50,7 @@ impl PeerQueue {
         while waiting.len() > MAX_MESSAGES || self.bytes.get() > MAX_BYTES {
             let oldest = waiting
                 .pop_front()
-                .expect("one message alone is within the limits");
+                .expect("a single message is within the limits");
             self.bytes.set(self.bytes.get() - oldest.len());
         }
         self.more.notify();

@@ -62,7 +62,7 @@ fn not_reached(error: &PeerError) -> Refusal {
 }
 
 pub fn strange(broker: BrokerId, what: &str) -> Refusal {
-    let message = format!("broker {broker} does not speak the protocol: {what}");
+    let message = format!("broker {broker} violated the protocol: {what}");
     Refusal::new(ErrorCode::UnknownServerError, message)
 }
 

@@ -31,8 +31,8 @@ impl Resolver {
         let (reply, answer) = flume::bounded(1);
         let host = host.to_owned();
         let asked = self.thread()?.try_send(Lookup { host, port, reply });
-        asked.map_err(|_| "too many names are looked up".to_owned())?;
-        let ended = |_| "the thread that looks names up has ended".to_owned();
+        asked.map_err(|_| "too many pending host name lookups".to_owned())?;
+        let ended = |_| "the resolver thread has exited".to_owned();
         millrace_runtime::across(answer.recv_async())
             .await
             .map_err(ended)?
@@ -46,7 +46,7 @@ impl Resolver {
         std::thread::Builder::new()
             .name("resolver".into())
             .spawn(move || look_up(&lookups))
-            .map_err(|error| format!("no thread to look it up: {error}"))?;
+            .map_err(|error| format!("cannot start the resolver thread: {error}"))?;
         Ok(self.lookups.get_or_init(|| sender))
     }
 }

@@ -81,7 +81,7 @@ fn most_held(memory: usize) -> usize {
 fn plan(epoch: LeaderEpoch, memory: usize) -> JournalPlan {
     let chunk_blocks = (most_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(LEAST_CHUNK_BLOCKS);
     JournalPlan {
-        chunk_blocks: u32::try_from(chunk_blocks).expect("it is bounded"),
+        chunk_blocks: u32::try_from(chunk_blocks).expect("the value is bounded"),
         chunks: CHUNKS,
         id: random(),
         epoch: epoch.0,
@@ -118,7 +118,7 @@ pub async fn drain_others(
             continue;
         }
         for log in &drained.damaged {
-            millrace_log::error!(journal, %log, "the log is damaged, so the journal keeps the records that follow there");
+            millrace_log::error!(journal, %log, "the log is damaged, so its later records remain in the journal");
         }
     }
     Ok(())
@@ -173,7 +173,7 @@ pub(super) async fn make(shard: Rc<Shard>) {
             Err(error) => {
                 millrace_log::warn!(
                     error,
-                    "no journal can be created; logs continue to write directly"
+                    "cannot create a journal; logs continue to write directly"
                 );
                 sleep(MAKE_AGAIN).await;
                 journaling.not_opened();

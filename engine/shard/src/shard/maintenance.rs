@@ -194,7 +194,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
             to = start.0 - 1,
             records = maintained.records,
             why = maintained.why.text(),
-            "records are removed"
+            "records removed"
         );
     }
     shard

@@ -226,7 +226,7 @@ impl MetadataImage {
 
 /// The number of a topic's partitions.
 pub fn partition_count(topic: &ClusterTopic) -> u32 {
-    u32::try_from(topic.partitions.len()).expect("the metadata bounds them")
+    u32::try_from(topic.partitions.len()).expect("the metadata limits the number of partitions")
 }
 
 fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Refusal> {
@@ -252,7 +252,7 @@ fn refuse_internal(topic: &ClusterTopic) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "`{}` belongs to the broker; clients only read it",
+        "`{}` is an internal topic and is read-only for clients",
         topic.name
     );
     Err(Refusal::new(ErrorCode::InvalidTopicException, message))

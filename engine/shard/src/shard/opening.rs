@@ -315,7 +315,7 @@ fn refuse(name: &str, error: &OpenError) -> Refusal {
 
 fn tell(name: &str, report: &RecoveryReport) {
     if let Some(offset) = report.damaged_at {
-        millrace_log::error!(partition = name, %offset, "a log is damaged from this offset on");
+        millrace_log::error!(partition = name, %offset, "a log is damaged starting at this offset");
     }
     if let Some(bytes) = report.cut {
         millrace_log::warn!(
@@ -347,7 +347,7 @@ pub(super) async fn remove_files(shard: &Shard, id: LogId) {
         Ok(()) => millrace_log::debug!(log = %id, "removed the log of a deleted topic"),
         // Remaining files are removed at the next start.
         Err(error) => {
-            millrace_log::warn!(log = %id, %error, "a deleted topic's log was not removed")
+            millrace_log::warn!(log = %id, %error, "cannot remove the log of a deleted topic")
         }
     }
 }

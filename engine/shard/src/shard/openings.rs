@@ -43,7 +43,7 @@ impl Openings {
     /// Waits until one more log may be recovered.
     pub(super) async fn turn(&self) -> Permit {
         let turn = self.turns.acquire(1).await;
-        turn.expect("one turn is within the limit, and any number may wait")
+        turn.expect("one permit is within the limit, and the number of waiters is unlimited")
     }
 
     fn next(&self) -> Option<LogId> {

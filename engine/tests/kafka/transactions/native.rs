@@ -171,7 +171,7 @@ async fn administrators_see_who_holds_readers_back_and_end_it() {
 
     client.abort_transaction("id").await.unwrap();
     let told = client.observe("/held-back").await.unwrap();
-    assert!(told.starts_with("no reader waits"), "{told}");
+    assert!(told.starts_with("no consumer is blocked"), "{told}");
     assert!(transaction.commit().await.is_err());
 }
 

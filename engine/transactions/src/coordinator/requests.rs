@@ -79,7 +79,7 @@ impl Coordinator {
             return self.answers.answer(None, ticket, response, effects);
         };
         let given = Some(init.producer).filter(|given| *given != Producer::NONE);
-        let timeout_ms = u32::try_from(init.timeout_ms).expect("it was checked");
+        let timeout_ms = u32::try_from(init.timeout_ms).expect("the value was validated");
         let flow = self.settings.version.flow();
         let initialized = match self.transactions.get_mut(&id) {
             Some(transaction) => transaction.init(now, given, timeout_ms, flow, &mut self.ids),

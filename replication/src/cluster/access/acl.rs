@@ -208,7 +208,7 @@ impl Acl {
         let is_cluster = self.name == Self::CLUSTER && self.pattern == PatternType::Literal;
         if self.resource == ResourceType::Cluster && !is_cluster {
             return invalid(format!(
-                "the cluster is called `{}`, literally",
+                "the cluster resource must have the literal name `{}`",
                 Self::CLUSTER
             ));
         }
@@ -225,7 +225,7 @@ impl Acl {
         match texts.iter().all(|text| text.len() <= MAX_ACL_TEXT_LEN) {
             true => Ok(()),
             false => invalid(format!(
-                "a name in a rule has up to {MAX_ACL_TEXT_LEN} bytes"
+                "a name in an ACL may have at most {MAX_ACL_TEXT_LEN} bytes"
             )),
         }
     }

@@ -108,7 +108,7 @@ impl ScramCredential {
             false => refuse(
                 ErrorCode::UnacceptableCredential,
                 format!(
-                    "a credential has 1 to {MAX_SALT_LEN} bytes of salt, rounds, and keys of {len} bytes"
+                    "a credential must have a salt of 1 to {MAX_SALT_LEN} bytes, a positive iteration count, and keys of {len} bytes"
                 ),
             ),
         }
@@ -127,7 +127,7 @@ pub(super) fn check_user(name: &str) -> Result<(), Refusal> {
         true => Ok(()),
         false => refuse(
             ErrorCode::UnacceptableCredential,
-            format!("a user's name has 1 to {MAX_NAME_LEN} bytes"),
+            format!("a user name must have 1 to {MAX_NAME_LEN} bytes"),
         ),
     }
 }

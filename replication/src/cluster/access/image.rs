@@ -62,7 +62,7 @@ impl Access {
         image.acls.iter().try_for_each(Acl::check)?;
         let acls: BTreeSet<_> = image.acls.into_iter().map(Arc::new).collect();
         if acls.is_empty() != (image.acls_version == 0) {
-            return impossible("access rules without a version, or a version of none");
+            return impossible("the ACLs and their version are inconsistent");
         }
         let mut users = BTreeMap::new();
         for UserImage { name, credentials } in image.users {
@@ -72,7 +72,7 @@ impl Access {
             }
             let is_sorted = credentials.is_sorted_by(|one, next| one.mechanism < next.mechanism);
             if credentials.is_empty() || !is_sorted {
-                return impossible("a user without a password, or with one twice");
+                return impossible("a user has no password or a duplicate one");
             }
             users.insert(name.into(), credentials.into());
         }

@@ -119,7 +119,7 @@ impl Cluster {
         if next.len() > MAX_ACLS.max(present.len()) {
             return refuse(
                 ErrorCode::PolicyViolation,
-                format!("a cluster has up to {MAX_ACLS} access rules"),
+                format!("a cluster may have at most {MAX_ACLS} ACLs"),
             );
         }
         let told = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
@@ -164,7 +164,7 @@ impl Cluster {
                 None if next.remove(mechanism).is_none() => {
                     return refuse(
                         ErrorCode::ResourceNotFound,
-                        format!("user `{name}` has no password of this mechanism"),
+                        format!("user `{name}` has no password for this mechanism"),
                     );
                 }
                 None => {}
@@ -183,7 +183,7 @@ impl Cluster {
         if present.is_empty() && self.access.users.len() >= MAX_USERS {
             return refuse(
                 ErrorCode::PolicyViolation,
-                format!("a cluster has up to {MAX_USERS} users with passwords"),
+                format!("a cluster may have at most {MAX_USERS} users with passwords"),
             );
         }
         let users = Arc::make_mut(&mut self.access.users);
@@ -223,7 +223,9 @@ impl Cluster {
         if present.is_none() && self.access.quotas.len() >= MAX_QUOTA_ENTITIES {
             return refuse(
                 ErrorCode::PolicyViolation,
-                format!("{MAX_QUOTA_ENTITIES} users, clients and addresses have quotas, the limit"),
+                format!(
+                    "at most {MAX_QUOTA_ENTITIES} users, clients and addresses may have quotas"
+                ),
             );
         }
         let quotas = Arc::make_mut(&mut self.access.quotas);
@@ -282,7 +284,7 @@ fn check_width(filters: &[AclFilter]) -> Result<(), Refusal> {
         false => refuse(
             ErrorCode::InvalidRequest,
             format!(
-                "a request has up to {MAX_WIDE_FILTERS} filters that may find several rules: remove them in parts"
+                "a request may have at most {MAX_WIDE_FILTERS} filters that can match several ACLs: split the request"
             ),
         ),
     }
@@ -295,7 +297,7 @@ fn check_len(found: &[Vec<&Arc<Acl>>]) -> Result<(), Refusal> {
         true => Ok(()),
         false => refuse(
             ErrorCode::InvalidRequest,
-            "the filters find more rules than one answer can name: remove them in parts",
+            "the filters match more ACLs than fit in one response: split the request",
         ),
     }
 }

@@ -23,8 +23,9 @@ impl Cluster {
             false => refuse(
                 ErrorCode::InvalidRequest,
                 format!(
-                    "the cluster works at feature level {}, and users, access rules and quotas need {ACCESS_CONTROL}: once every \
-                     broker runs this version, `kafka-features upgrade --feature millrace.version={ACCESS_CONTROL}` allows them",
+                    "the cluster is at feature level {}, but users, ACLs and quotas need \
+                     {ACCESS_CONTROL}: once every broker runs this version, run `kafka-features upgrade \
+                     --feature millrace.version={ACCESS_CONTROL}`",
                     self.feature_level()
                 ),
             ),

@@ -49,7 +49,7 @@ pub enum BuildError {
     #[error("the batch has no records")]
     Empty,
     /// The batch would not fit a frame.
-    #[error("the batch would have {len} bytes, a frame holds {MAX_BATCH_LEN}")]
+    #[error("the batch would have {len} bytes, but a frame holds at most {MAX_BATCH_LEN}")]
     TooLarge {
         /// The size that the batch would have, in bytes.
         len: usize,

@@ -216,7 +216,7 @@ impl Decompressor {
         if !stored.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_LEN]) {
             return self.snappy_block(stored, limit);
         }
-        let cut = || malformed(Compression::Snappy, "a block is cut off");
+        let cut = || malformed(Compression::Snappy, "a block is truncated");
         let mut blocks = stored.get(XERIAL_HEADER.len()..).ok_or_else(cut)?;
         while !blocks.is_empty() {
             let len = blocks.split_off(..4).ok_or_else(cut)?;

@@ -59,7 +59,7 @@ impl BatchFilter {
         let count = batch.header().record_count;
         assert!(
             self.stays.len() == count as usize,
-            "each record is judged once"
+            "each record is filtered once"
         );
         if self.stays.iter().all(|stays| *stays) {
             let (kept, removed) = (count, 0);
@@ -67,7 +67,7 @@ impl BatchFilter {
         }
         for stays in &self.stays {
             let ahead = records.ahead();
-            let record = records.next().expect("it was there to be judged")?;
+            let record = records.next().expect("the record was seen by the filter")?;
             if *stays {
                 let len = ahead.len() - records.ahead().len();
                 self.kept.extend_from_slice(&ahead[..len]);
@@ -95,7 +95,7 @@ impl BatchFilter {
         let (record_count, max_timestamp) = (self.kept_count, self.max_timestamp);
         assert!(
             record_count > 0,
-            "a batch that lost nothing is copied, one that lost all is an empty frame"
+            "an unchanged batch is copied, and a fully removed one becomes an empty frame"
         );
         let (compression, records) = self.compressed(batch.compression)?;
         let mut header = BatchHeader {

@@ -32,13 +32,13 @@ use crate::ErrorCode;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The batch is truncated.
-    #[error("needs {needed} bytes, has fewer")]
+    #[error("the batch is truncated: it needs {needed} bytes")]
     TooShort {
         /// The size of the header or the batch in bytes.
         needed: usize,
     },
     /// The declared length is invalid for this batch.
-    #[error("a length of {stated} bytes is not that of the batch")]
+    #[error("the declared length of {stated} bytes does not match the batch")]
     Length {
         /// The length that the header declares.
         stated: usize,

@@ -74,7 +74,7 @@ impl<'a> Iterator for Headers<'a> {
 
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
-        Some(read_header(&mut self.bytes).expect("the headers were walked with their record"))
+        Some(read_header(&mut self.bytes).expect("the headers were validated with their record"))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -99,17 +99,18 @@ impl<'a> StoredRecord<'a> {
     /// Inlined so that callers that use few fields do not pay for the rest.
     #[inline(always)]
     pub(super) fn read(bytes: &mut &'a [u8]) -> Result<Self, &'static str> {
-        let len = read_int(bytes).ok_or("its length is cut off")?;
+        let len = read_int(bytes).ok_or("its length is truncated")?;
         let len = usize::try_from(len).map_err(|_| "its length is negative")?;
         let mut body = bytes
             .split_off(..len)
             .ok_or("it is longer than the batch")?;
-        body.split_off_first().ok_or("its attributes are cut off")?;
+        body.split_off_first()
+            .ok_or("its attributes are truncated")?;
         let record = Self {
-            timestamp_delta: read_long(&mut body).ok_or("its timestamp is cut off")?,
-            offset_delta: read_int(&mut body).ok_or("its offset is cut off")?,
-            key: read_nullable(&mut body).ok_or("its key is cut off")?,
-            value: read_nullable(&mut body).ok_or("its value is cut off")?,
+            timestamp_delta: read_long(&mut body).ok_or("its timestamp is truncated")?,
+            offset_delta: read_int(&mut body).ok_or("its offset is truncated")?,
+            key: read_nullable(&mut body).ok_or("its key is truncated")?,
+            value: read_nullable(&mut body).ok_or("its value is truncated")?,
             headers: read_headers(&mut body)?,
         };
         match body.is_empty() {
@@ -232,11 +233,11 @@ fn read_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
 
 #[inline(never)]
 fn read_some_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
-    let count = read_int(bytes).ok_or("its header count is cut off")?;
+    let count = read_int(bytes).ok_or("its header count is truncated")?;
     let count = u32::try_from(count).map_err(|_| "its header count is negative")?;
     let start = *bytes;
     for _ in 0..count {
-        read_header(bytes).ok_or("a header is cut off")?;
+        read_header(bytes).ok_or("a header is truncated")?;
     }
     Ok(Headers {
         left: count,

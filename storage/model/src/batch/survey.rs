@@ -169,6 +169,6 @@ impl RecordRules {
         let timestamp = record.timestamp(base);
         let (least, most) = self.timestamps.filter(|_| timestamp != Timestamp::NONE)?;
         let is_within = (least..=most).contains(&timestamp);
-        (!is_within).then(|| format!("its timestamp {timestamp} is not within {least} and {most}"))
+        (!is_within).then(|| format!("its timestamp {timestamp} is not between {least} and {most}"))
     }
 }

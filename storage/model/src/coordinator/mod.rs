@@ -52,10 +52,10 @@ pub enum LogBatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The record type is unknown. Replay skips such records, as Kafka does.
-    #[error("records of kind {0} are not known")]
+    #[error("unknown record kind {0}")]
     UnknownKind(i16),
     /// The value's version is newer than this release supports.
-    #[error("version {version} of the value of a record of kind {kind} is not known")]
+    #[error("unknown value version {version} for record kind {kind}")]
     UnknownVersion {
         /// The record type.
         kind: i16,

@@ -53,7 +53,7 @@ impl FrameFilter {
 
 /// Returns the frame header for a filtered batch, based on the original header `of`.
 fn header_around(batch: &BatchHeader, of: &FrameHeader, delete_horizon: Timestamp) -> FrameHeader {
-    let fits = "what is left of a frame fits a frame";
+    let fits = "a compacted frame is no larger than the original";
     let frame_len = frame_len_for(batch.len).expect(fits);
     FrameHeader {
         frame_len: u32::try_from(frame_len).expect(fits),
@@ -119,7 +119,7 @@ impl EmptyFrame {
     pub fn cut(self, offset: Offset) -> Self {
         assert!(
             self.base <= offset && offset < self.next,
-            "a frame is cut inside"
+            "the split point is inside the frame"
         );
         let taken = u32::try_from(offset.0 - self.base.0).expect("a frame's offsets fit 32 bits");
         let producer = self.producer.map(|stamp| ProducerStamp {
@@ -142,7 +142,7 @@ impl EmptyFrame {
             base_offset: self.base,
             len: BATCH_HEADER_LEN,
             partition_leader_epoch: i32::try_from(self.epoch.0)
-                .expect("an epoch that was in a batch"),
+                .expect("the epoch came from a batch"),
             crc: 0,
             attributes: Attributes::default(),
             compression: Compression::None,

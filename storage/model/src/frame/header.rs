@@ -74,7 +74,7 @@ impl FrameHeader {
     pub fn parse(bytes: &[u8], seed: u32) -> Result<Self, FrameError> {
         let aligned = AlignedHeader::read(bytes, Self::MAGIC, seed)?;
         let archived = access::<ArchivedFrameHeader, Failure>(&aligned.0)
-            .expect("integers of a whole, aligned header are valid whatever their bits");
+            .expect("any bit pattern is valid for the integers of a complete, aligned header");
         let header = Self::from_archived(archived);
         header.check_lengths()?;
         header.check_counts()?;
@@ -164,13 +164,11 @@ impl FrameHeader {
             ));
         }
         if delta > MAX_OFFSET_DELTA || self.base_offset.0 > MAX_OFFSET - delta {
-            return Err(FrameError::Header(
-                "an offset is above what a batch can express",
-            ));
+            return Err(FrameError::Header("an offset is too large for a batch"));
         }
         if self.leader_epoch.0 > MAX_LEADER_EPOCH {
             return Err(FrameError::Header(
-                "the leader epoch is above what a batch can express",
+                "the leader epoch is too large for a batch",
             ));
         }
         Ok(())
@@ -245,7 +243,7 @@ impl WriteHeader {
     pub fn parse(bytes: &[u8], seed: u32) -> Result<Self, FrameError> {
         let aligned = AlignedHeader::read(bytes, Self::MAGIC, seed)?;
         let archived = access::<ArchivedWriteHeader, Failure>(&aligned.0)
-            .expect("integers of a whole, aligned header are valid whatever their bits");
+            .expect("any bit pattern is valid for the integers of a complete, aligned header");
         let header = Self::from_archived(archived);
         header.check()?;
         Ok(header)
@@ -285,7 +283,7 @@ impl WriteHeader {
         }
         if self.durable_end > self.next_offset {
             return Err(FrameError::Header(
-                "what was durable lies after what was written",
+                "the durable offset is beyond the written offset",
             ));
         }
         if !(self.frames_len as usize).is_multiple_of(FRAME_ALIGN) {

@@ -29,7 +29,7 @@ use crate::{ErrorCode, Offset};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The header or the frame is truncated.
-    #[error("needs {needed} bytes, has fewer")]
+    #[error("the frame is truncated: it needs {needed} bytes")]
     TooShort {
         /// The size of the complete header or frame in bytes.
         needed: usize,

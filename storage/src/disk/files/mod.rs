@@ -340,10 +340,10 @@ fn error(operation: &'static str, path: &Path, source: io::Error) -> DiskError {
 fn assert_aligned(pos: u64, len: usize) {
     assert!(
         pos.is_multiple_of(BLOCK_LEN as u64),
-        "direct I/O begins at a block"
+        "direct I/O must start at a block boundary"
     );
     assert!(
         len.is_multiple_of(BLOCK_LEN),
-        "direct I/O moves whole blocks"
+        "direct I/O must transfer whole blocks"
     );
 }

@@ -16,7 +16,7 @@ const MAX_POLLS: u64 = 50_000_000;
 
 /// No task is runnable, but the awaited future has not completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no task can run, and the one waited for is not done")]
+#[error("deadlock: no task can run, and the awaited task has not finished")]
 pub struct Stalled;
 
 /// A set of tasks on one thread, run in an order determined by the seed. Clones share the tasks.
@@ -94,7 +94,7 @@ impl LocalTasks {
                 return Err(Stalled);
             }
         }
-        panic!("{MAX_POLLS} polls and no end");
+        panic!("not finished after {MAX_POLLS} polls");
     }
 
     /// Runs tasks until none is runnable. Returns whether any task ran.

@@ -84,7 +84,7 @@ impl File for MemoryFile {
             let image = tree.image_mut(self.id);
             assert!(
                 !image.writing(pos as usize, page.as_ref().len()),
-                "two writes in flight to one place"
+                "two overlapping writes are in flight"
             );
             image.begin_write(pos as usize, page, || rng.bool())
         };
@@ -151,7 +151,7 @@ impl File for MemoryFile {
             let image = state.tree.image_mut(self.id);
             assert!(
                 !image.writing(len as usize, usize::MAX),
-                "cut off under a write in flight"
+                "the file was truncated during a write"
             );
             image.set_len(len as usize);
             state.note(|| Event::Length(self.id, len));
@@ -171,10 +171,10 @@ impl File for MemoryFile {
 fn assert_aligned(pos: u64, len: usize) {
     assert!(
         pos.is_multiple_of(BLOCK_LEN as u64),
-        "direct I/O begins at a block"
+        "direct I/O must start at a block boundary"
     );
     assert!(
         len.is_multiple_of(BLOCK_LEN),
-        "direct I/O moves whole blocks"
+        "direct I/O must transfer whole blocks"
     );
 }

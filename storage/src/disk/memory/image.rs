@@ -245,7 +245,7 @@ impl Image {
                 *in_flight = false;
                 (*pos, bytes.clone())
             }
-            _ => unreachable!("a write that ends has begun"),
+            _ => unreachable!("a completed write was started earlier"),
         }
     }
 

@@ -228,7 +228,7 @@ impl MemoryDisk {
     #[must_use]
     pub fn prefix(&self, changes: usize, seed: u64) -> Self {
         let state = self.state.borrow();
-        let record = state.record.as_ref().expect("recording was begun");
+        let record = state.record.as_ref().expect("recording was started");
         Self::with_tree(record.replay(changes), seed)
     }
 

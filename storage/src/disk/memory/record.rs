@@ -70,5 +70,5 @@ fn apply(tree: &mut Tree, event: &Event) {
             Ok(())
         }
     };
-    done.expect("what succeeded once succeeds again on the same tree");
+    done.expect("replaying a successful operation on the same tree succeeds");
 }

@@ -155,7 +155,7 @@ fn every_recorded_prefix_can_be_seen() {
 }
 
 #[test]
-#[should_panic(expected = "two writes in flight to one place")]
+#[should_panic(expected = "two overlapping writes are in flight")]
 fn overlapping_writes_are_refused() {
     let tasks = LocalTasks::new(7);
     let disk = MemoryDisk::new(7);

@@ -141,7 +141,12 @@ impl<D: Disk> Recovery<'_, D> {
             let (end, data_end) = (segment.end, segment.data_end);
             self.segments.push_back(segment);
             if gap {
-                self.refuse(n, end, data_end, "the next segment begins elsewhere");
+                self.refuse(
+                    n,
+                    end,
+                    data_end,
+                    "the next segment begins at a different offset",
+                );
                 return;
             }
         }

@@ -394,8 +394,8 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 
 fn format_help() -> String {
     format!(
-        "Print each record so, and nothing else, for example '%o %k=%v\\n'.\n\n{ESCAPES}.\n\n\
-         Without it, the value and a newline."
+        "Print each record in this format, for example '%o %k=%v\\n'.\n\n{ESCAPES}.\n\nThe default is \
+         the value and a newline."
     )
 }
 

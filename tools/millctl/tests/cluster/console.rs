@@ -118,10 +118,7 @@ fn every_broker_shows_the_whole_cluster() {
         // The topic was made by way of the first broker.
         let changes = get(&cluster, broker, "changes");
         let texts = all(&changes, "changes", "text");
-        assert!(
-            texts.iter().any(|it| **it == "a topic is created"),
-            "{changes}"
-        );
+        assert!(texts.iter().any(|it| **it == "topic created"), "{changes}");
     }
     change(&cluster, 1, "DELETE group?id=group-5", &json!({}));
     eventually("the group is gone", || {

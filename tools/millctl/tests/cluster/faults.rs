@@ -238,7 +238,7 @@ fn the_number_of_a_broker_that_lives_is_not_to_be_had() {
     for number in 1..=3 {
         let own = cluster.dir.path().join(format!("thief-{number}"));
         let thief = cluster.stranger(number, &[("--data-dir", own.to_str().unwrap())]);
-        let refusal = format!("another process is broker {number}");
+        let refusal = format!("another process is running as broker {number}");
         until("it is refused", || thief.said().contains(&refusal));
         cluster.until_healthy();
     }
@@ -267,7 +267,7 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
     damage(&log.join("00000000000000000000.log"));
     cluster
         .start(3)
-        .ends_with("have them forget this voter with `millctl cluster remove-voter`");
+        .ends_with("remove this voter with `millctl cluster remove-voter`");
     cluster.until_health("it is missed", |_, text| {
         text.contains("broker 3 is fenced")
     });

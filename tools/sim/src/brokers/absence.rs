@@ -103,7 +103,7 @@ async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
             .expect("one record fits in a batch");
         let records = builder
             .build(&BatchSpec::default())
-            .expect("there is a record");
+            .expect("the batch has a record");
         let mut request = batch(TOPIC, partition, -1, 0);
         if let Request::Produce(produce) = &mut request {
             produce.topic_data[0].partition_data[0].records = Some(Bytes::from(records));

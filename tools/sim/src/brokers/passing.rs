@@ -85,7 +85,7 @@ fn record(len: usize) -> BatchBuilder {
 /// Builds a Produce request with one such record.
 pub(super) fn batch(topic: &str, partition: i32, acks: i16, len: usize) -> Request {
     let records = record(len).build(&BatchSpec::default());
-    let records = records.expect("there is a record");
+    let records = records.expect("the batch has a record");
     let request = ProduceRequest {
         acks,
         timeout_ms: 2_000,
@@ -192,7 +192,7 @@ async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
     } = opened.await?.ok()?;
     let mut frame = BytesMut::new();
     let built = record(1).build_frame(log, &BatchSpec::default(), &mut frame);
-    built.expect("there is a record");
+    built.expect("the batch has a record");
     let (mut acks, mut under_way, mut sent) = (AckReader::new(rest), 0, 0);
     loop {
         // A broker that stops reading must still respond to what it has read, or end the stream.

@@ -61,7 +61,7 @@ fn requests() -> Vec<Vec<u8>> {
             client_id: Some("client".into()),
         };
         let request = sample_request(api, version, &choices[2..]);
-        encode_request_contiguous(&header, &request).expect("its version can express it")
+        encode_request_contiguous(&header, &request).expect("the message is valid in its version")
             [FRAME_LEN_LEN..]
             .to_vec()
     };
@@ -71,8 +71,8 @@ fn requests() -> Vec<Vec<u8>> {
 fn responses() -> Vec<Vec<u8>> {
     let frame = |(api, version, choices): (_, _, Vec<u8>)| {
         let response = sample_response(api, version, &choices[2..]);
-        let frame =
-            encode_response_contiguous(version, 7, &response).expect("its version can express it");
+        let frame = encode_response_contiguous(version, 7, &response)
+            .expect("the message is valid in its version");
         [&choices[..2], &frame[FRAME_LEN_LEN..]].concat()
     };
     samples().into_iter().map(frame).collect()

@@ -69,7 +69,9 @@ fn homogeneous(
     }
     let mut turns: VecDeque<usize> = (0..members.len()).filter(|at| wanted[*at] > 0).collect();
     for (topic, partition) in free.iter() {
-        let at = turns.pop_front().expect("members want as much as is free");
+        let at = turns
+            .pop_front()
+            .expect("the members' remaining quotas add up to the unassigned partitions");
         targets[at].insert(topic, partition);
         wanted[at] -= 1;
         if wanted[at] > 0 {
@@ -129,7 +131,7 @@ fn heterogeneous(spec: &Spec, members: &[(&String, &MemberSpec)]) -> Vec<Partiti
     let mut targets = vec![Partitions::new(); members.len()];
     for (id, topic) in &topics {
         for (partition, owner) in (0..).zip(&topic.owners) {
-            let at = owner.expect("every topic here has a subscriber");
+            let at = owner.expect("every assigned topic has a subscriber");
             targets[at].insert(*id, partition);
         }
     }
@@ -141,7 +143,9 @@ impl Topic {
     fn fill(&mut self, loads: &mut [usize]) {
         let mut least = self.by_load(loads);
         for owner in self.owners.iter_mut().filter(|owner| owner.is_none()) {
-            let (load, at) = least.pop_first().expect("a topic here has subscribers");
+            let (load, at) = least
+                .pop_first()
+                .expect("every assigned topic has a subscriber");
             least.insert((load + 1, at));
             loads[at] += 1;
             *owner = Some(at);
@@ -153,7 +157,7 @@ impl Topic {
     fn balance(&mut self, loads: &mut [usize]) -> usize {
         let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (partition, owner) in self.owners.iter().enumerate() {
-            let at = owner.expect("it was filled");
+            let at = owner.expect("every partition has an owner");
             owned.entry(at).or_default().push(partition);
         }
         let mut least = self.by_load(loads);
@@ -162,8 +166,12 @@ impl Topic {
         while let (Some(&(high, from)), Some(&(low, to))) = (most.last(), least.first())
             && high >= low + 2
         {
-            let partitions = owned.get_mut(&from).expect("it owns some");
-            let partition = partitions.pop().expect("it owns some");
+            let partitions = owned
+                .get_mut(&from)
+                .expect("the member owns at least one partition");
+            let partition = partitions
+                .pop()
+                .expect("the member owns at least one partition");
             let is_last = partitions.is_empty();
             self.owners[partition] = Some(to);
             owned.entry(to).or_default().push(partition);

@@ -254,7 +254,7 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
     let items = group.places.len() + group.members.len();
     let text = beside(items, move || {
         let described = described(group, looks, coordinator, missing);
-        serde_json::to_string(&described).expect("answers have names as keys")
+        serde_json::to_string(&described).expect("all map keys are strings")
     });
     Ok(Reply::new(StatusCode::OK, "application/json", text.await))
 }

@@ -58,7 +58,7 @@ pub(in crate::http) fn check_host(shard: &Shard, asked: &HttpRequest) -> Result<
     match is_address(host) || is_named(shard, host) {
         true => Ok(()),
         false => {
-            let message = format!("`{host}` is not known to be this broker");
+            let message = format!("`{host}` is not a known name of this broker");
             let problem = refused(StatusCode::MISDIRECTED_REQUEST, message);
             Err(problem.hinting("if it is, start the broker with the name in `console.hosts`"))
         }

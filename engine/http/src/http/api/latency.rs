@@ -78,7 +78,7 @@ async fn observed<T: DeserializeOwned>(
     }
     if let Some(told) = own {
         let text = told.map(|shown| shown.text).map_err(problem)?;
-        let told = serde_json::from_str(&text).expect("the broker reads what it writes");
+        let told = serde_json::from_str(&text).expect("the broker can parse its own output");
         all.insert(here, told);
     }
     if let (Some(only), true) = (only, all.is_empty() && unheard.is_empty()) {
@@ -147,7 +147,7 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
     whole.insert(list.to_owned(), rows.into());
     let missing = cluster::missing(request.shard, &unheard);
     if !missing.is_empty() {
-        let missing = serde_json::to_value(missing).expect("answers have names as keys");
+        let missing = serde_json::to_value(missing).expect("all map keys are strings");
         whole.insert("missing".to_owned(), missing);
     }
     Ok(json(&whole))

@@ -179,7 +179,7 @@ fn json(value: &impl Serialize) -> Reply {
 }
 
 fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
-    let text = serde_json::to_string(value).expect("answers have names as keys");
+    let text = serde_json::to_string(value).expect("all map keys are strings");
     Reply::new(status, "application/json", text)
 }
 

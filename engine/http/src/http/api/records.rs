@@ -230,7 +230,7 @@ pub(super) async fn begin(
         });
         heads.push(PartitionCursor {
             log,
-            from: place(&log).expect("others are left out"),
+            from: place(&log).expect("partitions without a position were filtered out"),
             records: VecDeque::new(),
             is_end: false,
             is_touched: false,

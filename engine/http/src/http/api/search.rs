@@ -95,7 +95,7 @@ struct Follow {
 
 /// Formats a server-sent event. The JSON has no line breaks, so one `data` line suffices.
 fn event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
-    let data = serde_json::to_string(data).expect("answers have names as keys");
+    let data = serde_json::to_string(data).expect("all map keys are strings");
     let id = id.map_or_else(String::new, |id| format!("id: {id}\n"));
     Bytes::from(format!("event: {name}\n{id}data: {data}\n\n"))
 }

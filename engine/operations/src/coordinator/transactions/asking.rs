@@ -118,7 +118,7 @@ impl<'a> Transactions<'a> {
         let leader = self.shard.metadata().partition(log)?.leader;
         match leader {
             Some(broker) if broker == self.shard.broker() => {
-                let request = wire::request(request).expect("it names an id");
+                let request = wire::request(request).expect("the request has a transactional id");
                 let response = self.ask_patiently(log, request).await;
                 let code = |refusal| Refusal::new(code_of(&refusal), refusal.message);
                 wire::response(response.map_err(code)?).map_err(refusal_of)

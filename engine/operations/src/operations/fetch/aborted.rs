@@ -39,7 +39,10 @@ fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
     let bytes = run.as_bytes();
     run.batches().map(|batch| {
         let header = BatchHeader::parse(&bytes[batch.clone()]);
-        (batch.start, header.expect("the log has checked it"))
+        (
+            batch.start,
+            header.expect("the log has validated the frame"),
+        )
     })
 }
 

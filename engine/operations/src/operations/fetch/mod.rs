@@ -105,7 +105,7 @@ async fn aborted_in(
 fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
     let code = partition.read_failed(error);
     if code != ErrorCode::OffsetOutOfRange {
-        millrace_log::debug!(partition = partition.name(), %error, "a consumer cannot be served");
+        millrace_log::debug!(partition = partition.name(), %error, "cannot serve a consumer");
     }
     code
 }

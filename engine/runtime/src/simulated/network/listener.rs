@@ -101,7 +101,7 @@ pub struct Listener {
 /// If called outside of a simulation.
 #[must_use]
 pub fn listen(port: u16, transport: Transport, name: Option<Arc<str>>) -> Listener {
-    let place = site::place().expect("a process of a world listens");
+    let place = site::place().expect("only a simulated process can listen");
     let at = SocketAddr::new(address(place.process), port);
     let queue = Rc::new(Queue {
         process: place.process,
@@ -205,7 +205,7 @@ impl<T> Answer<T> {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
-    let place = site::place().expect("a process of a world connects");
+    let place = site::place().expect("only a simulated process can connect");
     let to = process_at(call.to.ip()).ok_or(ConnectError::Unreachable)?;
     let way = Way {
         from: place.process,
@@ -310,7 +310,7 @@ impl Request {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration) -> Option<bool> {
-    let place = site::place().expect("a process of a world asks");
+    let place = site::place().expect("the caller is a simulated process");
     let to = process_at(at.ip())?;
     let way = Way {
         from: place.process,

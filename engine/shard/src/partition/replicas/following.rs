@@ -37,10 +37,10 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
             Ok((outgoing, incoming)) => {
                 let followed = follow_on(context, puller, outgoing, incoming).await;
                 if let Err(why) = followed {
-                    millrace_log::info!(%leader, %shard, why, "a leader's stream has ended");
+                    millrace_log::info!(%leader, %shard, why, "the stream from the leader ended");
                 }
             }
-            Err(why) => millrace_log::debug!(%leader, %shard, why, "a leader is not reached"),
+            Err(why) => millrace_log::debug!(%leader, %shard, why, "cannot reach the leader"),
         }
         // The replicas subscribe again after a backoff.
         puller.lost();
@@ -50,7 +50,7 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
 /// The reason why a stream ended, for the log.
 type Why = &'static str;
 
-const ENDED: Why = "it was closed or its connection is lost";
+const ENDED: Why = "the stream was closed or its connection was lost";
 
 async fn follow_on(
     context: &Rc<ReplicaContext>,
@@ -65,7 +65,7 @@ async fn follow_on(
         shard: context.shard,
         partitions: Vec::new(),
     };
-    let open = encode(StreamKind::Replicate, &open).map_err(|_| "it cannot be opened")?;
+    let open = encode(StreamKind::Replicate, &open).map_err(|_| "the stream cannot be opened")?;
     let writing = async {
         outgoing.write(&mut [open]).await.map_err(|_| ENDED)?;
         write(puller, &mut outgoing).await.map_err(|_| ENDED)
@@ -108,7 +108,7 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
 
 /// Reads the response to the opening message and returns the bytes received after it.
 async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, Why> {
-    const STRANGE: Why = "its answer is not understood";
+    const STRANGE: Why = "the leader's response is invalid";
     let mut reader = MessageReader::default();
     let preface = loop {
         match reader.preface() {
@@ -124,13 +124,13 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
                 let opened = opened?;
                 Some(match opened.broker == leader {
                     true => Ok(()),
-                    false => Err("another broker answers"),
+                    false => Err("a different broker responded"),
                 })
             }),
             _ => reader.message::<Response>().map(|response| {
                 let response = response?;
-                millrace_log::warn!(%leader, ?response, "a leader refuses the stream");
-                Some(Err("it is refused"))
+                millrace_log::warn!(%leader, ?response, "the leader refused the stream");
+                Some(Err("the stream was refused"))
             }),
         };
         match answered {
@@ -162,7 +162,7 @@ impl<I: Incoming> Reader<'_, I> {
                     let chunk = stint.awaiting(self.incoming.chunk()).await;
                     self.records.push(chunk.map_err(|_| ENDED)?);
                 }
-                Err(_) => return Err("the leader is not understood"),
+                Err(_) => return Err("the leader sent an invalid message"),
             }
         }
     }
@@ -196,7 +196,7 @@ impl<I: Incoming> Reader<'_, I> {
         }
         // The leader may have a larger budget. Its batch must be copied, so it gets the whole budget.
         let memory = budget.acquire(len.min(budget.limit())).await;
-        let memory = memory.map_err(|_| "too many streams wait for the shard's memory")?;
+        let memory = memory.map_err(|_| "too many streams are waiting for the shard's memory")?;
         let chunks = loop {
             if let Some(chunks) = self.records.take_run(len) {
                 break chunks;
@@ -211,7 +211,7 @@ impl<I: Incoming> Reader<'_, I> {
         match ReplicaRun::check(log, chunks) {
             Ok(run) => partition.store(session, run, memory, watermark(mark)),
             Err(error) => {
-                millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "a leader's frames are refused");
+                millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected frames from the leader");
                 refuse(&partition, session, memory);
             }
         }

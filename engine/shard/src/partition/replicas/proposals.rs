@@ -119,7 +119,7 @@ impl Proposals {
                 Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),
                 Err(refusal) => {
-                    millrace_log::debug!(%refusal, "in-sync sets were not changed");
+                    millrace_log::debug!(%refusal, "cannot change the in-sync replicas");
                     batch.iter().map(|_| Err(refusal.code)).collect()
                 }
             };

@@ -95,7 +95,7 @@ impl Resignations {
                 Err(refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => break,
                 Ok(_) => sleep(AGAIN).await,
                 Err(refusal) => {
-                    millrace_log::warn!(%refusal, "leaderships of failed logs are not given up yet");
+                    millrace_log::warn!(%refusal, "cannot resign as leader of failed logs yet");
                     sleep(AGAIN).await;
                 }
             }
@@ -134,7 +134,7 @@ impl Resignations {
         let partition = wanted.partition.upgrade();
         let name = partition.as_ref().map(|partition| partition.name());
         if code != ErrorCode::EligibleLeadersNotAvailable {
-            millrace_log::warn!(partition = name, ?code, "gave up leading");
+            millrace_log::warn!(partition = name, ?code, "resigned as leader");
             all.remove(&log);
             return;
         }

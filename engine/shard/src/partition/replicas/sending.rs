@@ -379,7 +379,7 @@ impl FollowerStream {
 
     fn fail(&self, job: &Job, error: &ReadError) {
         let partition = job.partition.name();
-        millrace_log::warn!(partition, follower = %self.follower, %error, "a follower cannot be served");
+        millrace_log::warn!(partition, follower = %self.follower, %error, "cannot serve a follower");
         job.partition
             .hear(Input::Leader(LeaderInput::SendingFailed {
                 to: self.follower,

@@ -58,7 +58,7 @@ pub async fn serve_replica_stream(
     let opening = match check(&context, from, &open) {
         Ok(()) => opened(&context),
         Err(refusal) => {
-            millrace_log::warn!(%from, %refusal, "a replica stream is refused");
+            millrace_log::warn!(%from, %refusal, "refused a replica stream");
             let refused = encode(StreamKind::Control, &Response::Error(wire_error(refusal)));
             if let Ok(bytes) = refused {
                 // The peer may have stopped reading.
@@ -117,7 +117,7 @@ fn opened(context: &ReplicaContext) -> Bytes {
         broker_epoch: context.broker_epoch.get(),
         shard: context.shard,
     };
-    encode(StreamKind::Replicate, &opened).expect("a few numbers are below the limit")
+    encode(StreamKind::Replicate, &opened).expect("the message is far below the size limit")
 }
 
 struct Reader<P> {

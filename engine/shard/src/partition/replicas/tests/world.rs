@@ -583,7 +583,7 @@ pub(super) struct Outcomes(RefCell<BTreeMap<u64, ErrorCode>>);
 impl Settle for Outcomes {
     fn settle(&self, place: LaneSlot, outcome: Outcome) {
         let before = self.0.borrow_mut().insert(place.0, outcome.ack.error());
-        assert_eq!(before, None, "a place is settled once");
+        assert_eq!(before, None, "a slot is completed only once");
     }
 }
 
