@@ -1,4 +1,4 @@
-// Who can log in, and who may do what.
+// The page of users and ACLs.
 
 import { get } from './api.js'
 import { h } from './dom.js'

@@ -1,13 +1,13 @@
-// What the page asks the broker: `docs/api.md` describes it.
+// The client for the broker's HTTP API, which `docs/api.md` describes.
 
-/** Where the console stands, behind whatever proxies: ends with `/ui/`. */
+/** The console's base URL, including any proxy prefix. It ends with `/ui/`. */
 export const root = new URL(document.baseURI)
 const api = new URL('../api/v1/', root)
 
-/** Messages are made for command lines too, where they begin small and end without a period. */
+/** Formats a broker message as a sentence. Messages start in lowercase and have no period. */
 export const sentence = text => text.replace(/^[a-z]+(?= )/, word => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?:]$/, '$&.')
 
-/** What went wrong, in the broker's words where it had any. */
+/** A failed request, with the broker's error message if there is one. */
 export class Refusal extends Error {
   constructor(status, { code = 'UNKNOWN', message, hint = null, again = false }) {
     super(sentence(message))
@@ -39,21 +39,21 @@ export async function get(path, signal) {
   return answer.json()
 }
 
-/** Some bytes of a file, from one on. */
+/** Fetches a byte range of a file. */
 export async function piece(path, from, length) {
   const answer = await ask(path, { headers: { Accept: '*/*', Range: `bytes=${from}-${from + length - 1}` } })
   return new Uint8Array(await answer.arrayBuffer())
 }
 
-/** Changes something: `method` is POST, PATCH or DELETE. */
+/** Sends a POST, PATCH or DELETE request. */
 export async function send(method, path, body, signal) {
   const answer = await ask(path, { method, body: body ?? {}, signal })
   return answer.status === 204 ? {} : answer.json()
 }
 
 /**
- * Reads server-sent events until the broker ends them or `signal` does. `hear` has a function for each kind. `place` keeps the id of
- * the last one, so that a later call can resume from it.
+ * Reads server-sent events until the stream ends or `signal` aborts. `hear` has a handler for
+ * each event type. `place` stores the last event id, so that a later call can resume from it.
  */
 export async function listen(path, hear, signal, place = {}) {
   const answer = await ask(path, { signal, headers: { Accept: 'text/event-stream', ...(place.id && { 'Last-Event-ID': place.id }) } })
@@ -79,7 +79,7 @@ export async function listen(path, hear, signal, place = {}) {
   }
 }
 
-/** A path with a query: nothing that is null, false or empty comes in. */
+/** Builds a path with a query string, omitting null, false and empty values. */
 export function at(path, query = {}) {
   const pairs = Object.entries(query).filter(([, value]) => value !== null && value !== undefined && value !== false && value !== '')
   const text = new URLSearchParams(pairs).toString().replace(/%3A/g, ':').replace(/%40/g, '@')

@@ -1,4 +1,4 @@
-// The machines: who is there, who leads what.
+// The page of brokers, their state and their leaderships.
 
 import { get, topicPath } from './api.js'
 import { h } from './dom.js'

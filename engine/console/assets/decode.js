@@ -1,11 +1,12 @@
-// What a value is: JSON with its numbers as they were written, protobuf without a schema, text, or bytes.
+// Decodes record values as JSON with exact numbers, schemaless protobuf, text or bytes.
 
-/** Deeper than this is shown as text: each level is a call. */
+/** The recursion limit. Values that are nested more deeply are shown as text. */
 const DEEPEST = 200
 
 /**
- * Takes JSON apart: `{ kind: 'object' | 'array' | 'string' | 'number' | 'word', ... }`. Numbers stay text, because they may have more digits
- * than JavaScript can count. Text that was cut gives what there is of it, with `cut`. Anything else gives null.
+ * Parses JSON into `{ kind: 'object' | 'array' | 'string' | 'number' | 'word', ... }`. Numbers
+ * remain strings, because they may exceed JavaScript's precision. Truncated input yields a
+ * partial tree marked `cut`. Returns null for other invalid input.
  */
 export function parseJson(text, cutShort = false) {
   let at = 0
@@ -101,7 +102,10 @@ function asText(bytes) {
   }
 }
 
-/** Protobuf without its schema: fields by number, in the form of `parseJson`. Null if the bytes are none. */
+/**
+ * Parses protobuf without a schema into a `parseJson` tree keyed by field number. Returns null
+ * for invalid input.
+ */
 export function parseProtobuf(bytes, depth = 0) {
   if (bytes.length === 0 || depth > 20) return null
   const items = []
@@ -146,10 +150,10 @@ export function parseProtobuf(bytes, depth = 0) {
 
 export const hexOf = bytes => Array.from(bytes, byte => byte.toString(16).padStart(2, '0')).join('')
 
-// Letters that no text has: what has them is something else that happens to be UTF-8, as short protobuf often is.
+// Control characters that indicate binary data. Short protobuf messages are often valid UTF-8.
 const BINARY = /[\u0000-\u0008\u000e-\u001a\u001c-\u001f]/
 
-/** What a value is, and how to show it: `{ name, tree, text, bytes() }`. */
+/** Detects the format of a value and returns `{ name, tree, text, bytes() }`. */
 export function recognise({ value, value_hex: hex, value_cut: cut }) {
   if (typeof value === 'string') {
     const bytes = () => new TextEncoder().encode(value)
@@ -169,7 +173,7 @@ function binary(raw, cut) {
     const text = asText(raw.subarray(5))
     const json = text && parseJson(text, cut)
     if (json) return { name: `JSON, ${schema}`, tree: json, text, bytes }
-    // Protobuf has a list of indexes before the message, mostly a single 0.
+    // A protobuf message is preceded by a list of indexes, usually a single 0.
     const tree = parseProtobuf(raw.subarray(6)) ?? parseProtobuf(raw.subarray(5))
     return { name: tree ? `protobuf, ${schema}` : schema, tree, bytes }
   }

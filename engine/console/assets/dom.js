@@ -1,10 +1,13 @@
-// Elements without a framework: `h` makes them, `render` turns what is on the page into them, so that focus, selection
-// and scroll positions stay. Text only ever becomes text nodes.
+// A minimal DOM library. `h` creates elements, and `render` patches the page to match them, which
+// preserves focus, selection and scroll positions. Strings always become text nodes.
 
 const SVG = 'http://www.w3.org/2000/svg'
 const SHAPES = new Set(['svg', 'g', 'path', 'rect', 'line', 'circle', 'text', 'defs', 'pattern'])
 
-/** `h('a.quiet', { href: 'topics' }, 'Topics')`. Children may be nodes, text, numbers, lists, and nothing (`null`, `false`). */
+/**
+ * Creates an element: `h('a.quiet', { href: 'topics' }, 'Topics')`. Children may be nodes,
+ * strings, numbers or arrays. `null` and `false` are skipped.
+ */
 export function h(what, ...rest) {
   const first = rest[0]
   const plain = first !== null && typeof first === 'object' && !Array.isArray(first) && !(first instanceof Node)
@@ -36,7 +39,10 @@ function flat(children) {
     .map(child => (child instanceof Node ? child : document.createTextNode(String(child))))
 }
 
-/** Makes `place` hold exactly `children`. Nodes that have a `key` are found again wherever they stand. */
+/**
+ * Patches `place` to contain exactly `children`. Nodes with a `key` are matched at any
+ * position.
+ */
 export function render(place, ...children) {
   const keyed = new Map()
   for (const node of place.childNodes) if (node.key !== undefined) keyed.set(node.key, node)
@@ -81,7 +87,7 @@ function change(old, next) {
   for (const name of old.heard ?? []) old[name] = null
   for (const name of next.heard ?? []) old[name] = next[name]
   old.heard = next.heard
-  // What was typed stays, unless the page itself means another value now.
+  // Keep the user's input unless the page has set a different value.
   if (next.given !== undefined && old.given !== next.given) {
     if (old.type === 'checkbox' || old.type === 'radio') old.checked = next.given
     else old.value = next.given
@@ -90,30 +96,30 @@ function change(old, next) {
   render(old, ...next.childNodes)
 }
 
-// Characters that cannot be seen, or that turn the letters around them.
+// Invisible characters and bidirectional controls.
 const UNSEEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]|[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/g
 
-/** The text with all characters in sight: U+202E stands as `\u202e`. */
+/** Escapes invisible characters. For example, U+202E becomes `\u202e`. */
 export function seen(text) {
   return text.replace(UNSEEN, letter => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
-/** Text of strangers on one line: cut, with a direction of its own. */
+/** Renders untrusted text on one line, truncated and with its direction isolated. */
 export function theirs(text, most = 200) {
   const short = text.length > most ? `${text.slice(0, most)}…` : text
   return h('bdi', seen(short.replace(/[\t\n]+/g, ' ')))
 }
 
-/** Our own prose, in which `names` are between backticks. */
+/** Renders trusted text, formatting `names` between backticks as code. */
 export const prose = text => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part))
 
-/** Copies text, also where the page came without TLS and browsers offer no clipboard. */
+/** Copies text, with a fallback for pages without TLS, where the Clipboard API is unavailable. */
 export async function copy(text) {
   if (navigator.clipboard) {
     try {
       return await navigator.clipboard.writeText(text)
     } catch {
-      // Refused by the browser's settings: the old way may still work.
+      // The browser denied access. The fallback may still work.
     }
   }
   const field = h('textarea.away', { value: text, readonly: true })
@@ -126,7 +132,7 @@ export async function copy(text) {
   if (!copied) throw new Error('the browser does not let this page copy')
 }
 
-/** A button that copies what `text()` gives, and says so. */
+/** Creates a button that copies the result of `text()` and shows a confirmation. */
 export function copies(label, text, more = {}) {
   return h('button.small', {
     type: 'button',
@@ -146,7 +152,7 @@ export function copies(label, text, more = {}) {
   }, label)
 }
 
-/** Runs `work` once nothing has called for so long. */
+/** Debounces `work` by `ms` milliseconds. */
 export function settled(ms, work) {
   let timer
   return (...given) => {

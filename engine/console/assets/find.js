@@ -1,4 +1,5 @@
-// The field at the top: finds topics and groups by name, and goes where a pasted place, time or link says.
+// The global search field. It finds topics and groups by name, and navigates to a pasted record
+// position, time or link.
 
 import { at, get, root, topicPath } from './api.js'
 import { h, render, settled } from './dom.js'
@@ -8,7 +9,7 @@ import { strange } from './parts.js'
 const PLACE = /^([\w.-]{1,249}?)(?:\s*\/\s*|\s+|-|:|\[)(\d{1,9})\]?\s*(?:@|:|\s+offset\s+)\s*(\d{1,19})$/i
 const TIME = /^(?:@?\d{13}|\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?|\d+\s*(?:s|m|min|h|d))$/
 
-/** Where a pasted text leads at once, or null: `{ says, href }`. `topic` is the one that is open. */
+/** Returns the target of pasted text as `{ says, href }`, or null. `topic` is the open topic. */
 export function place(text, topic) {
   const wanted = text.trim()
   if (/^https?:\/\//.test(wanted) && URL.canParse(wanted)) {

@@ -1,9 +1,9 @@
-// Figures and times in words. One zone holds for the whole page.
+// Formats numbers and times. One time zone applies to the whole page.
 
 const DAYS = ['Sunday', 'Monday', 'Tuesday', 'Wednesday', 'Thursday', 'Friday', 'Saturday']
 const two = number => String(number).padStart(2, '0')
 
-/** What the browser remembers for this page; nothing, where it remembers nothing. */
+/** Preferences stored in the browser, if storage is available. */
 export const memory = {
   get(name) {
     try {
@@ -16,7 +16,7 @@ export const memory = {
     try {
       localStorage.setItem(`millrace.${name}`, value)
     } catch {
-      // A browser that keeps nothing still shows the page.
+      // The page also works without storage.
     }
   },
 }
@@ -37,7 +37,7 @@ export const zone = {
 }
 
 function parts(ms, utc = zone.utc) {
-  // A date whose UTC fields are those of the zone.
+  // Shift the date so that its UTC fields show the selected zone.
   const date = new Date(utc ? ms : ms - new Date(ms).getTimezoneOffset() * 60_000)
   return {
     day: `${date.getUTCFullYear()}-${two(date.getUTCMonth() + 1)}-${two(date.getUTCDate())}`,
@@ -47,26 +47,26 @@ function parts(ms, utc = zone.utc) {
   }
 }
 
-// Records that have no time say -1.
+// Records without a timestamp have -1.
 const isTime = ms => Number.isFinite(ms) && ms !== -1 && Math.abs(ms) < 8.64e15
 
 export const day = ms => (isTime(ms) ? parts(ms).day : 'no date')
 export const clock = ms => (isTime(ms) ? parts(ms).clock : 'no time')
 export const clockMs = ms => (isTime(ms) ? `${parts(ms).clock}.${parts(ms).thousandths}` : 'no time')
 export const today = ms => day(ms) === day(Date.now())
-/** The time, and the date if it is not today's. */
+/** Formats the time, with the date unless it is today. */
 export const moment = ms => (today(ms) ? clock(ms) : `${day(ms)} ${clock(ms)}`)
 
-/** Both zones and how long ago, to stand at a time. */
+/** Formats a tooltip with the time in both zones and its age. */
 export function hover(ms) {
   if (!isTime(ms)) return 'This record says no time'
   const [here, there] = [parts(ms, false), parts(ms, true)]
   return `${here.weekday} ${here.day} ${here.clock}.${here.thousandths} here\n${there.day} ${there.clock}.${there.thousandths} UTC\n${ago(ms)}\n${ms}`
 }
 
-/** As a field for dates and times wants it, in the page's zone. */
+/** Formats a time for a date and time input, in the page's zone. */
 export const forField = ms => (isTime(ms) ? `${parts(ms).day}T${parts(ms).clock}` : '')
-/** What such a field says, in milliseconds since 1970. */
+/** Parses a date and time input into milliseconds since the epoch. */
 export const fromField = text => (text ? Date.parse(zone.utc ? `${text}Z` : text) : NaN)
 
 const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`
@@ -93,7 +93,7 @@ export function ago(ms) {
   return past < 0 ? `in ${lasting(-past)}` : `${lasting(past)} ago`
 }
 
-/** A whole number with commas. Text of any length stays exact. */
+/** Formats an integer with commas. Strings of any length remain exact. */
 export const whole = number => String(typeof number === 'number' ? Math.round(number) : number).replace(/\B(?=(\d{3})+(?!\d))/g, ',')
 
 const three = value => (value >= 100 ? String(Math.round(value)) : value >= 10 ? value.toFixed(1).replace(/\.0$/, '') : value.toFixed(2).replace(/\.?0+$/, ''))
@@ -115,7 +115,7 @@ export function micros(us) {
   return `${three(value)}\u00a0${unit}`
 }
 
-/** What a setting's value means to a person, or null where it says that itself. */
+/** Returns a human-readable form of a setting's value, or null if none is needed. */
 export function meaning(name, value) {
   if (!/^-?\d{1,18}$/.test(value)) return null
   const number = Number(value)
@@ -135,7 +135,7 @@ export function meaning(name, value) {
 
 const UNITS = { ms: 1, s: 1000, min: 60_000, m: 60_000, h: 3_600_000, d: 86_400_000, day: 86_400_000, days: 86_400_000, kb: 1000, mb: 1e6, gb: 1e9, tb: 1e12, kib: 1024, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 }
 
-/** `3 days` or `2 GiB` as a setting wants it: in milliseconds or bytes. Anything else as it is. */
+/** Converts `3 days` or `2 GiB` to milliseconds or bytes. Other text is returned unchanged. */
 export function inUnits(name, text) {
   const [, number, unit] = /^\s*(\d+(?:\.\d+)?)\s*([a-z]+)\s*$/i.exec(text) ?? []
   const factor = UNITS[unit?.toLowerCase()]

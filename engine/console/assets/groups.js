@@ -10,7 +10,7 @@ import { bar, command, empty, field, missing, naming, notice, state, strange, ta
 
 const EVERY_MS = 5000
 const A_PAGE = 100
-/** More partitions of a group that keep up are folded. */
+/** Partitions that keep up are collapsed if a group has more than this many. */
 const FOLD = 8
 const WELL = ['keeps up', 'idle']
 
@@ -107,7 +107,10 @@ export async function group(page) {
   await page.live(EVERY_MS, look)
 }
 
-/** The plan first, with the record that each partition would read next; then that very plan is carried out. */
+/**
+ * Previews an offset reset with the next record of each partition, then applies exactly that
+ * plan.
+ */
 async function reset(page, id, head) {
   const about = await get(page.source, page.signal)
   if (!session.state.may_change) return page.show(`${id}, reset`, head(about), refused())

@@ -1,4 +1,4 @@
-// Where each microsecond of an acknowledgement goes.
+// The page that breaks down acknowledgement latency by stage.
 
 import { at, get, topicPath } from './api.js'
 import { h } from './dom.js'
@@ -7,14 +7,14 @@ import { command, empty, missing, notice, state, strange, table } from './parts.
 
 const EVERY_MS = 5000
 const WINDOWS = [['10s', '10 s'], ['1m', 'minute'], ['10m', '10 min'], ['start', 'since the start']]
-// In the order of a batch's way: the colour of a stage is its place here, as in the broker's reports.
+// The stages in processing order. The index determines the colour, as in the broker's reports.
 const STAGES = ['receive', 'queue', 'append', 'device', 'replicate', 'ack', 'deliver']
 const colour = stage => Math.max(0, STAGES.indexOf(stage)) % 6
 const fill = stage => `f${colour(stage)}${stage === 'deliver' ? ' striped' : ''}`
-/** Stages that take less of the bar have no name in it. */
+/** Stages with a smaller share of the bar are not labelled. */
 const NAMED = 0.12
 
-/** The axis that all stages share: powers of ten around what there is. */
+/** Returns the axis shared by all stages: the powers of ten that enclose the data. */
 function axis(stages) {
   const low = Math.min(...stages.map(stage => stage.p10_us).filter(us => us > 0), 100)
   const high = Math.max(...stages.map(stage => stage.max_us), 1000)
@@ -34,7 +34,7 @@ function row(stage, { ticks, at: place }) {
     h('circle.longest', { cx: place(stage.max_us), cy: 12, r: 2.5 }))
 }
 
-/** One bar of the medians of the stages that a producer waits for. */
+/** Renders a stacked bar of the medians of the stages that a producer waits for. */
 export function composition(produce) {
   const sum = produce.reduce((sum, stage) => sum + stage.p50_us, 0)
   return [
@@ -46,7 +46,7 @@ export function composition(produce) {
   ]
 }
 
-/** The stages of an answer that a producer waits for, if there were any. */
+/** Returns the stages in a response that a producer waits for. */
 export const waited = ({ stages }) => stages.filter(stage => stage.count > 0 && stage.stage !== 'deliver')
 
 export async function latency(page) {
@@ -58,7 +58,7 @@ export async function latency(page) {
     const topic = page.query.get('topic') ?? ''
     const broker = page.query.get('broker') ?? ''
     page.source = at('latency', { window, topic, broker })
-    // Cores are watched for a moment before the first answer: the page does not wait for them.
+    // The broker samples the cores before it responds, so the page renders without waiting.
     const gather = async (name, path) => {
       parts[name] = await get(path, page.signal).catch(error => ({ error }))
       if (parts.found) draw(window, topic)
@@ -104,7 +104,10 @@ function show(page, { found, slow, cores }, window, topic, ids) {
     command(topic ? `millctl hist --topic=${topic}` : window === '10s' ? 'millctl hist' : `millctl hist --window ${window}`))
 }
 
-/** Batches that were slow within a millisecond of each other are one event, mostly one flush of the device. */
+/**
+ * Merges slow batches within a millisecond of each other into one event, usually one device
+ * flush.
+ */
 function folded(batches) {
   const rows = []
   for (const batch of batches.toSorted((a, b) => a.at_ms - b.at_ms)) {

@@ -1,4 +1,4 @@
-// The frame around every screen: which page an address means, the search field, keys, zone and session.
+// The application shell: routes, search field, keyboard shortcuts, time zone and session.
 
 import { root } from './api.js'
 import { copy, h, render } from './dom.js'
@@ -41,7 +41,7 @@ document.addEventListener('click', event => {
     }
     return
   }
-  // A click anywhere in a row is one on its link, unless text was marked.
+  // A click anywhere in a row follows its link, unless text is selected.
   const row = event.target.closest?.('tr.leads')
   if (row && !event.target.closest('button, input, select, label') && getSelection().isCollapsed) row.querySelector('a[href]')?.click()
 })
@@ -130,7 +130,7 @@ function nameZone() {
   document.getElementById('zone').textContent = zone.name()
 }
 
-for (const link of document.querySelectorAll('body > header a, #raw')) link.href = link.href // Whole addresses: they hold whatever `<base>` says.
+for (const link of document.querySelectorAll('body > header a, #raw')) link.href = link.href // Absolute URLs do not depend on `<base>`.
 nameZone()
 document.getElementById('zone').addEventListener('click', turnZone)
 document.getElementById('help').addEventListener('click', help)

@@ -1,4 +1,4 @@
-// Is the cluster well, and where does what happen?
+// The overview page: cluster health and activity.
 
 import { at, get, sentence, topicPath } from './api.js'
 import { copies, h } from './dom.js'
@@ -8,26 +8,29 @@ import { actions, session } from './session.js'
 import { bar, command, missing, notice, state, strange, table } from './parts.js'
 
 const EVERY_MS = 3000
-/** There are rates from the second look on, so that comes soon. */
+/** Rates need two samples, so the second refresh comes early. */
 const FIRST_MS = 1000
-/** Adding up histograms costs the broker more than all else here, and a minute's change slowly. */
+/**
+ * Latency is refreshed less often, because merging histograms is the most expensive request and
+ * one-minute values change slowly.
+ */
 const LATENCY_EACH = 6
-/** Changes that are told. */
+/** The number of recent changes to show. */
 const CHANGES = 5
-// What the page has seen of the broker's rates since it was opened: the broker keeps none for it.
+// The number of rate samples that the page keeps. The broker stores no history for it.
 const KEPT = 60
-/** Fewer than these do not fill the line. */
+/** A sparkline with fewer samples does not use its full width. */
 const FEW = 20
 const seen = { in: [], out: [], broker: null }
 
 function remember({ broker, rates }) {
-  // Rates are differences: at the first look there are none.
+  // Rates are differences, so the first refresh has none.
   if (!rates) return
   if (seen.broker !== broker) Object.assign(seen, { in: [], out: [], broker })
   for (const [name, rate] of [['in', rates.in_bytes], ['out', rates.out_bytes]]) seen[name] = [...seen[name], rate].slice(-KEPT)
 }
 
-/** The last figures as a line, the newest at the right. */
+/** Renders a sparkline with the newest value on the right. */
 function spark(values) {
   const most = Math.max(...values, 1)
   const step = 100 / (Math.max(values.length, FEW) - 1)
@@ -48,10 +51,10 @@ function trouble({ severity, text, topic, group, broker, command: remedy }) {
   return notice(severity, h('bdi', text), where && h('a.button', { href: where }, 'View'), remedy && copies('Copy command', () => remedy, { title: remedy }))
 }
 
-/** Who did what, and when. */
+/** Renders a change with its user and time. */
 function change({ at_ms: ms, user, address, text, operation, resource, name }) {
   const what = h('b', strange(name, 80))
-  // Settings are named behind what they are of.
+  // Setting names follow the name of their resource.
   const topic = operation === 'Delete' ? null : resource === 'topic' ? name : /^topic "([\w.-]+)"/.exec(name)?.[1]
   return h('li', { key: `${ms}/${text}/${name}` }, h('span.soft', { title: hover(ms) }, moment(ms)), ' ', sentence(text).replace(/\.$/, ''), ': ', topic ? h('a', { href: topicPath(topic, 'settings') }, what) : what,
     h('span.soft', ' by ', user ? strange(user, 80) : 'an unauthenticated client', address && ` at ${address}`))
@@ -72,7 +75,7 @@ export async function overview(page) {
   let looks = 0
   let latency = { stages: [] }
   let changes = { changes: [] }
-  // The bar is a help; a page without it is one too.
+  // The latency bar is optional, so errors are ignored.
   const lately = async () => { latency = await get('latency?window=1m', page.signal).catch(() => latency) }
   const done = async () => { changes = await get(`changes?limit=${CHANGES}`, page.signal).catch(() => changes) }
   await page.live(EVERY_MS, async () => {
@@ -96,7 +99,7 @@ export async function overview(page) {
     const alone = brokers.length === 1
     page.show('',
       h('h1.away', 'Overview'),
-      // Those that are away are named as troubles.
+      // Unavailable brokers are already listed as problems.
       missing(cluster, brokers),
       cluster.troubles.length > 0
         ? h('section.troubles', { 'aria-label': 'Problems' }, cluster.troubles.map(trouble))

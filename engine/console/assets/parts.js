@@ -1,15 +1,15 @@
-// What several screens are made of.
+// Components shared by several pages.
 
 import { copies, h, prose, theirs } from './dom.js'
 import { send, sentence } from './api.js'
 import { plurals } from './format.js'
 
-/** A message with what can be done about it. `kind`: `good`, `warn`, `bad` or `plain`. */
+/** Renders a message with optional actions. `kind` is `good`, `warn`, `bad` or `plain`. */
 export function notice(kind, text, ...more) {
   return h('div.notice', { class: kind, role: kind === 'bad' ? 'alert' : 'status' }, h('div', h('p', typeof text === 'string' ? prose(text) : text), more.filter(each => typeof each === 'string' && each).map(each => h('p.soft', prose(each)))), more.filter(each => each instanceof Node))
 }
 
-/** Nothing to show, and why. */
+/** Renders an empty state with an explanation. */
 export const empty = (text, ...more) => h('div.empty', h('p', text), more)
 
 const STATES = {
@@ -19,20 +19,22 @@ const STATES = {
 }
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 
-// What Kafka calls them is for those who search its documentation.
+// Kafka's names for the states, so that users can search its documentation.
 const WORDS = { 'under-min-isr': 'under min ISR', 'under-replicated': 'under-replicated', leaderless: 'no leader' }
 
-/** A state: always a word, its colour beside. */
+/** Renders a state as a word and a colour, never as a colour alone. */
 export const state = (name, text = WORDS[name] ?? name) => h('span.state', { class: kinds.get(name) ?? 'plain', title: name in WORDS ? name : null }, String(text))
 
 /**
- * A table. A column has `label`, `cell(row)`, and may have `num` (figures, to the right), `minor` (not on a phone), `id` (a number that a phone names), `sort` (a name for `aria-sort`
- * and the address), `wide` (takes what is left). `href(row)` makes rows that lead somewhere: the first cell has the link.
+ * Renders a table. A column has `label` and `cell(row)`, and optionally `num` (right-aligned),
+ * `minor` (hidden on phones), `id` (a number that is labelled on phones), `sort` (the key for
+ * `aria-sort` and the URL) and `wide` (takes the remaining width). `href(row)` adds a link to
+ * the first cell of each row.
  */
 export function table({ label, columns, rows, key, href, sort = null, sorts = null, chosen = null }) {
   const head = columns.map(column => {
     const sorted = column.sort && column.sort === sort
-    // A heading without words is none.
+    // An empty cell must not be a header.
     return h(column.label === '' ? 'td' : 'th', { scope: column.label === '' ? null : 'col', class: `${column.num ? 'num' : ''} ${column.minor ? 'minor' : ''}`, 'aria-sort': sorted ? (column.num ? 'descending' : 'ascending') : null },
       column.sort ? h('a', { href: sorts(column.sort) }, column.label) : column.label)
   })
@@ -48,24 +50,30 @@ export function table({ label, columns, rows, key, href, sort = null, sorts = nu
   return h('div.table', h('table', { 'aria-label': label }, h('thead', h('tr', head)), h('tbody', body)))
 }
 
-/** Names and values in a row. Nothing stands for what is null. */
+/** Renders a row of names and values, omitting null entries. */
 export const facts = pairs => h('dl.facts', pairs.filter(Boolean).map(([name, value, more]) => h('div', { key: name, title: more }, h('dt', name), h('dd', value))))
 
-/** A bar of so much of a whole. */
+/** Renders a bar that shows a fraction. */
 export const bar = (part, kind = 'f0') => h('span.bar', { 'aria-hidden': 'true' }, h('span', { class: kind, style: { width: `${Math.max(0, Math.min(1, part)) * 100}%` } }))
 
-/** The command that does the same, to copy. */
+/** Renders the equivalent command with a copy button. */
 export function command(text) {
   return h('div.command', h('code', text), copies('Copy', () => text))
 }
 
-/** As a shell takes it: quoted where it has to be. */
+/** Quotes text for a shell if necessary. */
 const shell = text => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replace(/'/g, "'\\''")}'`)
 
-/** A command about something with this name. One that begins with a dash stands where no option is expected. */
+/**
+ * Builds a command for a named resource. A name that starts with a dash is placed where it
+ * cannot be parsed as an option.
+ */
 export const naming = (words, name, options = '') => (name.startsWith('-') ? `${words}${options} -- ${shell(name)}` : `${words} ${shell(name)}${options}`)
 
-/** Answers that lack something say what: brokers with the same reason together. Of `brokers` those that are away are named elsewhere. */
+/**
+ * Lists the brokers that are missing from a response, grouped by reason. Unavailable members of
+ * `brokers` are omitted because they are reported elsewhere.
+ */
 export function missing(answer, brokers = []) {
   const away = new Set(brokers.filter(({ answers }) => !answers).map(({ id }) => id))
   const lacks = answer.missing?.filter(({ broker }) => !away.has(broker)) ?? []
@@ -74,7 +82,7 @@ export function missing(answer, brokers = []) {
     const ids = rows.map(({ broker }) => broker).filter(broker => broker !== null && broker !== undefined)
     const partitions = rows.reduce((sum, { partitions }) => sum + (partitions ?? 0), 0)
     const lost = partitions > 0 && plurals(partitions, 'partition')
-    // A reason may name its broker itself.
+    // The reason may already name the broker.
     if (ids.length === 1 && why.startsWith(`broker ${ids[0]} `)) return lost ? `${why} (${lost})` : why
     const who = [lost, ids.length > 0 && `${ids.length === 1 ? 'broker' : 'brokers'} ${ids.join(', ')}`].filter(Boolean)
     return who.length > 0 ? `${who.join(' of ')}: ${why}` : why
@@ -84,7 +92,7 @@ export function missing(answer, brokers = []) {
 
 let fields = 0
 
-/** A field with its label, and a hint that may be a node which changes. */
+/** Renders a field with a label and a hint. The hint may be a node that is updated later. */
 export function field(label, input, hint) {
   fields += 1
   input.id = `field-${fields}`
@@ -97,9 +105,9 @@ export function field(label, input, hint) {
 }
 
 /**
- * A form for something that changes the cluster. `wants()` gives `{ method, path, body }`, or null while something is
- * missing. The broker's own plan says beforehand what it would answer, and which command does the same. `outdated()` shows anew what the
- * form is about, if another user has changed it.
+ * Renders a form that changes the cluster. `wants()` returns `{ method, path, body }`, or null
+ * while the input is incomplete. A dry run on the broker previews the result and the equivalent
+ * command. `outdated()` reloads the resource if another user has changed it.
  */
 export function deed({ label, danger = false, fields, wants, done, outdated = null, ready = () => true }) {
   const again = error => error.status === 409 && outdated && h('button', { type: 'button', onclick: outdated }, 'Reload')
@@ -133,7 +141,7 @@ export function deed({ label, danger = false, fields, wants, done, outdated = nu
     timer = setTimeout(plan, 200)
   }
   const form = h('form.deed', {
-    // Not `change`: it comes as the field loses the focus to the button, which would be disabled under the finger.
+    // `change` would fire as the focus moves to the button, and disable it during the click.
     oninput: soon,
     onsubmit: async event => {
       event.preventDefault()

@@ -1,4 +1,5 @@
-// One record, opened: its value as a tree, as text or as bytes, and who has read it.
+// The detail view of a record: its value as a tree, text or bytes, and the groups that have read
+// it.
 
 import { address, at, piece, root, topicPath } from './api.js'
 import { recognise } from './decode.js'
@@ -7,14 +8,17 @@ import { ago, bytes, clockMs, day, hover, plurals, today, zone } from './format.
 import { brief } from './records.js'
 import { facts, naming, notice, state } from './parts.js'
 
-/** So many bytes of text come at once: more of them make browsers slow. */
+/** The number of bytes of text to load at once. Larger chunks slow browsers down. */
 const AT_ONCE = 256 * 1024
 const BYTES_AT_ONCE = 2048
 const ITEMS_AT_ONCE = 100
-/** Parts of a tree that have more are closed at first. */
+/** Tree nodes with more items are initially collapsed. */
 const OPEN_ITEMS = 30
 
-/** The nodes of the opened record. `to(place)` opens another one, `filter(term)` adds to the search. */
+/**
+ * Renders the open record. `to(place)` opens another record, and `filter(term)` adds a search
+ * term.
+ */
 export function opened(about, record, { close, to, filter }) {
   const what = recognise(record)
   const file = `${topicPath(about.name, 'records')}/${record.partition}/${record.offset}/value`
@@ -51,7 +55,7 @@ export function opened(about, record, { close, to, filter }) {
   ].filter(Boolean)
 }
 
-/** Words of the query language: quoted if they have to be. */
+/** Builds a query term, quoting the value if necessary. */
 const term = (path, text) => (/^[\w.@+-]+$/.test(text) ? `${path}${path === 'key' ? ':' : '='}${text}` : `${path}${path === 'key' ? ':' : '='}"${text.replace(/["\\]/g, '\\$&')}"`)
 const filtering = (path, text, filter) => text.length <= 200 && h('button.small.hint', { type: 'button', title: `Search for ${term(path, text)}`, onclick: () => filter(term(path, text)) }, '= filter')
 
@@ -88,11 +92,11 @@ function tree(node, path, filter) {
   return h('div.tree', node.items.length === 0 ? h('p.soft', node.kind === 'array' ? '[]' : '{}') : branch(node.items, path), node.cut && h('p.soft', 'Cut here: the value goes on.'))
 }
 
-/** Text as far as the broker has sent it, and the rest piece by piece. */
+/** Renders the text that the broker has sent, and loads the rest in chunks. */
 function textual(text, record, file) {
   const box = h('div', h('pre', seen(text)))
   let from = record.value_cut ? new TextEncoder().encode(text).length : record.value_bytes
-  // A piece may end within a letter.
+  // A chunk may end in the middle of a character.
   const decoder = new TextDecoder()
   const rest = () => {
     if (from >= record.value_bytes) return

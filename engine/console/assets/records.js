@@ -1,4 +1,4 @@
-// The records of a topic: the newest at once, from a time or an offset, searched, or followed.
+// The records of a topic: the latest, from a time or offset, by search, or as a live tail.
 
 import { at, get, listen, Refusal, topicPath } from './api.js'
 import { h, render, settled, theirs } from './dom.js'
@@ -9,19 +9,19 @@ import { timeline } from './timeline.js'
 import { go, pause as wait, visible } from './router.js'
 
 const A_PAGE = 50
-/** So many rows stay on the page; older ones of a followed topic go. */
+/** The maximum number of rows. A live tail drops older ones. */
 const MOST_ROWS = 1000
-/** Letters of a key and of a value in a row. */
+/** The maximum number of characters of a key or value in a row. */
 const SHORT = 300
 const DRAW_MS = 250
 const RETRY_MS = 1000
-/** A page that is hidden for so long no longer follows. */
+/** A live tail pauses after the page has been hidden for this long. */
 const HIDDEN_MS = 60_000
 const FROM = [['newest', 'the newest'], ['@15m', '15 min ago'], ['@1h', '1 hour ago'], ['@1d', '1 day ago'], ['@7d', '7 days ago'], ['oldest', 'the oldest'], ['time', 'a time …'], ['offset', 'an offset …']]
 
 const place = record => `${record.partition}:${record.offset}`
 
-/** A value on one line. */
+/** Renders a value on one line. */
 export function brief(text, hex, most = SHORT) {
   if (typeof text === 'string') return text === '' ? h('i.soft', 'empty') : theirs(text, most)
   if (typeof hex === 'string') return h('span.hex', hex.slice(0, 64).replace(/../g, '$& ').trimEnd(), hex.length > 64 && ' …')
@@ -38,7 +38,7 @@ export async function records(page, about, frame) {
   for (const part of [list, says, more, aside]) part.kept = true
   let rows = []
   let chosen = page.query.get('at')
-  // What runs now: a search, or following.
+  // The running search or live tail.
   let running = null
 
   const row = record => {
@@ -69,7 +69,7 @@ export async function records(page, about, frame) {
     let date = null
     for (const record of rows) {
       const its = day(record.timestamp)
-      // The date stands where it changes, and nowhere if all are of today.
+      // Show the date where it changes, and not at all if all records are from today.
       if (its !== date && !(date === null && today(record.timestamp))) nodes.push(dated(its, nodes.length))
       date = its
       nodes.push(row(record))
@@ -86,7 +86,7 @@ export async function records(page, about, frame) {
     }
   }
   const dates = new Map()
-  // A date may come twice: producers say what time it is.
+  // A date may repeat, because producers set the timestamps.
   const dated = (its, index) => {
     const name = `${index}/${its}`
     if (!dates.has(name)) dates.set(name, h('tr.date', h('td', { colspan: 4 }, its)))
@@ -95,7 +95,7 @@ export async function records(page, about, frame) {
 
   const choose = name => {
     if (running?.follow) running.hold = true
-    // On a phone the record takes the whole page, so going back has to close it.
+    // On a phone the record fills the page, so the back button must close it.
     const step = chosen === null && name !== null
     chosen = name
     page.set({ at: name }, { quietly: true, step })
@@ -151,7 +151,7 @@ export async function records(page, about, frame) {
   }
   page.keys.f = () => followButton.click()
 
-  // A page of records, without a search.
+  // Reads a page of records without a search.
   const read = async cursor => {
     page.source = at(topicPath(about.name, 'records'), { ...(cursor ? { cursor } : { from: query.from }), partition: query.partition, q: query.q, limit: A_PAGE })
     const answer = await get(page.source, page.signal)
@@ -169,10 +169,10 @@ export async function records(page, about, frame) {
     return answer
   }
 
-  // Partitions are searched side by side, so what was found last may be newer.
+  // Partitions are searched in parallel, so later results may be newer.
   const newestFirst = () => rows.sort((a, b) => b.timestamp - a.timestamp || a.partition - b.partition || (BigInt(b.offset) > BigInt(a.offset) ? 1 : -1))
 
-  // The broker reads and filters; the page says how far it is.
+  // The broker scans and filters the records, and the page shows its progress.
   const look = async cursor => {
     const abort = new AbortController()
     running = { abort }
@@ -288,7 +288,7 @@ export async function records(page, about, frame) {
     }
   }
 
-  // A search goes back from the end; from an offset, records are read forward.
+  // A search runs backward from the end, unless it starts at an offset.
   if (query.q && !/^\d+:/.test(query.from)) {
     show()
     detail()
@@ -302,7 +302,7 @@ export async function records(page, about, frame) {
 
 const meter = part => h('progress', { max: 1, value: part ?? 0, 'aria-label': 'How much was read' })
 
-/** Why there is nothing to see. */
+/** Explains why there are no records to show. */
 function nothing(about, ends, { from, partition }) {
   const of = partition === '' ? ends : ends.filter(end => String(end.partition) === partition)
   const gone = of.some(end => end.high_watermark !== '0')
@@ -314,7 +314,7 @@ function nothing(about, ends, { from, partition }) {
   return empty('Nothing was written here yet.', h('code', naming('echo \'hello\' | millctl produce', about.name)))
 }
 
-/** The fields of a search. All they say goes into the address. */
+/** Renders the search form. All of its state is stored in the URL. */
 function search(page, query) {
   const words = h('input', { type: 'search', value: query.q, placeholder: 'Search: key:user-17 value.total>100 "any text"', 'aria-label': 'Search in the records', autocomplete: 'off', spellcheck: 'false' })
   const offset = /^\d+:\d+$/.test(query.from)
@@ -353,7 +353,7 @@ function search(page, query) {
       partition.replaceChildren(h('option', { value: '' }, about.partitions === 1 ? 'the partition' : `all ${whole(about.partitions)} partitions`), ...Array.from({ length: Math.min(about.partitions, 5000) }, (_, index) => h('option', { value: index, selected: String(index) === chosen }, `partition ${index}`)))
       return [words, where, clockField, offsetField, partition]
     },
-    /** Chips that say how the broker understands the words; a fault is marked at its letter. */
+    /** Shows the parsed query as chips, and marks the position of a syntax error. */
     understood(chips) {
       const ask = async () => {
         const text = words.value.trim()

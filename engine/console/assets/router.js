@@ -1,4 +1,4 @@
-// Which screen an address means, and what a screen can do with its page.
+// Maps URLs to screens and defines the page API that screens use.
 
 import { address, at, get, Refusal, root } from './api.js'
 import { h, render } from './dom.js'
@@ -10,17 +10,17 @@ const SLOWEST_RETRY_MS = 30_000
 const content = document.getElementById('content')
 const stale = document.getElementById('stale')
 let screens = []
-/** The page that is shown: its signal ends all that it asked for. */
+/** The current page. Its signal aborts all of its requests. */
 export let shown = { leave: new AbortController(), path: null }
 
-/** What a screen is given: its address, and how to show, change and repeat itself. */
+/** The context of a screen: its URL, and methods to render, navigate and refresh. */
 class Page {
   constructor(path, groups, query) {
     Object.assign(this, { path, groups, query, keys: {}, leave: new AbortController(), source: 'cluster', scroll: 0, failed: false })
     this.signal = this.leave.signal
   }
 
-  /** Shows these nodes, as soon as the page is still wanted. */
+  /** Renders the nodes unless the user has left the page. */
   show(title, ...nodes) {
     if (this.signal.aborted) return
     document.title = title ? `${title} · Millrace` : 'Millrace'
@@ -34,7 +34,10 @@ class Page {
     this.scroll = null
   }
 
-  /** Changes the query: null takes something out. `quietly` does not run the page anew, and leaves a `step` to go back to only if asked. */
+  /**
+   * Updates the query string. A null value removes a parameter. With `quietly`, the page is not
+   * reloaded, and a history entry is added only with `step`.
+   */
   set(changes, { quietly = false, step = false } = {}) {
     const query = { ...Object.fromEntries(this.query), ...changes }
     const target = new URL(at(this.path || './', query), root)
@@ -46,12 +49,12 @@ class Page {
     this.query = target.searchParams
   }
 
-  /** Says at the foot what the console has cost the broker, as the broker counts it. */
+  /** Shows the console's cost, as measured by the broker, in the footer. */
   cost(ms) {
     if (ms !== undefined) document.getElementById('cost').textContent = `This console has cost the broker ${lasting(ms)} of processor time since it started.`
   }
 
-  /** Does `work` for a click; says what went wrong. */
+  /** Runs `work` for a user action and shows any error. */
   async attempt(work) {
     try {
       await work()
@@ -62,7 +65,10 @@ class Page {
     }
   }
 
-  /** Does `work` now and again each `ms`, or when it says, except while the page is hidden. A broker that is away leaves what is shown, and says so. */
+  /**
+   * Runs `work` now and then every `ms`, or after the delay that it returns, except while the
+   * page is hidden. If the broker is unreachable, the content remains and a notice is shown.
+   */
   async live(ms, work) {
     const next = await work()
     this.again(ms, work, next)
@@ -92,7 +98,7 @@ class Page {
   }
 }
 
-/** Waits so long, or until `signal`. */
+/** Waits for `ms` milliseconds or until `signal` aborts. */
 export function pause(ms, signal) {
   return new Promise(done => {
     const timer = setTimeout(done, ms)
@@ -103,7 +109,7 @@ export function pause(ms, signal) {
   })
 }
 
-/** Waits until the page is visible, or `signal`. */
+/** Waits until the page is visible or `signal` aborts. */
 export function visible(signal) {
   return new Promise(done => {
     const look = () => {
@@ -117,7 +123,7 @@ export function visible(signal) {
   })
 }
 
-/** Shows the page that the address means. */
+/** Shows the page for the current URL. */
 async function open(scroll = 0) {
   shown.leave.abort()
   stale.hidden = true
@@ -144,10 +150,10 @@ async function open(scroll = 0) {
   }
 }
 
-/** Asks who it is, and comes back. */
+/** Redirects to the login page, which returns to this page. */
 const logIn = page => go(at('login', { to: at(page.path, Object.fromEntries(page.query)) }), { quietly: true })
 
-/** Opens the page anew as soon as the broker answers. */
+/** Reloads the page as soon as the broker responds. */
 async function probe(page) {
   await get('session', page.signal)
   if (!page.signal.aborted) open()
@@ -163,7 +169,10 @@ function here(path) {
   }
 }
 
-/** Goes to an address of this console, or leaves it for another one. `quietly` leaves no step to go back to, `stay` does not scroll. */
+/**
+ * Navigates to a URL inside or outside the console. `quietly` adds no history entry, and `stay`
+ * keeps the scroll position.
+ */
 export function go(where, { quietly = false, stay = false } = {}) {
   const target = new URL(where, root)
   if (target.origin !== root.origin || !target.pathname.startsWith(root.pathname)) {
@@ -176,11 +185,11 @@ export function go(where, { quietly = false, stay = false } = {}) {
   return open(stay ? window.scrollY : 0)
 }
 
-/** Runs the present page anew. */
+/** Reloads the current page. */
 export const again = () => open(window.scrollY)
 
 
-/** Says something at the foot of the page for some seconds. */
+/** Shows a message at the bottom of the page for a few seconds. */
 export function say(text) {
   document.querySelector('.said')?.remove()
   const said = h('p.said', { role: 'status' }, text)
@@ -188,7 +197,7 @@ export function say(text) {
   setTimeout(() => said.remove(), 4000)
 }
 
-/** Shows the first page. A screen is a pattern of its path and a function that gets the page. */
+/** Shows the first page. A screen is a path pattern and a function that receives the page. */
 export function start(all) {
   screens = all
   addEventListener('popstate', event => open(event.state?.scroll ?? 0))

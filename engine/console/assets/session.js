@@ -5,7 +5,7 @@ import { h } from './dom.js'
 import { again, go } from './router.js'
 import { field, notice } from './parts.js'
 
-/** The session as the broker tells it. */
+/** The session as reported by the broker. */
 export const session = {
   state: { user: null, may_change: false, why_not: null, logins: false },
   known: null,
@@ -29,14 +29,14 @@ export const session = {
     link.title = user ? 'Log out' : ''
   },
 
-  /** A link or button that changes something, or why it cannot. */
+  /** Checks whether the user may make changes. */
   async may() {
     await this.known
     return this.state.may_change
   },
 }
 
-/** Links to what changes things: only for those who may. Others read what they lack. */
+/** Renders action links for users who may make changes. Other users see what they lack. */
 export function actions(...links) {
   const { may_change: may, why_not: why, logins, user } = session.state
   if (may) return h('div.actions', links)
@@ -44,10 +44,10 @@ export function actions(...links) {
   return h('div.actions', h('span.soft', { title: why }, 'Read only'))
 }
 
-/** Says under a list that there may be more than its reader has a right to see. */
+/** Renders a note that a list may omit entries that the user is not authorized to see. */
 export const partly = () => session.state.user && session.state.sees_all === false && h('p.soft', 'Only what ', h('bdi', session.state.user), ' may see is listed.')
 
-/** What a page says that is only for changing, to those who may not. */
+/** Renders the notice that replaces a form if the user may not make changes. */
 export function refused() {
   const { why_not: why, logins, user } = session.state
   return notice('warn', why ?? 'You may look, but not change anything here.', logins && !user ? h('a.button', { href: at('login', { to: location.href.slice(root.href.length) }) }, 'Log in') : null)

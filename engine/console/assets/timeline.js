@@ -1,4 +1,5 @@
-// How many records of a topic came when: a strip of bars. A click shows the records from there on, a drag looks closer.
+// A histogram of a topic's records over time. A click shows the records from that time, and a drag
+// zooms in.
 
 import { at, get, topicPath } from './api.js'
 import { h } from './dom.js'
@@ -9,11 +10,11 @@ import { go } from './router.js'
 const BARS = 90
 const EVERY_MS = 10_000
 const TALL = 32
-/** What `from` may say of a time, in milliseconds. */
+/** The units of a relative time in `from`, in milliseconds. */
 const BACK = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 const USUAL_MS = 600_000
 
-/** From where the strip begins: where the page does, with something before it. */
+/** Returns the span of the timeline, which starts somewhat before the page's records. */
 function span({ from, over }) {
   const now = Date.now()
   const [, number, unit] = /^@(\d+)([smhd])$/.exec(from) ?? []
@@ -24,7 +25,7 @@ function span({ from, over }) {
   return [now - length, now]
 }
 
-/** The strip; it draws itself, and stays away where there is nothing to draw. */
+/** Renders the timeline. It refreshes itself and is hidden if there is no data. */
 export function timeline(page, about, query) {
   const strip = h('div.timeline')
   strip.kept = true
@@ -62,7 +63,7 @@ export function timeline(page, about, query) {
     const [from, to] = span(query)
     draw(await get(at(topicPath(about.name, 'timeline'), { from, to, bars: BARS, partition: query.partition }), page.signal))
   }
-  // A page without it is one too.
+  // The timeline is optional, so errors are ignored.
   page.live(EVERY_MS, () => look().catch(() => {}))
   return strip
 }

@@ -1,4 +1,4 @@
-// One topic: the frame around its records, partitions, groups and settings, and what changes it.
+// The page of a topic: tabs for records, partitions, groups and settings, and forms to change it.
 
 import { at, get, topicPath } from './api.js'
 import { h, prose } from './dom.js'
@@ -12,10 +12,10 @@ import { kept } from './topics.js'
 
 const EVERY_MS = 5000
 const A_PAGE = 100
-/** So many partitions are asked for at once, and so many shown in all. */
+/** The number of partitions per request, and the maximum number shown. */
 const AT_ONCE = 500
 const MOST_PARTITIONS = 5000
-/** Each group of a topic is asked by itself, so only so many are, and less often. */
+/** Each group needs a separate request, so their number and refresh rate are limited. */
 const MOST_GROUPS = 20
 const GROUPS_EVERY_MS = 15_000
 const TABS = [['', 'Records'], ['partitions', 'Partitions'], ['groups', 'Groups'], ['settings', 'Settings']]
@@ -36,15 +36,15 @@ export async function topic(page) {
   await shows[tab](page, about, frame)
 }
 
-// Settings that people change, in front of the others.
+// Frequently changed settings, which are listed first.
 const USUAL = ['retention.ms', 'retention.bytes', 'cleanup.policy', 'min.insync.replicas', 'max.message.bytes', 'compression.type', 'segment.bytes']
 
-// States of partitions, the worst first, with the colour of their squares.
+// Partition states, worst first, and the colours of their squares.
 const UNWELL = ['leaderless', 'damaged', 'under-min-isr', 'under-replicated']
 const SQUARE = 12
 const ACROSS = 100
 
-/** A square for each partition that is on this page, one path for each state: a thousand squares cost as much as four. */
+/** Renders a square for each partition on this page. One path per state keeps large maps cheap. */
 function map(partitions) {
   const across = Math.min(ACROSS, partitions.length)
   const byState = Map.groupBy(partitions.map((partition, index) => ({ ...partition, index })), ({ state }) => state)
@@ -53,7 +53,7 @@ function map(partitions) {
     [...byState].map(([state, list]) => h('path', { class: state, d: path(list) })))
 }
 
-/** All partitions, as far as a page can show them. */
+/** Fetches all partitions, up to the display limit. */
 async function all(page, about) {
   const found = { partitions: [], missing: [], total: 0 }
   let after = null
@@ -99,7 +99,7 @@ async function partitions(page, about, frame) {
   await page.live(EVERY_MS, look)
 }
 
-/** How many records a partition holds; nothing where it is not known. */
+/** Returns the number of records in a partition, if it is known. */
 function held({ high_watermark: end, log_start: start }) {
   return end === null || end === undefined || start === null || start === undefined ? '' : whole(BigInt(end) - BigInt(start))
 }
@@ -112,7 +112,7 @@ async function groups(page, about, frame) {
       const found = await get(at('group', { id: name }), page.signal).catch(error => ({ error }))
       if (found.error) return { name, error: found.error }
       const here = found.offsets.filter(offset => offset.topic === about.name)
-      // The broker tells the worst first.
+      // The broker lists the worst partitions first.
       return { name, worst: here[0] ?? null, state: found.state, members: found.members.length, lag: here.reduce((sum, { lag }) => sum + BigInt(lag ?? 0), 0n) }
     }))
     frame(missing(now), names.length === 0

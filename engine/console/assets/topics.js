@@ -1,4 +1,4 @@
-// The topics, a hundred at a time, and the form for a new one.
+// The topic list, in pages of 100, and the form that creates a topic.
 
 import { at, get, topicPath } from './api.js'
 import { h, settled } from './dom.js'
@@ -10,7 +10,7 @@ import { deed, empty, field, missing, state, strange, table } from './parts.js'
 const EVERY_MS = 10_000
 const A_PAGE = 100
 
-/** For how long, or up to what, a topic keeps its records. */
+/** Describes the retention of a topic. */
 export function kept({ retention_ms: ms, cleanup_policy: policy = 'delete' }) {
   const time = ms === null || ms === undefined || Number(ms) < 0 ? 'forever' : lasting(Number(ms))
   if (policy === 'compact') return 'newest of each key'
@@ -74,7 +74,7 @@ function filter(page, match, look) {
     },
   })
   input.kept = true
-  // A phone's keyboard would hide the list.
+  // On a phone, the keyboard would hide the list.
   if (matchMedia('(pointer: fine)').matches) queueMicrotask(() => input.focus({ preventScroll: true }))
   return input
 }
