@@ -1,22 +1,23 @@
 image:
   repository: millrace
-  # The version of the chart, if empty.
+  # Defaults to the chart version.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# More may be added later. Before you take some away: `millctl cluster decommission`.
+# Brokers can be added later. Run `millctl cluster decommission` before removing any.
 brokers: 3
-# So many of them found the cluster. Not to be changed afterwards.
+# The number of brokers that bootstrap the cluster. Do not change it afterwards.
 founders: 3
 
-# The Secret that has what `millctl certs` makes:
+# The Secret with the output of `millctl certs`:
 #   millctl certs --nodes 0,1,2
 #   kubectl create secret generic millrace-certificates --from-file=certs/ca.pem --from-file=certs/cluster-id $(for n in 0 1 2
 #     do echo --from-file=broker-$n-cert.pem=certs/broker-$n/cert.pem --from-file=broker-$n-key.pem=certs/broker-$n/key.pem; done)
 certificates: millrace-certificates
 
-# The rack of each broker. If empty, the zone of its node, which pods are told from Kubernetes 1.35 on.
+# The rack of each broker. Defaults to the zone of its node, which pods can read from Kubernetes
+# 1.35 on.
 racks: []
 
 # Settings of all brokers, as in millrace.toml.
@@ -27,7 +28,7 @@ settings:
 
 storage:
   size: 100Gi
-  # The cluster's default, if empty.
+  # Defaults to the cluster's default storage class.
   className: ""
 
 resources:
@@ -37,20 +38,21 @@ resources:
   limits:
     memory: 2Gi
 
-# For clients outside of the cluster: the address of each broker, as host:port. Each gets a Service of this type. All clients
-# are told these addresses then, so those inside must reach them, too.
+# The host:port of each broker for clients outside Kubernetes. Each broker gets a Service of this
+# type. These addresses are advertised to all clients, so internal clients must also reach them.
 external:
   addresses: []
   type: LoadBalancer
   annotations: {}
 
-# The default profile of the runtime refuses io_uring, without which brokers need more processor time.
-# `millrace check --seccomp` prints one that allows it; on each node it goes below the kubelet's folder seccomp:
+# The runtime's default profile blocks io_uring, which increases the CPU usage of brokers. `millrace
+# check --seccomp` prints a profile that allows it. Install that profile in the kubelet's seccomp
+# directory on each node, and set:
 #   {type: Localhost, localhostProfile: millrace.json}
 seccompProfile:
   type: RuntimeDefault
 
-# For clusters that have the operator of Prometheus: a PodMonitor, and the alerts as a PrometheusRule.
+# Creates a PodMonitor and a PrometheusRule with the alerts. Requires the Prometheus Operator.
 monitoring: false
 
 podAnnotations: {}

@@ -1,4 +1,4 @@
-# The files are ready below the directory "stage"; see `build`.
+# `build` prepares the files in the directory "stage".
 Name: millrace
 Version: %{version}
 Release: %{revision}

@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The archive: unpacked, used by a user without rights, unpacked anew over a broker that runs, and taken away.
+# Tests the archive: unpacks it, runs it as an unprivileged user, unpacks it again over a running
+# broker, and removes it.
 . "$here/tests/broker.sh"
 
 build 1 archive

@@ -1,11 +1,12 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# A broker of the archive, as a user without rights: for those who start one without systemd.
+# Runs a broker from the archive as an unprivileged user, without systemd.
 
-# What a command is run by to be user 65532: by nothing where one cannot choose.
+# The command prefix that switches to user 65532. It is empty if switching is not possible.
 nobody=()
 if ((EUID == 0)); then nobody=(env HOME=/tmp setpriv --reuid 65532 --regid 65532 --clear-groups --no-new-privs); fi
 
-# Runs the program in $root with these arguments as user 65532, on ports of its own; what it says goes to $work/said.
+# Runs the broker in $root with these arguments as user 65532, on its own ports. Output goes to
+# $work/said.
 start() {
     : >"$work/said"
     ${nobody[@]+"${nobody[@]}"} "$root/bin/millrace" --kafka 127.0.0.1:0 --quic 127.0.0.1:0 --http 127.0.0.1:0 --cores 1 "$@" >"$work/said" 2>"$work/log" &
@@ -20,7 +21,7 @@ start() {
     export MILLRACE_BROKER
 }
 
-# Ends it as systemd and containers do, which succeeds.
+# Stops the broker as systemd and containers do, and expects success.
 stop() {
     kill "$broker"
     wait "$broker"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# What `cargo install --git` makes of this commit: the programs that were asked for and no others. Compiles as much of the
-# workspace as they need, in the profile of --binaries.
+# Checks that `cargo install --git` of this commit installs exactly the requested programs. It
+# compiles the crates that they need, in the profile of --binaries.
 profile=()
 if [[ $programs == */debug ]]; then profile=(--debug); fi
 git clone --quiet --bare . "$work/millrace.git"

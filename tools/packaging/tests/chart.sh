@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The chart: what it makes is held against Kubernetes' schemas, and three brokers are started with what it configures.
+# Validates the rendered chart against the Kubernetes schemas, and starts three brokers with its
+# configuration.
 build 1 chart
 unpack "$work"
 chart=$(echo "$work"/packages-1/millrace-chart-*.tgz)
@@ -40,7 +41,7 @@ volumeClaimTemplates:
         storage: 100Gi
 END
 
-# Under the names that Kubernetes would give them.
+# Use the names that Kubernetes would assign.
 mkdir -p "$work/cluster"
 for broker in 0 1 2; do
     awk -v file="  millrace-$broker.toml: |" '$0 == file {inside = 1; next} inside && !/^    / {exit} inside {print substr($0, 5)}' \

@@ -1,17 +1,18 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The package for Debian, below a systemd of its own.
+# Tests the Debian package under a separate systemd instance.
 . "$here/tests/debian.sh"
 
 build 1 deb
 build 2 deb
 if command -v lintian >/dev/null; then
-    # A release has a maintainer with an address (DEBEMAIL), and this is none of Debian's own packages.
+    # Only releases have a maintainer address (DEBEMAIL), and this is not an official Debian
+    # package.
     lintian --allow-root --fail-on error --suppress-tags bogus-mail-host,bogus-mail-host-in-debian-changelog,initial-upload-closes-no-bugs \
         "$work"/packages-1/*.deb
 fi
 debian "$work/deb"
 mkdir "$work/deb/packages" "$work/deb/stored"
 cp "$work"/packages-[12]/*.deb "$work/deb/packages"
-# What the first release has written, by somebody who ran it as root.
+# Data written by the first release while running as root.
 zstd -dc engine/tests/stored/format-1/clean.tar.zst | tar -x --no-same-owner -C "$work/deb/stored"
 boot "$work/deb" "$here/tests/deb-life"

@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# A Debian with systemd, rpm and nothing else, to install packages on.
+# A minimal Debian system with systemd and rpm, for installing packages.
 
-# Where control groups of version 2 are, on systems with those of version 1 beside them too.
+# The cgroup v2 mount point, including on hybrid v1/v2 systems.
 groups=/sys/fs/cgroup
 if [[ -d $groups/unified ]]; then groups=$groups/unified; fi
 
-# Copies one to $1.
+# Copies the system to $1.
 debian() {
     if [[ -z $system ]]; then system=$work/debian; fi
     if [[ ! -e $system/etc/debian_version ]]; then
@@ -15,8 +15,8 @@ debian() {
     cp -a --reflink=auto "$system" "$1"
 }
 
-# Boots the system in $1 with its own systemd, processes, mounts and network, runs the script in $2 there, and gives its exit
-# code. The script's output goes to ours.
+# Boots the system in $1 with its own systemd, processes, mounts and network, runs the script in $2
+# there, and returns its exit code. The script's output is forwarded.
 boot() {
     local root=$1
     install -m 755 "$2" "$root/root/job"
@@ -46,7 +46,7 @@ pivot_root . run/old
 umount -l /run/old
 exec env -i container=other /usr/lib/systemd/systemd --unit=job.target --log-target=null --show-status=no
 END
-    # shellcheck disable=SC2016 # The inner shell fills them in.
+    # shellcheck disable=SC2016 # The inner shell expands them.
     timeout 300 sh -c 'echo 0 >"$1/cgroup.procs"; exec unshare -fpmuinC --kill-child sh "$2" "$3"' \
         sh "$groups/$name" "$work/enter" "$root" </dev/null || true
     cat "$root/root/output"

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The packages for pip and npm: installed without a registry, and the program in them serves a test.
+# Installs the pip and npm packages without a registry, and checks that their broker works.
 build 1 wheel npm
 
-# Starts a broker as a test does, writes through it, and lets it end by itself.
+# Starts a broker as a test would, produces to it, and lets it exit by itself.
 serves_a_test() {
     local broker
     rm -f "$work/input"

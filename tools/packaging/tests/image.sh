@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The image, as Docker starts it, and stricter: not root, without io_uring, capabilities and a root that can be written to.
+# Tests the image as Docker starts it, but more strictly: as a non-root user, without io_uring or
+# capabilities, and with a read-only root file system.
 build 1 image
 archive=$work/image
 bundle=$work/bundle
@@ -52,7 +53,7 @@ millctl topic list | grep orders
 "${runc[@]}" kill "$name" TERM
 wait "$running"
 
-# The broker does not serve and says this.
+# Checks that the broker fails with this message.
 refuses() {
     local code=0
     "${runc[@]}" run --bundle "$bundle" "$name" >"$work/said" 2>&1 || code=$?

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The package for Red Hat, by Debian's rpm and below a systemd of its own.
+# Tests the Red Hat package with Debian's rpm, under a separate systemd instance.
 . "$here/tests/debian.sh"
 
-# Packed fast: these packages are thrown away.
+# Use fast compression, because these packages are discarded.
 echo '%_binary_payload w1.gzdio' >"$work/.rpmmacros"
 HOME=$work build 1 rpm
 HOME=$work build 2 rpm

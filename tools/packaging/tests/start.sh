@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# How long the programs of the archive take to begin. The times are told, not judged.
+# Reports the startup times of the programs in the archive. No limit is enforced.
 root=$work/started
 unpack "$root"
 export HOME=$root PATH=$root/bin:$PATH

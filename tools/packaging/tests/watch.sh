@@ -1,4 +1,4 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# The alerts and the dashboard as the archive has them, in a Prometheus that scrapes three brokers.
+# Tests the archive's alerts and dashboard in a Prometheus that scrapes three brokers.
 unpack "$work/watched"
 python3 "$here/tests/watch.py" "$work/watched"

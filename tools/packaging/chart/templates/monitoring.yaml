@@ -5,7 +5,7 @@ metadata:
   name: {{ include "millrace.name" . }}
   labels: {{- include "millrace.labels" . | nindent 4 }}
 spec:
-  # The alerts take the job to be called so.
+  # The alerts depend on this job name.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels: {{- include "millrace.selector" . | nindent 6 }}

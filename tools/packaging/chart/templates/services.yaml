@@ -1,6 +1,6 @@
 {{- $root := . }}
 {{- $name := include "millrace.name" . }}
-# What clients connect to first.
+# The bootstrap service for clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +12,7 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: quic, port: 9644, targetPort: quic, protocol: UDP}
 ---
-# Gives each broker a name, by which the others find it before it is ready.
+# Gives each broker a DNS name that the other brokers can resolve before it is ready.
 apiVersion: v1
 kind: Service
 metadata:

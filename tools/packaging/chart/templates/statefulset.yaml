@@ -7,9 +7,9 @@ metadata:
 spec:
   replicas: {{ .Values.brokers }}
   serviceName: {{ $name }}-brokers
-  # The first broker alone would wait for a quorum for ever.
+  # With ordered startup, the first broker would wait for a quorum forever.
   podManagementPolicy: Parallel
-  # One after the other, each when the one before has caught up and leads again.
+  # Restarts one broker at a time, after the previous one has caught up and leads again.
   updateStrategy:
     type: RollingUpdate
   minReadySeconds: 10
@@ -28,7 +28,7 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       automountServiceAccountToken: false
-      # The hand-over of leaderships and the end of requests in flight.
+      # Allows time to transfer leaderships and complete requests in flight.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
@@ -79,7 +79,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # What a rolling restart and the drain of a node wait for.
+          # Rolling restarts and node drains wait for this probe.
           readinessProbe:
             httpGet: {path: "/readyz?in-sync", port: http}
             periodSeconds: 2
