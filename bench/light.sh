@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# How light is Millrace? Measures, on this machine: an empty broker, 3,000 idle partitions, and the
-# restart after `kill -9` with 10 GB of log. Prints one line a figure.
+# Measures the footprint of an empty broker and of 3,000 idle partitions, and the restart after
+# `kill -9` with 10 GB of log. Prints one line per result.
 #
 #   cargo build --release --workspace && bench/light.sh [empty] [idle] [crash]
 #

@@ -1,5 +1,5 @@
-# Alerts for Prometheus: name this file in `rule_files`. They take the job to be called `millrace`.
-# What each means and what to do is in operate.md, "What to watch".
+# Prometheus alerts. Add this file to `rule_files`. The rules assume the job name `millrace`.
+# operate.md, "What to watch", explains each alert and how to respond.
 groups:
   - name: millrace
     rules:
