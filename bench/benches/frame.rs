@@ -1,5 +1,4 @@
-//! What the broker does to each frame on its processor, beside the two things it cannot do
-//! without: the checksum and the copy.
+//! Benchmarks the broker's CPU cost per frame against its minimum: the checksum and the copy.
 #![allow(missing_docs, reason = "criterion's macros make undocumented items")]
 #![allow(
     clippy::unwrap_used,

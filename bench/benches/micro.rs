@@ -1,6 +1,5 @@
-//! The machines of the broker's hot path, each alone: the plan of an append, the look-up in an index, the
-//! decoding of what clients send, a question to another shard. Frames and their checksums are in
-//! `frame.rs`.
+//! Benchmarks the hot path in isolation: append planning, index lookup, request decoding and
+//! cross-shard requests. Frames and checksums are covered in `frame.rs`.
 #![allow(missing_docs, reason = "criterion's macros make undocumented items")]
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! What it costs a broker to say where the time went: everything that is recorded of one batch on its way, beside
-//! the clock that it reads for that; and what it costs to say which task runs.
+//! Benchmarks latency instrumentation: recording the stages of one batch, reading the clock, and
+//! recording the running task.
 #![allow(missing_docs, reason = "criterion's macros make undocumented items")]
 
 use std::future::{Future, pending};

@@ -1,4 +1,4 @@
-//! What goes wrong is said, the report is there all the same, and the exit code tells.
+//! Tests that a failed run reports its errors, still writes its report, and sets the exit code.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader};

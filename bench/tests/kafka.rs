@@ -1,5 +1,4 @@
-//! The Kafka side of the load against both ends that this repository has: the broker's listener,
-//! and the sink, which keeps nothing.
+//! Tests the Kafka load generator against the broker and against the sink, which discards records.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! A run that is held against the limits of the machine, as a user starts it: what its report has.
+//! Tests the report of a run that is compared with the limits of the machine.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;

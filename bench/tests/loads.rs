@@ -1,4 +1,5 @@
-//! Every shape of load against a real broker, embedded: what is sent is what is counted.
+//! Runs every load type against an embedded broker and checks that the counts match the records
+//! sent.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::Parser;

@@ -1,10 +1,9 @@
-//! The bench checked against itself: a server whose every delay is known, so that the true
-//! percentiles can be worked out without it.
+//! Validates the benchmark against a server with known delays, so that the true percentiles can be
+//! computed independently.
 //!
-//! Most of it runs on a clock that nobody waits for: the schedule, the places in flight and the
-//! recording are the code of a real run (`pace`, `flow`), and only what carries batches is replaced.
-//! One run goes over a real socket, with a stall that is planted in the server; it asserts nothing
-//! but that the one way of measuring sees the stall and the other does not.
+//! Most tests run in virtual time. They use the real scheduling, in-flight limits and recording
+//! (`pace`, `flow`), and replace only the transport. One test uses a real socket and a server that
+//! stalls. It asserts only that one measurement method detects the stall and the other does not.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The binary as a script meets it: the line `ready`, exit codes, signals, the lock.
+//! Tests the binary's interface for scripts: the `ready` line, exit codes, signals and the lock.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

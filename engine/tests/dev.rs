@@ -1,4 +1,5 @@
-//! `millrace dev` as a test meets it: the line, the end with its parent, what is left, the clock, and a cluster.
+//! Tests `millrace dev`: the ready line, exit with the parent process, cleanup, the clock and
+//! clusters.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

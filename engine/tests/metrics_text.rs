@@ -1,5 +1,4 @@
-//! The text of the metrics in both formats, read back by parsers that follow the specifications and share no code
-//! with the writer.
+//! Parses both metrics text formats with independent parsers that follow the specifications.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! How a shard reaches other brokers: against endpoints that stand for them, on one executor.
+//! Tests a shard's connections to other brokers, using stub endpoints on one executor.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Memory that is free serves readers, and goes back when others need it. The broker is told by files as the kernel has them how much
-//! that is.
+//! Tests that free memory is used for readers and released under memory pressure. The broker reads
+//! the available memory from files in the kernel's format.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

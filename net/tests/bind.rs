@@ -1,4 +1,4 @@
-//! Ports: all shards share one, and nobody else does.
+//! Tests that all shards share one port and that no other listener can bind it.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

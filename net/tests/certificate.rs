@@ -1,4 +1,5 @@
-//! The broker's certificate: made once, kept, and refused with a reason where it is no good.
+//! Tests that the broker's certificate is generated once, reused, and rejected with a reason if
+//! invalid.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

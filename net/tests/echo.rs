@@ -1,5 +1,5 @@
-//! 100 MB over one stream between two executors arrive as they were sent, in packets as long as the
-//! path takes them.
+//! Tests that 100 MB arrive intact over one stream between two executors, in packets as large as
+//! the path allows.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Datagrams that are no QUIC, or none that makes sense, disturb nobody.
+//! Tests that non-QUIC and malformed datagrams do not affect connections.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! The HTTP server answers, refuses what it should, and gets rid of slow clients.
+//! Tests that the HTTP server responds, rejects invalid requests and disconnects slow clients.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

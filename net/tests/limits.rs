@@ -1,4 +1,4 @@
-//! A shard lets in so many connections and handshakes, and no more.
+//! Tests a shard's limits on connections and handshakes.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! A thousand connections at once are served, and forgotten when they end.
+//! Tests that a thousand concurrent connections are served, and released when they close.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Brokers of a cluster know each other by certificate, and nobody else is taken for one.
+//! Tests that brokers identify each other by certificate and accept no other caller as a broker.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

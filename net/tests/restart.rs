@@ -1,5 +1,5 @@
-//! A broker that was killed and comes back on its port tells the clients of its former life
-//! that their connections are gone, at once and not after their idle timeout.
+//! Tests that a broker that restarts on the same port after a kill resets its old connections
+//! immediately, before their idle timeout.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! How fast the runtime is on loopback, one core a side. Not a test: it asserts nothing.
+//! Measures the runtime's speed on loopback with one core per side. It asserts nothing.
 //!
 //! `cargo test --release -p millrace-net --test speed -- --ignored --nocapture --test-threads 1`
 

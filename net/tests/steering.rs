@@ -1,5 +1,5 @@
-//! Connections live on the shard that their connection ids name, with the kernel's help and
-//! without.
+//! Tests that connections are routed to the shard in their connection id, with and without kernel
+//! steering.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

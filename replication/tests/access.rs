@@ -1,4 +1,4 @@
-//! Users, access rules and quotas in the cluster's metadata.
+//! Tests users, ACLs and quotas in the cluster metadata.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

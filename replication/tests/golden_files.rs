@@ -1,6 +1,6 @@
-//! The bytes of the quorum's messages and of the cluster's commands and snapshots: what one
-//! version writes the next has to read. `golden/*.txt` holds a name and the bytes on each
-//! line; `UPDATE_GOLDEN=1` writes them anew, to be read before they are committed.
+//! Golden bytes of quorum messages and of cluster commands and snapshots, which later releases must
+//! read. Each line of `golden/*.txt` has a name and the bytes. `UPDATE_GOLDEN=1` rewrites the
+//! files. Review them before committing.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Leases of brokers: who is proposed to be fenced, unfenced and relieved, and when.
+//! Tests broker leases: when fencing, unfencing and relieving a broker are proposed.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

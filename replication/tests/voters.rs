@@ -1,4 +1,4 @@
-//! Who of the brokers votes: what the leader does by itself, and what it is told.
+//! Tests automatic and requested changes to the voter set.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

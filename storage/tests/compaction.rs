@@ -1,4 +1,5 @@
-//! Compaction by key: what stays, where it stands, and for how long, whatever goes on beside it or breaks it off.
+//! Tests which records compaction keeps, at which offsets and for how long, under concurrent
+//! operations and interruptions.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,5 +1,5 @@
-//! A log under crashes, failing and full disks: what was acknowledged stays, nothing wrong
-//! is ever served, and the log goes on.
+//! Tests a log under crashes and failing or full disks. Acknowledged records must survive, reads
+//! must be correct, and the log must remain usable.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,4 +1,4 @@
-//! Damage costs what is damaged, and nothing before or behind it.
+//! Tests that corruption loses only the corrupt records, not those before or after them.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,4 +1,4 @@
-//! The contract of [`Disk`], one body for every implementation.
+//! Tests the contract of [`Disk`] with the same code for every implementation.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,4 +1,4 @@
-//! Readers of history: what they get, and what they leave in memory.
+//! Tests the results and the memory use of historical reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;

@@ -1,4 +1,5 @@
-//! Logs that share a journal: what only that holds comes back, and what nobody can tell is not passed over.
+//! Tests logs that share a journal. Records that exist only in the journal are recovered, and an
+//! uncertain state is not silently skipped.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;

@@ -1,4 +1,4 @@
-//! A log in quiet times: append, write, read, restart.
+//! Tests a log without faults: append, write, read and restart.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,4 +1,4 @@
-//! What the simulator has found, each as the shortest life that shows it.
+//! Minimal reproductions of bugs that the simulator found.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,5 +1,5 @@
-//! A log as one of several replicas: it becomes what its leader's is, byte for byte, begins epochs,
-//! is cut where its leader's differs, and starts anew, through crashes at any point.
+//! Tests a log as a replica, with crashes at any point: it copies the leader's log byte for byte,
+//! starts epochs, truncates at a divergence and resets.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

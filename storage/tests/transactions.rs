@@ -1,4 +1,5 @@
-//! Transactions in a log: what a reader of committed records sees, through crashes, truncation, retention and compaction.
+//! Tests the records visible to `read_committed` consumers across crashes, truncation, retention
+//! and compaction.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod support;

@@ -1,5 +1,4 @@
-//! The crash test of the real broker, as many cycles as a test run can afford. The command
-//! `millrace-crash` runs a thousand.
+//! A short run of the crash test on a real broker. `millrace-crash` runs a thousand cycles.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! The paths that the manual names are in the tree.
+//! Checks that the paths named in the manual exist.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

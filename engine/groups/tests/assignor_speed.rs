@@ -1,4 +1,4 @@
-//! How long assignors take for 10,000 partitions and 1,000 members:
+//! Times the assignors with 10,000 partitions and 1,000 members:
 //! `cargo test --release -p millrace-groups --test assignor_speed -- --ignored --nocapture`.
 
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
-//! Seeded histories of a group: members of both protocols join, beat, dawdle, lose answers, leave and die,
-//! topics grow and go, the coordinator restarts from its log.
+//! Seeded histories of a group. Members of both protocols join, heartbeat, stall, lose responses,
+//! leave and crash. Topics grow and are deleted, and the coordinator restarts from its log.
 //!
-//! Safety, after every step: no partition is read by two clients at a time. A client reads what it was given until it
-//! has revoked it itself, or until the group has removed it. Liveness: once nothing changes any more, every partition is
-//! read by exactly one client within a bounded number of rounds.
+//! Safety is checked after every step: no partition is read by two clients at a time. A client
+//! reads a partition until it revokes it or is removed from the group. Liveness: after the last
+//! change, every partition is read by exactly one client within a bounded number of rounds.
 //!
-//! The clients here know nothing of the group but its answers.
+//! The clients see only the group's responses.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! The bytes of records: Kafka's tools read them, and so does every later version. They were checked by hand
-//! against Kafka's schemas of coordinator records.
+//! Golden bytes of the coordinator records, which Kafka's tools and later releases must read. They
+//! were checked by hand against Kafka's schemas.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,5 @@
-//! What every runtime keeps, on real threads, sockets and files; and, with the feature `simulated`, in virtual time, what needs none of them.
+//! Tests the contract of every runtime on real threads, sockets and files. With the `simulated`
+//! feature, the tests that need none of these also run in virtual time.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "it says on which runtime")]

@@ -1,4 +1,4 @@
-//! A shard whose thread loses its core at the wrong moment must not sleep on work.
+//! Tests that a shard does not sleep with pending work after its thread is preempted.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

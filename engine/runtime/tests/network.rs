@@ -1,4 +1,4 @@
-//! The network of a simulated world: what arrives, what does not, and who learns of it.
+//! Tests delivery, loss and failure notification in the simulated network.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::cell::RefCell;

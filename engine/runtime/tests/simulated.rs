@@ -1,4 +1,4 @@
-//! Virtual time, and that all follows from the seed.
+//! Tests virtual time and determinism.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! A short run of each fuzz body.
+//! A short run of each fuzz target.
 
 use fastrand::Rng;
 use millrace_security::fuzz;

@@ -1,4 +1,4 @@
-//! The index of rules against a plain loop over all of them.
+//! Compares the ACL index with a linear scan.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

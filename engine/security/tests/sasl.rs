@@ -1,4 +1,4 @@
-//! Logins as clients of each kind make them, and as nobody should.
+//! Tests valid and invalid SASL exchanges.
 
 #![allow(
     clippy::unwrap_used,

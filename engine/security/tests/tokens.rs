@@ -1,4 +1,4 @@
-//! Tokens of an issuer: what is let in, and what is not.
+//! Tests which tokens are accepted and rejected.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! The broker fits itself to the limits of its control group, which it is shown by files as the kernel has them.
+//! Tests that the broker adapts to cgroup limits, using files in the kernel's format.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,4 +1,4 @@
-//! Memory stays within the limit of a container, and no large request holds a shard.
+//! Tests that memory stays within a container's limit and that large requests do not block a shard.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod containers;

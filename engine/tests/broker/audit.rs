@@ -1,4 +1,4 @@
-//! The audit file: who was let in, who was refused, who has changed what.
+//! Tests the audit log of authentications, denials and changes.
 
 use millrace_client::{Client, ConnectOptions, Credentials};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Many connections, and datagrams that are none.
+//! Tests many connections and invalid datagrams.
 
 use std::net::UdpSocket;
 

@@ -1,4 +1,4 @@
-//! The API of the console: the answer of each route, and what is refused.
+//! Tests the responses and errors of each route of the console API.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

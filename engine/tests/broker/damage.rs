@@ -1,4 +1,4 @@
-//! Damage to what was acknowledged costs that, and nothing before or behind it.
+//! Tests that corruption loses only the corrupt records, not those before or after them.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Topics and records go while they are in use.
+//! Tests deleting topics and records while they are in use.
 
 use millrace_client::{
     ClientError, ConsumerOptions, ErrorCode, Offset, OffsetSpec, ProducerRecord,

@@ -1,4 +1,4 @@
-//! What lands on a shard that does not own the partition is served all the same, and counted.
+//! Tests that requests to a shard that does not own the partition are forwarded and counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Users of the native protocol and of HTTP: who gets in, what he may do, and when that ends.
+//! Tests authentication, authorization and session expiry in the native protocol and over HTTP.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! A real broker on real files and sockets, and the real client.
+//! Tests a real broker on real files and sockets with the native client.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod audit;

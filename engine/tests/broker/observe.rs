@@ -1,4 +1,4 @@
-//! What the broker tells of its latencies, over HTTP and in its own protocol.
+//! Tests latency reporting over HTTP and the native protocol.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! A broker of a cluster, and callers that are none of its peers, or lie.
+//! Tests how a cluster member handles callers that are not its peers or that send false claims.
 
 use bytes::BytesMut;
 use millrace_client::ErrorCode;

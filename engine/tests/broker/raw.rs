@@ -1,4 +1,4 @@
-//! A client that says what it likes: QUIC streams without the client library.
+//! A client that sends arbitrary data on QUIC streams without the client library.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

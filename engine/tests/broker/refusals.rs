@@ -1,4 +1,4 @@
-//! Bad input: a typed error for its sender, and nothing for the others.
+//! Tests that invalid input returns a typed error and does not affect other clients.
 
 use millrace_client::{Acks, ErrorCode, LogId, Offset, OffsetSpec, PartitionId, TopicId};
 use millrace_wire::{ConsumeOpen, ProduceOpen, StreamKind};

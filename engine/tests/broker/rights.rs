@@ -1,7 +1,7 @@
-//! Everything that can be asked for in the native protocol, by somebody who lacks one of the rights that the table of needs has for it, and
-//! by somebody who has exactly these.
+//! Sends every native request once for each missing required permission, and once with exactly the
+//! required permissions.
 //!
-//! It is `User:ANONYMOUS` who asks, to whom rules give rights like to other users.
+//! The principal is `User:ANONYMOUS`, to which ACLs apply as to any other user.
 
 use millrace_client::{
     AccessAsk, AccessRule, Acks, BrokerId, Client, ClusterAsk, CommitOffset, CommittedOffset,

@@ -1,4 +1,4 @@
-//! What is produced is consumed, byte for byte and in order.
+//! Tests that produced records are consumed unchanged and in order.
 
 use millrace_client::{
     Acks, Compression, ConsumerOptions, OffsetSpec, PartitionId, ProducerOptions, ProducerRecord,

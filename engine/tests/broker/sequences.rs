@@ -1,4 +1,4 @@
-//! Idempotent producers: what is sent twice is stored once, a gap is refused.
+//! Tests idempotent producers: duplicates are stored once, and sequence gaps are rejected.
 
 use millrace_client::{Acks, ErrorCode, Offset};
 use millrace_model::{ProducerEpoch, ProducerStamp, Sequence};

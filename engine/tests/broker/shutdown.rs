@@ -1,4 +1,4 @@
-//! A shutdown finishes what was received; a restart finds everything that was acknowledged.
+//! Tests that shutdown completes received requests and that acknowledged records survive a restart.
 
 use std::path::{Path, PathBuf};
 

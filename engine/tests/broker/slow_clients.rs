@@ -1,4 +1,4 @@
-//! Clients that stand still hold up nobody.
+//! Tests that stalled clients do not block other clients.
 
 use millrace_client::{Acks, ConsumerOptions, ErrorCode, OffsetSpec};
 use millrace_engine::config::ByteSize;

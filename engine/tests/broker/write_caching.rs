@@ -1,4 +1,5 @@
-//! `write.caching`: acknowledged from memory, and yet no faster than the device takes it.
+//! Tests `write.caching`: batches are acknowledged from memory, but limited to the device's
+//! throughput.
 
 use bytes::Bytes;
 use millrace_client::{Acks, ErrorCode, LogId};

@@ -1,4 +1,4 @@
-//! The log of a coordinator stays short, and what it stands for is not touched by that.
+//! Tests that checkpoints keep the coordinator's log short without changing its state.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Offsets are kept, in every version of the protocol, over every kind of end.
+//! Tests that offsets committed in every protocol version survive every kind of shutdown.
 
 use millrace_kafka::{
     ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetDeleteRequest,

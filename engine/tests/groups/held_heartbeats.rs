@@ -1,5 +1,5 @@
-//! The answer to a heartbeat waits for news of the group, for clients that are known to read on meanwhile. The hold is
-//! longer than the patience of the tests: an answer that nothing has released fails them.
+//! Tests held heartbeats, which apply to clients that are known to keep consuming meanwhile. The
+//! hold time exceeds the test timeout, so a response that is never released fails the test.
 
 use std::time::{Duration, Instant};
 

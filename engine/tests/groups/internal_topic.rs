@@ -1,4 +1,4 @@
-//! `__consumer_offsets` is the broker's: seen by clients, and touched by none.
+//! Tests that clients can see `__consumer_offsets` but cannot modify it.
 
 use millrace_client::{
     Acks, Client, ClientError, ConnectOptions, ErrorCode, LogId, PartitionId, Trust,

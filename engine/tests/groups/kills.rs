@@ -1,4 +1,4 @@
-//! No commit that was acknowledged is lost, however often the broker is killed.
+//! Tests that acknowledged commits survive repeated kills of the broker.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Groups are listed over all shards, described, and deleted.
+//! Tests listing groups across shards, and describing and deleting them.
 
 use millrace_kafka::{
     DeleteGroupsRequest, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, Response,

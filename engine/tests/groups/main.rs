@@ -1,5 +1,5 @@
-//! Consumer groups against a real broker, through the Kafka protocol, byte for byte as clients
-//! speak it; the broker is a process of its own, so that it can be killed.
+//! Tests consumer groups over the Kafka protocol. The broker runs in a separate process so that it
+//! can be killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod checkpoint;

@@ -1,4 +1,4 @@
-//! Members join, are assigned, leave, fall silent and die.
+//! Tests members that join, receive assignments, leave, time out and crash.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier};

@@ -1,4 +1,4 @@
-//! Lag and members are to be seen, wherever the coordinator and the partition live.
+//! Tests lag and member metrics for any placement of the coordinator and the partition.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A broker in a process of its own, on a temporary directory.
+//! A broker in a separate process, on a temporary directory.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! Offsets that are committed in a producer's transaction, while the broker is killed, its logs are shortened, or its disk refuses.
+//! Tests transactional offset commits across broker kills, log trimming and disk failures.
 
 use std::time::Instant;
 

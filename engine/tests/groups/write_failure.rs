@@ -1,5 +1,4 @@
-//! A log that takes nothing more: what cannot be kept is not acknowledged, and what was is still
-//! there.
+//! Tests a log that rejects writes: new commits are not acknowledged, and earlier commits remain.
 
 use millrace_kafka::{Response, SyncGroupRequest, SyncGroupRequestAssignment};
 use millrace_model::{ErrorCode, SHORT_BATCH_LEN};

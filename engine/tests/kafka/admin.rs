@@ -1,5 +1,5 @@
-//! What administrators are told: refusals with their codes, the same from a dry run as from the change, and answers about what
-//! is not there.
+//! Tests the admin APIs: error codes, matching results of dry runs and real changes, and unknown
+//! resources.
 
 use millrace_kafka::{
     AlterClientQuotasRequest, AlterQuotaEntry, AlterUserScramCredentialsRequest,

@@ -1,4 +1,4 @@
-//! What a broker alone answers to requests that are meant for clusters.
+//! Tests the responses of a standalone broker to requests that are meant for clusters.
 
 use millrace_kafka::{
     AlterPartitionReassignmentsRequest, DescribeQuorumPartition, DescribeQuorumRequest,

@@ -1,4 +1,4 @@
-//! What can be asked for in both protocols is one operation: it is refused with the same code, and does the same.
+//! Tests that operations have the same effects and error codes in both protocols.
 
 use millrace_client::Client;
 use millrace_kafka::{

@@ -1,4 +1,4 @@
-//! The settings of compaction, as Kafka's tools ask for them and change them.
+//! Tests describing and altering compaction settings as Kafka's tools do.
 
 use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,

@@ -1,4 +1,4 @@
-//! Compacted topics: what they take, and what is left of it.
+//! Tests which records compacted topics accept and retain.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

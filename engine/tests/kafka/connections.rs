@@ -1,4 +1,4 @@
-//! Many connections, silent ones, slow ones, and the end of a broker.
+//! Tests many connections, idle and slow connections, and broker shutdown.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Settings of brokers and groups that are changed while the broker runs, as Kafka's tools do it.
+//! Tests changing broker and group settings at run time, as Kafka's tools do.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Fetch: limits, waits, and errors by their codes.
+//! Tests the limits, waits and error codes of Fetch.
 
 use std::time::{Duration, Instant};
 

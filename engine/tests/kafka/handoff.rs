@@ -1,4 +1,4 @@
-//! Connections that move to the shard of what their clients read and write.
+//! Tests the handoff of connections to the shard that owns their partitions.
 
 use millrace_kafka::ApiKey;
 

@@ -1,5 +1,5 @@
-//! Bytes that are no request, and clients that mean harm: a typed answer or a closed connection, and
-//! nobody else notices.
+//! Tests that malformed requests and malicious clients get a typed error or a closed connection,
+//! and do not affect other clients.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! Access rules for hosts, over a socket that takes IPv4 and IPv6.
+//! Tests host-based ACLs on a dual-stack socket.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 

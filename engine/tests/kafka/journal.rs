@@ -1,5 +1,5 @@
-//! Many partitions share a journal: what they acknowledged is there after the process was killed, whatever number of cores it
-//! has then, and in their own files after an orderly stop.
+//! Tests partitions that share a journal. Acknowledged records survive a kill, even if the number
+//! of cores changes, and are in the partitions' own files after a clean shutdown.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,5 @@
-//! What was acknowledged stays until retention comes, a client asks for its deletion, or the disk has lost it.
+//! Tests that acknowledged records remain until retention or a client deletes them, or the disk
+//! loses them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! More topics and longer settings than earlier releases took, on a broker that nobody has prepared for them.
+//! Tests more topics and longer settings than earlier releases allowed, on a broker that is not
+//! configured for them.
 
 use millrace_kafka::{
     CreatableTopic, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, Response,

@@ -1,4 +1,4 @@
-//! Users and their logins: who gets in, and what becomes of those who do not.
+//! Tests users and successful and failed authentication.
 
 use std::io::Write as _;
 use std::num::NonZeroU32;

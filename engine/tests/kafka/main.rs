@@ -1,4 +1,4 @@
-//! A real broker on real files and sockets, as Kafka's clients meet it: frames over TCP.
+//! Tests a real broker on real files and sockets with Kafka frames over TCP.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod admin;

@@ -1,4 +1,4 @@
-//! Many more shards than this machine has cores: what a large server runs.
+//! Tests a broker with many more shards than this machine has cores, as on a large server.
 
 use millrace_engine::config::Cores;
 use millrace_kafka::ApiKey;

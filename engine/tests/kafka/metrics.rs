@@ -1,4 +1,4 @@
-//! What a broker counts, as text over HTTP.
+//! Tests the broker's metrics over HTTP.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! What one protocol writes the other reads, at the same offsets.
+//! Tests that records written in one protocol are read in the other at the same offsets.
 
 use crate::client::{Kafka, batch, from, records};
 use crate::rig::{Rig, consume_all, produce, producer, texts};

@@ -1,4 +1,4 @@
-//! Produce: what is stored, what is refused and with which code, in which order.
+//! Tests Produce: stored records, error codes and ordering.
 
 use bytes::Bytes;
 use millrace_engine::config::ByteSize;

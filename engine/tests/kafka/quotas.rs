@@ -1,4 +1,4 @@
-//! How much clients may use, and what becomes of those who use more.
+//! Tests client quotas and their enforcement.
 
 use std::time::Duration;
 

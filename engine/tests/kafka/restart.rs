@@ -1,4 +1,4 @@
-//! What was acknowledged over Kafka survives the death of the process.
+//! Tests that records acknowledged over the Kafka protocol survive a process crash.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;

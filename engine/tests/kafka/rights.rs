@@ -1,5 +1,5 @@
-//! Every API that is served, asked by a user without rights, by one who lacks one of those that the table of needs has for it, and by one who
-//! has exactly these.
+//! Calls every supported API without permissions, with each required permission missing, and with
+//! exactly the required permissions.
 
 use millrace_kafka::*;
 use millrace_model::ErrorCode;

@@ -1,4 +1,4 @@
-//! A filter on system calls, as container runtimes put around a program.
+//! A system call filter like those of container runtimes.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;

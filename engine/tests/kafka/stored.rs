@@ -1,5 +1,5 @@
-//! What earlier releases stored opens whole. Their data directories are in `tests/stored`, each packed with a list of what it
-//! holds; `tools/interop/store` writes them.
+//! Tests that the data of earlier releases opens without loss. `tests/stored` has their data
+//! directories, each with a list of its contents. `tools/interop/store` generates them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

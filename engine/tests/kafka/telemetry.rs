@@ -1,4 +1,4 @@
-//! What clients tell of their own work, and what the broker tells a collector.
+//! Tests client telemetry and the broker's export to a collector.
 
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

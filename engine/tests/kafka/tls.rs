@@ -1,4 +1,4 @@
-//! TLS on the port of plaintext: the first byte of a client tells which it is.
+//! Tests TLS and plaintext on one port, distinguished by the client's first byte.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;

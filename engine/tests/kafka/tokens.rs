@@ -1,4 +1,4 @@
-//! Logins by tokens of an OpenID provider: who gets in, for how long, and whose keys count.
+//! Tests authentication with OpenID tokens: validation, expiry and trusted keys.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};

@@ -1,4 +1,4 @@
-//! The models. One fails if an assertion fails, or if a thread sleeps for ever.
+//! The loom models. A model fails if an assertion fails or a thread sleeps forever.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! The bytes of records: Kafka's tools read them, and so does every later version. They were worked out from Kafka's
-//! schemas.
+//! Golden bytes of the transaction records, which Kafka's tools and later releases must read. They
+//! were derived from Kafka's schemas.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,5 @@
-//! What a coordinator keeps for each id. A file of its own, for the allocator that counts is the whole process's.
+//! Measures the coordinator's memory per transactional id. This is a separate test binary because
+//! the counting allocator is global.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,14 +1,15 @@
-//! Runs `scripts/*.txt`: lines that start with `>` are commands, those after them the full trace of what the machine
-//! wants done. `UPDATE_SCRIPTS=1` writes the trace anew, to be read before it is committed.
+//! Runs `scripts/*.txt`. A line that starts with `>` is a command, and the following lines are its
+//! expected effects. `UPDATE_SCRIPTS=1` rewrites the traces. Review them before committing.
 //!
-//! A command is a time in milliseconds, at which everything that is due by then has happened, a verb, and words:
+//! A command is a time in milliseconds, a verb and arguments. Events due by that time run first.
 //!
 //! - `init ID [P/E] [timeout=MS]`, `add ID P/E a-0 b-1`, `verify ID P/E a-0`, `end ID P/E commit|abort tv1|tv2`,
 //!   `list [states=A,B] [ids=P,Q] [open=MS] [pattern=R]`, `describe ID`
 //! - `settings level=0|1|2 hold=MS max-timeout=MS expiration=MS max-ids=N max-write=BYTES`, before all others
 //! - `hold`: writes stay in flight until `written N` or `fail N CODE`
-//! - `marked N CODE ...`: what the leader says of a marker, by partition; without a code, nothing came back
-//! - `leaders a-0=2 b-1=none c-0=gone`, all others are at broker 1
+//! - `marked N CODE ...`: the leader's result for a marker, per partition; no code means no
+//!   response
+//! - `leaders a-0=2 b-1=none c-0=gone`: broker 1 leads all other partitions
 //! - `fail-over`, `withdraw TICKET`, `pass`
 //!
 //! Tickets are counted from 1.

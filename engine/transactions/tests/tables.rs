@@ -1,5 +1,5 @@
-//! What is answered in which state: the tables of Kafka's protocol, row by row and cell by cell. They are written
-//! down here once more and share nothing with the machine.
+//! Checks the response in each state against an independent copy of the state tables of Kafka's
+//! protocol.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Who is trusted, and what happens when nobody answers or nobody makes sense.
+//! Tests server trust, and servers that do not respond or send invalid responses.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The consumer against a broker that cuts its streams.
+//! Tests the consumer against a broker that interrupts its streams.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Members of a group against a coordinator that does as it is told.
+//! Tests group members against a coordinator that the test controls.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The producer against a broker that loses, refuses and forgets.
+//! Tests the producer against a broker that loses and rejects requests and forgets state.
 
 #![allow(
     clippy::unwrap_used,

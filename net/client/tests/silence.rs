@@ -1,5 +1,5 @@
-//! A broker that is gone is noticed long before the connection's idle timeout, which is out of reach here, as are the
-//! timeouts of requests: what ends must end for another reason.
+//! Tests that the client detects a dead broker without the idle timeout or request timeouts, which
+//! are set too high to expire here.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Frames as they are on a connection: their bytes, their headers, what is copied and what is not.
+//! Tests wire frames: their bytes, their headers and which data is copied.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,7 +1,7 @@
-//! Frames that are not what they should be: a typed error or a message, no panic, and no more
-//! memory than a frame of that length may take.
+//! Tests that a malformed frame yields a typed error or a message, without a panic and within the
+//! memory limit for its length.
 //!
-//! A file of its own, for the allocator that counts is the whole process's.
+//! This is a separate test binary because the counting allocator is global.
 
 #![allow(
     clippy::unwrap_used,

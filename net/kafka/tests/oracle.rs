@@ -1,8 +1,8 @@
-//! Every message in every version against another implementation of the protocol: the same bytes,
-//! and the same values under the same names.
+//! Compares the bytes, field names and values of every message version with another implementation
+//! of the protocol.
 //!
-//! The messages are sampled here, encoded here, decoded there, encoded there and decoded here. Names
-//! and values are compared in the text that `Debug` gives, which both derive.
+//! Millrace samples and encodes each message, the other implementation decodes and re-encodes it,
+//! and Millrace decodes it again. Names and values are compared in the derived `Debug` output.
 
 #![allow(
     clippy::unwrap_used,

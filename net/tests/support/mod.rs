@@ -1,4 +1,4 @@
-//! A broker's endpoints that echo, and a client, each on shards of their own.
+//! Echo endpoints of a broker and a client, each on separate shards.
 
 #![allow(
     dead_code,

@@ -1,5 +1,5 @@
-//! The bytes of every message. A layout that changes is a new version of the protocol:
-//! raise `VERSION`, then write `golden.txt` anew with what this test prints.
+//! Golden bytes of every message. A layout change requires a new protocol version: increase
+//! `VERSION`, then replace `golden.txt` with the output of this test.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Bytes that are not what they should be: a typed error or a valid message, no panic.
+//! Tests that malformed input yields a typed error or a valid message, without a panic.
 
 #![allow(
     clippy::unwrap_used,

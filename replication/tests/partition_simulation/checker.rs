@@ -1,5 +1,5 @@
-//! Says what must not be. It knows records by value and looks at the logs themselves; nothing
-//! of it is shared with the machines.
+//! Checks the invariants by comparing record values in the logs. It shares no code with the state
+//! machines.
 
 use std::collections::BTreeMap;
 

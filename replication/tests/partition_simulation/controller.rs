@@ -1,6 +1,6 @@
-//! A small controller of one partition, written for this test from the rules alone: it registers and
-//! fences brokers, changes the in-sync set by compare-and-set, keeps the eligible leader replicas of
-//! KIP-966, and elects. It never fails; what others hear of it may be late or lost.
+//! An independent controller of one partition. It registers and fences brokers, changes the ISR by
+//! compare-and-set, tracks eligible leader replicas (KIP-966) and elects leaders. It never fails,
+//! but its messages may be delayed or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

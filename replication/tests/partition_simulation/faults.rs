@@ -1,4 +1,4 @@
-//! What goes wrong in a run, and how often it has.
+//! The faults of a run and their counts.
 
 use std::collections::BTreeMap;
 use std::fmt;

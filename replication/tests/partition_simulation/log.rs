@@ -1,4 +1,4 @@
-//! The log of a simulated broker: records in memory, of which a crash leaves what is durable.
+//! The in-memory log of a simulated broker. A crash keeps only the durable records.
 
 use millrace_model::{EpochStart, LeaderEpoch, LeaderEpochs, Offset};
 use millrace_replication::partition::{LogEnds, LogView};

@@ -1,6 +1,6 @@
-//! Replicas of a partition under faults: thousands of histories, each from a seed, in virtual
-//! time. `MILLRACE_REPLICA_HISTORIES=20000` runs more of them (with `--nocapture` to see what
-//! they met), `MILLRACE_REPLICA_SEED=17` one with its whole trace.
+//! Simulates the replicas of a partition under faults, in thousands of seeded histories.
+//! `MILLRACE_REPLICA_HISTORIES=20000` runs more histories, and `--nocapture` shows their
+//! statistics. `MILLRACE_REPLICA_SEED=17` runs one history with its full trace.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The way of messages: late, lost, doubled, out of order, or cut in one direction.
+//! A network that delays, loses, duplicates and reorders messages, and has one-way partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A simulated broker: its log, its replica, and who waits on it.
+//! A simulated broker: its log, its replica and its pending requests.
 
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
 use millrace_replication::partition::{Acks, Replica, ReplicaSettings, SessionId};

@@ -1,4 +1,4 @@
-//! Machines that are broken on purpose: each fault is noticed.
+//! Tests that each planted fault in the state machines is detected.
 
 use millrace_replication::partition::planted::{Planted, plant};
 

@@ -1,5 +1,5 @@
-//! What must always hold, seen from outside: by what the nodes say they lead, commit and
-//! restore, and by what the partitions' histories look like.
+//! Checks the invariants using only the leaderships, commits and restores that nodes report, and
+//! the histories of the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! A node's disk: writes become durable in order, some time after they were asked for, and a
-//! crash keeps some of those under way, the last of them perhaps in part.
+//! A node's disk. Writes become durable in order after a delay. A crash keeps some of the writes in
+//! flight, and may tear the last one.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Commands that somebody with an image of the cluster, perhaps an old one, would propose.
+//! Generates commands from a possibly stale image of the cluster.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId, PartitionId, TopicId,

@@ -1,8 +1,8 @@
-//! The metadata quorum and the cluster's state machine, three and five nodes in virtual time on
-//! a network that loses, delays, repeats and reorders, with crashes that lose what was not
-//! synced, with members that come and go, and snapshots. Everything follows from a seed.
+//! Simulates the metadata quorum and the cluster state machine with three and five nodes in virtual
+//! time. The network loses, delays, duplicates and reorders messages, and crashes lose unsynced
+//! writes. Runs include membership changes and snapshots, and are determined by their seed.
 //!
-//! `MILLRACE_SEEDS=FROM..TO` runs other histories; a violation names its seed.
+//! `MILLRACE_SEEDS=FROM..TO` runs other histories. A violation reports its seed.
 
 #![allow(
     clippy::unwrap_used,

@@ -8,7 +8,7 @@
 //! `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
 //! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `spreads MOST`,
 //! `widenings MOST` (to three replicas), `empty BROKER`. What is not said is as the state
-//! has it. Every command also goes through its bytes, and every state through its snapshot.
+//! has it. Commands and snapshots are round-tripped through their encodings.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LeaderEpoch, LogId, PartitionEpoch,

@@ -1,5 +1,5 @@
-//! What it costs a broker to look at the records of a producer's batch, beside what it does with the batch in any case:
-//! copy it, and pass over it for its CRC.
+//! Benchmarks scanning the records of a produced batch, compared with the copy and the CRC that
+//! every batch needs.
 #![allow(missing_docs, reason = "criterion's macros make undocumented items")]
 #![allow(
     clippy::unwrap_used,

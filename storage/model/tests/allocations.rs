@@ -1,6 +1,7 @@
-//! What the hot path allocates: nothing. What hostile input makes a decoder allocate: little.
+//! Tests that the hot path does not allocate and that malicious input causes only small
+//! allocations.
 //!
-//! A file of its own, for the allocator that counts is the whole process's.
+//! This is a separate test binary because the counting allocator is global.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

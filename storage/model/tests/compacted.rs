@@ -1,4 +1,4 @@
-//! Frames that lost records: what stays is as it was, and an empty one can be joined and cut.
+//! Tests compacted frames: remaining records are unchanged, and empty frames can be merged and cut.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! Frames: what is written reads back, and what is damaged in any bit is refused.
+//! Tests that frames round-trip and that corruption of any bit is detected.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! A short, repeatable run of each fuzz body: mutations of valid inputs.
+//! A short, repeatable run of each fuzz target on mutations of valid inputs.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! Batches made to hurt: bombs, counts and lengths that the bytes do not back up.
+//! Tests malicious batches: decompression bombs, and counts and lengths that do not match the data.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

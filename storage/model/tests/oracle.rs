@@ -1,5 +1,5 @@
-//! Record batches against the codec of `kafka-protocol`, both ways: what Millrace writes
-//! it must read, and what it writes Millrace must read, record by record.
+//! Tests that Millrace and the `kafka-protocol` crate read each other's record batches, record by
+//! record.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! Everything that a broker refuses in a producer's frame, with the code that says so.
+//! Tests every reason for rejecting a produced frame, and its error code.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! A topic's settings: names, defaults, ranges and the words of refusals.
+//! Tests topic settings: names, defaults, ranges and error messages.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! Markers as bytes, and how transactional batches of producers are judged.
+//! Tests the encoding of markers and the validation of transactional batches.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

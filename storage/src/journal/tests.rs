@@ -1,4 +1,4 @@
-//! Writes to a journal in memory that are torn and damaged, and what is found afterwards.
+//! Tests the recovery of an in-memory journal after torn and corrupt writes.
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
 use super::reader::{FoundWrite, RecoveredJournal};

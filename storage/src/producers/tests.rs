@@ -1,4 +1,4 @@
-//! Idempotence: what is recognised, refused, taken back and forgotten.
+//! Tests idempotence: duplicate detection, rejection, rollback and expiry.
 
 use super::*;
 use millrace_model::ErrorCode;

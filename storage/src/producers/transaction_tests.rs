@@ -1,4 +1,4 @@
-//! Transactions of producers: guards, markers, and what holds the last stable offset back.
+//! Tests producer transactions: guards, markers and the last stable offset.
 
 use super::*;
 use millrace_model::ErrorCode;

@@ -1,4 +1,4 @@
-//! A log on a disk in memory, and frames to put into it.
+//! A log on an in-memory disk, and test frames.
 #![allow(unreachable_pub, reason = "a module of each test file")]
 #![allow(dead_code, reason = "each test file uses a part of this")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]

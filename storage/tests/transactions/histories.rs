@@ -1,4 +1,4 @@
-//! Random histories, each from its seed, against the plain model.
+//! Compares seeded random histories with the reference model.
 
 use super::model::{self, Kind};
 use super::world::{World, aborted_of};

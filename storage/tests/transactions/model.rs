@@ -1,4 +1,5 @@
-//! What a log with transactions means: a list of batches, and rules that are read off it anew each time.
+//! The reference model of a transactional log: a list of batches from which all state is
+//! recomputed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A consumer of committed records, which does with a response what Kafka's clients do.
+//! A `read_committed` consumer that processes responses as Kafka clients do.
 
 use crate::support::{ID, Machine};
 use millrace_model::{Decompressor, Frame, Offset, TransactionMarker, TransactionResult};

@@ -1,4 +1,4 @@
-//! Single cases that have gone wrong elsewhere.
+//! Scenarios that have caused bugs in other systems.
 
 use super::model::{self, Kind};
 use super::world::World;

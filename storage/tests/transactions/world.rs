@@ -1,4 +1,4 @@
-//! A log and its model, side by side.
+//! A log paired with its model.
 
 use super::model::{self, Entry, Kind};
 use super::reader::read_committed;

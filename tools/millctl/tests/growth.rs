@@ -1,5 +1,6 @@
-//! "Grow, shrink and repair a cluster" of docs/operate.md, with real brokers: one that runs alone becomes three and five, the first
-//! two are decommissioned, one more is killed, and everything that was acknowledged is there.
+//! Follows "Grow, shrink and repair a cluster" in docs/operate.md with real brokers. One broker
+//! grows to three and then five, the first two are decommissioned, and another is killed. All
+//! acknowledged records must remain.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -8,20 +8,20 @@ use rcgen::{
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Signs certificates, each written into a directory of its own.
+/// A CA that writes each certificate to a separate directory.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: tempfile::TempDir,
 }
 
-/// Where a broker's files are.
+/// The paths of a broker's certificate files.
 pub struct Files {
     pub certificate: PathBuf,
     pub key: PathBuf,
     pub authority: PathBuf,
 }
 
-/// When a certificate expires.
+/// The expiry of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Until {
     Later,
@@ -43,7 +43,7 @@ impl Authority {
         self.dir.path().join("ca.pem")
     }
 
-    /// The files of a broker.
+    /// Issues the certificate files of a broker.
     pub fn broker(&self, name: PeerName) -> Files {
         self.issue(&[name], Until::Later)
     }

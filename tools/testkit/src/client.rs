@@ -44,7 +44,7 @@ impl Kafka {
         }
     }
 
-    /// The same client under another `client.id`.
+    /// Sets the `client.id`.
     pub fn called(mut self, client_id: &'static str) -> Self {
         self.client_id = client_id;
         self
@@ -74,7 +74,7 @@ impl Kafka {
         correlation_id
     }
 
-    /// The bytes of the next response.
+    /// Reads the bytes of the next response.
     pub fn receive_frame(&mut self) -> std::io::Result<Bytes> {
         let mut len = [0; 4];
         self.stream.read_exact(&mut len)?;
@@ -118,7 +118,7 @@ impl Kafka {
     /// Whether the broker has closed the connection.
     pub fn is_closed(&mut self) -> bool {
         let mut bytes = Vec::new();
-        // Not `read`, which a process that was paused ends early.
+        // A plain `read` would return early after the process was paused.
         match (&self.stream).take(1).read_to_end(&mut bytes) {
             Ok(read) => read == 0,
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => true,
@@ -126,7 +126,7 @@ impl Kafka {
         }
     }
 
-    /// The topic, which is created with one partition if it does not exist.
+    /// Returns the topic's metadata, creating it with one partition if it does not exist.
     pub fn topic(&mut self, name: &str) -> MetadataResponseTopic {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
@@ -149,7 +149,7 @@ impl Kafka {
         stored.base_offset
     }
 
-    /// The records of a partition from an offset on, as far as one response has them.
+    /// Fetches one response of records from a partition, starting at an offset.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> PartitionData {
         let mut response = fetched(self.ask(FETCH, fetch_request(topic, [(partition, offset)])));
         response.responses.remove(0).partitions.remove(0)
@@ -227,7 +227,7 @@ pub fn fetch_request(
     }
 }
 
-/// The timestamp of the first record of every batch: old ones would be removed by retention.
+/// Returns the first timestamp of every batch. It is recent so that retention keeps the records.
 pub fn base_time() -> i64 {
     static BASE: OnceLock<i64> = OnceLock::new();
     *BASE.get_or_init(|| {
@@ -287,14 +287,14 @@ pub fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) -> Byte
     frame.freeze().slice(64..64 + len)
 }
 
-/// Offsets and values of the records in a response, each batch checked.
+/// Validates the batches in a response and returns the offsets and values of their records.
 pub fn records(data: &PartitionData) -> Vec<(u64, String)> {
     let all = with_keys(data).into_iter();
     all.map(|(offset, _, value)| (offset, value.unwrap()))
         .collect()
 }
 
-/// Offsets, keys and values of the records in a response, each batch checked.
+/// Validates the batches in a response and returns the offsets, keys and values of their records.
 pub fn with_keys(data: &PartitionData) -> Vec<(u64, Option<String>, Option<String>)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let mut records = Vec::new();
@@ -313,7 +313,7 @@ pub fn with_keys(data: &PartitionData) -> Vec<(u64, Option<String>, Option<Strin
     records
 }
 
-/// The offset after the last batch of a response, which has some.
+/// Returns the offset after the last batch of a non-empty response.
 pub fn end_of(data: &PartitionData) -> u64 {
     let batches = batches(data);
     let last = batches.last().unwrap();
@@ -332,7 +332,7 @@ pub fn batches(data: &PartitionData) -> Vec<Bytes> {
     batches
 }
 
-/// [`records`] as they are expected: values from an offset on.
+/// Builds the expected result of [`records`] for consecutive values from `offset`.
 pub fn from(offset: u64, values: &[&str]) -> Vec<(u64, String)> {
     let values = values.iter().map(|value| (*value).to_owned());
     (offset..).zip(values).collect()

@@ -15,7 +15,7 @@ use millrace_kafka::{
 };
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Timestamp};
 
-/// How long an answer may take.
+/// The response timeout.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection.
@@ -26,7 +26,7 @@ pub struct Kafka {
     answered: i32,
 }
 
-/// The connection is gone.
+/// The error for a closed connection.
 #[derive(Debug)]
 pub struct Gone;
 
@@ -99,7 +99,7 @@ impl Kafka {
         assert_eq!(response.topics[0].error_code, 0);
     }
 
-    /// Produces a batch of so many records.
+    /// Produces a batch with the given number of records.
     pub fn produce(&mut self, topic: &str, partition: i32, records: u32) {
         let mut builder = BatchBuilder::new();
         for _ in 0..records {
@@ -126,7 +126,7 @@ impl Kafka {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
-    /// Commits offsets of one topic from outside of the group; the codes, in order.
+    /// Commits offsets of one topic as a non-member, and returns the error codes in order.
     pub fn try_commit(
         &mut self,
         group: &str,
@@ -151,7 +151,7 @@ impl Kafka {
         );
     }
 
-    /// The committed offsets of these partitions, -1 where there is none.
+    /// Returns the committed offsets of these partitions, or -1 where there is none.
     pub fn committed(&mut self, group: &str, topic: &str, partitions: &[i32]) -> Vec<i64> {
         let topics = vec![OffsetFetchRequestTopics {
             name: topic.to_owned(),
@@ -194,7 +194,7 @@ impl Kafka {
         }
     }
 
-    /// Syncs; the leader gives each member its own id as assignment.
+    /// Sends SyncGroup. The leader uses each member's id as its assignment.
     pub fn sync(&mut self, group: &str, joined: &JoinGroupResponse) -> Result<Bytes, ErrorCode> {
         let members = joined.members.iter();
         let request = SyncGroupRequest {

@@ -102,7 +102,7 @@ impl Producer {
         }
     }
 
-    /// A batch that follows on the last one.
+    /// Builds the next batch in the sequence.
     pub fn batch(&mut self, values: &[&str]) -> Bytes {
         let stamp = ProducerStamp {
             id: ProducerId(self.pid),
@@ -141,7 +141,7 @@ impl Producer {
         let batch = self.batch(values);
         loop {
             match self.send(kafka, self.flow.produce_version(), topic, batch.clone()) {
-                // The transaction before is still ending.
+                // The previous transaction is still ending.
                 ErrorCode::ConcurrentTransactions => {}
                 code => return code,
             }
@@ -255,7 +255,7 @@ pub fn read(kafka: &mut Kafka, topic: &str, offset: i64, isolation: i8) -> Parti
     response.responses.remove(0).partitions.remove(0)
 }
 
-/// The end of the first partition for a reader of this isolation level.
+/// Returns the end offset of the first partition at this isolation level.
 pub fn end_for(kafka: &mut Kafka, topic: &str, isolation: i8) -> i64 {
     let request = ListOffsetsRequest {
         replica_id: -1,

@@ -1,4 +1,4 @@
-//! The layers together: what people write in a file, the environment and flags, and what comes of it.
+//! Tests how the configuration file, the environment and flags combine.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::path::Path;

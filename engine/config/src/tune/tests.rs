@@ -1,4 +1,4 @@
-//! Hosts of our own making.
+//! Tests tuning on synthetic hosts.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;

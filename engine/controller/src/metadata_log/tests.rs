@@ -1,4 +1,4 @@
-//! The metadata log on a disk that loses power at any I/O, beside a model of what it must hold.
+//! Compares the metadata log with a model, on a disk that can lose power at any I/O.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

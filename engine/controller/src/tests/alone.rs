@@ -1,4 +1,4 @@
-//! A broker that is alone.
+//! Tests the controller of a standalone broker.
 
 use millrace_model::{BrokerId, ClusterId, ErrorCode, TopicId};
 use millrace_replication::cluster::{

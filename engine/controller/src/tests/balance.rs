@@ -1,4 +1,4 @@
-//! Replicas move by themselves, a few at a time.
+//! Tests automatic replica balancing, which moves a few replicas at a time.
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{

@@ -1,4 +1,4 @@
-//! Three brokers: what goes on when one of them dies, is cut off, stops, or comes back.
+//! Tests a three-broker cluster in which a broker crashes, is partitioned, stops or returns.
 
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Override;

@@ -1,4 +1,4 @@
-//! Two clusters under one id, and clusters that were founded before there were foundings.
+//! Tests two clusters that share an id, and clusters created before foundings were recorded.
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{Answer, Founding};

@@ -1,4 +1,4 @@
-//! Many requests at once, and requests beyond the limits of earlier releases.
+//! Tests many concurrent requests, and requests beyond the limits of earlier releases.
 
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::cluster::{ClusterRequest, FOUNDING_LEVEL, LARGE_METADATA};

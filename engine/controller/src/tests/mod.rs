@@ -1,4 +1,4 @@
-//! Controllers on one thread, in virtual time, on disks and a network in memory.
+//! Runs controllers on one thread in virtual time, with in-memory disks and network.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,5 +1,5 @@
-//! Who votes: brokers come and are decommissioned, one that was alone becomes three, and who was away
-//! finds the others.
+//! Tests voter changes: adding and decommissioning brokers, growing from one broker to three, and
+//! rejoining after an absence.
 
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::cluster::{Answer, BrokerState, Command, VoterChange};

@@ -1,4 +1,5 @@
-//! The surroundings: time that passes when nobody can go on, disks, and a network with cuts.
+//! The test environment: disks, a network with partitions, and a clock that advances when all tasks
+//! are idle.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! A coordinator's log as its shell replays it and writes checkpoints to it.
+//! A coordinator's log, with replay and checkpoints.
 
 use millrace_groups::{Coordinator, GroupRecord, GroupSettings, LogBatch, Record};
 use millrace_model::{Timestamp, TransactionResult};

@@ -1,4 +1,4 @@
-//! What changes while transactions are open: topics go, and the cluster's level goes up and down.
+//! Tests topic deletion and feature level changes while transactions are open.
 
 use millrace_kafka::{
     DeleteTopicState, DeleteTopicsRequest, FeatureUpdateKey, Response, UpdateFeaturesRequest,

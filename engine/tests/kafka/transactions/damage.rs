@@ -1,4 +1,4 @@
-//! A damaged log of the coordinator.
+//! Tests a corrupt transaction coordinator log.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! How transactions end: by their producer, by another one, for their timeout, and across restarts.
+//! Tests transactions that are ended by their producer, another producer or a timeout, including
+//! across restarts.
 
 use std::time::{Duration, Instant};
 

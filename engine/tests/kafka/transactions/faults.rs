@@ -1,4 +1,4 @@
-//! What does not belong to a transaction, comes too early or too late, or in the wrong order.
+//! Tests requests that are outside a transaction, too early, too late or out of order.
 
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;

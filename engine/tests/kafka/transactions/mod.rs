@@ -1,4 +1,5 @@
-//! Transactions as Kafka's clients send them, byte by byte, in both flows; and those of the native client.
+//! Tests transactions over the Kafka protocol in both transaction versions, and with the native
+//! client.
 
 mod changes;
 mod damage;

@@ -1,4 +1,4 @@
-//! Transactions of Millrace's own client, and what administrators see of them.
+//! Tests the native client's transactions and how the admin APIs report them.
 
 use std::time::Duration;
 

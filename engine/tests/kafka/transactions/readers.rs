@@ -1,4 +1,4 @@
-//! What readers of each isolation level see.
+//! Tests the records visible at each isolation level.
 
 use millrace_model::ErrorCode;
 

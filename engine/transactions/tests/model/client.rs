@@ -1,5 +1,5 @@
-//! A transactional producer, as clients of the two flows behave: one request at a time, which is sent again until
-//! there is an answer.
+//! A transactional producer for both transaction versions. It sends one request at a time and
+//! retries until it gets a response.
 
 use millrace_model::ErrorCode;
 use millrace_transactions::{

@@ -1,4 +1,4 @@
-//! What producers were told, against what readers see.
+//! Compares the responses to producers with the records that consumers see.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Coordinators, each with the writes that it waits for, and those that take over from them.
+//! Coordinator instances, their pending writes, and failover between them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,11 +1,17 @@
-//! A randomized run of producers of both flows, leaders of partitions and coordinators that fail over, in a small
-//! world in which requests, answers and markers come late, twice or not at all. The same seed gives the same run.
+//! Simulates producers of both transaction versions, partition leaders and coordinators that fail
+//! over. Requests, responses and markers are delayed, duplicated or lost. The seed determines the
+//! run.
 //!
-//! What must hold, and shares no code with the machine: a reader of committed data sees all of a transaction whose
-//! commit was answered, none of one that was never to be committed or whose only commit was refused, and all or
-//! nothing of the rest; no producer id and epoch are given to two producers, and epochs do not go back; when faults
-//! end, no transaction stays open. `MODEL_SEED` runs one seed only, `MODEL_SEEDS` so many of them, and `MODEL_TRACE`
-//! prints what happened.
+//! The checks share no code with the state machine:
+//!
+//! - A `read_committed` consumer sees all of a transaction whose commit was acknowledged, none of a
+//!   transaction that had no commit or whose only commit was rejected, and all or none of any
+//!   other.
+//! - No two producers get the same producer id and epoch, and epochs never decrease.
+//! - No transaction stays open after the faults end.
+//!
+//! `MODEL_SEED` runs a single seed, `MODEL_SEEDS` sets the number of seeds, and `MODEL_TRACE`
+//! prints the trace.
 
 #![allow(
     clippy::unwrap_used,

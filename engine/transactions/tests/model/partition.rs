@@ -1,5 +1,5 @@
-//! A partition as its leader keeps it, by the rules of Kafka's protocol: which producers it knows, who may append,
-//! and what a reader of committed data sees. Nothing of it is shared with the product.
+//! An independent model of a partition leader under Kafka's rules: known producers, permitted
+//! appends, and the records visible to `read_committed` consumers.
 
 use std::collections::BTreeMap;
 

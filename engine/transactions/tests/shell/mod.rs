@@ -1,5 +1,5 @@
-//! A shell without disks and sockets: the log, writes and markers on their way, tickets. What it is told to do stands
-//! in its trace, a line each.
+//! A driver without disks or sockets: the log, writes and markers in flight, and tickets. Each
+//! effect adds a line to its trace.
 
 pub(crate) mod show;
 

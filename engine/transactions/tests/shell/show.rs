@@ -1,4 +1,4 @@
-//! The trace: effects as lines.
+//! Formats effects as trace lines.
 
 use millrace_transactions::{
     Effect, Flow, Marker, Outcome, Partitions, Producer, Response, TransactionRecord,

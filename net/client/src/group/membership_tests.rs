@@ -1,4 +1,4 @@
-//! The membership against a coordinator whose answers are written down.
+//! Tests group membership against scripted coordinator responses.
 
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 

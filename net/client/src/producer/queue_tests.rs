@@ -1,4 +1,4 @@
-//! The queue against a model of a broker that loses and refuses at random, from a seed.
+//! Tests the queue against a seeded broker model that randomly loses and rejects requests.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;

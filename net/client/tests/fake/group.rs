@@ -1,5 +1,5 @@
-//! A coordinator of one group in memory: partitions go round the members in the order of their ids, and
-//! nobody gets one before its last owner has released it.
+//! An in-memory coordinator of one group. It assigns partitions round-robin by member id, each only
+//! after its previous owner has released it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! A broker of one topic in memory, which misbehaves as it is told.
+//! An in-memory broker with one topic and configurable faults.
 
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 #![allow(dead_code, reason = "shared by tests that use parts of it")]

@@ -1,4 +1,4 @@
-//! Of users, access rules and logins.
+//! Sample messages for users, ACLs and authentication.
 
 use millrace_wire::{
     AccessAsk, AccessRule, AccessTold, DecidedBy, Explained, LoginAnswer, LoginMessage, Request,

@@ -1,4 +1,4 @@
-//! Of what administrators ask of a cluster.
+//! Sample messages for cluster administration.
 
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId};
 use millrace_wire::{

@@ -1,4 +1,4 @@
-//! One message of each kind that concerns consumer groups.
+//! Sample messages for consumer groups.
 
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_wire::{

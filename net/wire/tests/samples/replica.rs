@@ -1,4 +1,4 @@
-//! Replica streams: what opens them, and one record of each variant.
+//! Sample messages for replica streams: the opening messages and one record of each variant.
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, LeaderEpoch, Offset, ShardId};

@@ -1,4 +1,4 @@
-//! One message of each kind that concerns transactions.
+//! Sample messages for transactions.
 
 use millrace_model::{CoordinatorEpoch, LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 use millrace_wire::{

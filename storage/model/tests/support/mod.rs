@@ -1,4 +1,4 @@
-//! Records and batches for the tests, from a seed.
+//! Seeded records and batches for tests.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 

@@ -1,4 +1,4 @@
-//! What the contract test cannot see: flags, descriptors, and the system's own errors.
+//! Tests behaviour that the contract test cannot observe: flags, descriptors and system errors.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Crashes and faults, seen from outside.
+//! Tests the observable effects of crashes and faults.
 
 use super::executor::LocalTasks;
 use super::*;

@@ -1,4 +1,4 @@
-//! Users and access rules by `millctl`, against the real broker.
+//! Tests the user and ACL commands of `millctl` against a real broker.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

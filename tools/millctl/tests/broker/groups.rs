@@ -1,5 +1,5 @@
-//! Consumer groups of the native protocol against the real broker: `millctl group`, and members that
-//! come, go and crash.
+//! Tests native consumer groups against a real broker: `millctl group`, and members that join,
+//! leave and crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};

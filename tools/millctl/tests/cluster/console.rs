@@ -1,4 +1,4 @@
-//! The console of a cluster: whichever broker is asked, it tells of all of them.
+//! Tests that the console of any broker reports on the whole cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
-//! What befalls a cluster of real brokers, one thing a test: brokers that are not who they say, too few
-//! alive, all of them gone. What is wrong is said at once, in the log or by `millctl cluster health`, and
-//! nothing that was acknowledged is lost. `tools/chaos` does such things under load, by chance.
+//! Tests one fault at a time in a real cluster: brokers with a wrong identity, too few live
+//! brokers, and the loss of all brokers. The log or `millctl cluster health` must report the fault
+//! promptly, and no acknowledged record may be lost. `tools/chaos` injects such faults randomly
+//! under load.
 
 use std::fs::{self, File};
 use std::io::Write as _;

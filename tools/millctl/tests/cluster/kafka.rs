@@ -1,5 +1,5 @@
-//! Three real brokers in three racks, as Kafka's clients and the native one meet them: reading from
-//! followers, and the requests by which a cluster is run.
+//! Tests follower fetching and cluster administration on three real brokers in three racks, with
+//! Kafka and native clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Three brokers as processes, each in a rack of its own, and ways to ask and to hurt them.
+//! Three broker processes in separate racks, with helpers for requests and fault injection.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

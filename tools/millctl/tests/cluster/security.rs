@@ -1,4 +1,4 @@
-//! Three real brokers where everybody has to log in, and brokers whose authority is exchanged.
+//! Tests three real brokers with required authentication, and the rotation of their CA.
 
 use std::fs;
 use std::path::Path;

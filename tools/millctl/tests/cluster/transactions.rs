@@ -1,4 +1,4 @@
-//! Transactions on three real brokers, of which some stand still, die or give their partitions away.
+//! Tests transactions on three real brokers that pause, crash or hand over their partitions.
 
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};

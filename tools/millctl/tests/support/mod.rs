@@ -1,4 +1,4 @@
-//! The real broker on a temporary directory, and `millctl` talking to it.
+//! A real broker on a temporary directory, and helpers that run `millctl` against it.
 
 #![allow(dead_code, reason = "each test uses its part")]
 

@@ -1,5 +1,5 @@
-//! The simulator of whole brokers: nothing is lost and all heals, and the same seed is the same history. That brokers which are broken on
-//! purpose are caught is `planted_broker_faults.rs`.
+//! Tests that simulated brokers lose no data and recover, and that the seed determines the history.
+//! `planted_broker_faults.rs` tests that planted faults are detected.
 
 use millrace_sim::brokers::{self, Fault, Load};
 

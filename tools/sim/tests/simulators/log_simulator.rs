@@ -1,5 +1,5 @@
-//! The simulator of crashes: the log passes, and the same seed is the same history. That a
-//! log which is broken on purpose is caught is `planted_faults.rs`.
+//! Tests that the log passes the crash simulator and that the seed determines the history.
+//! `planted_faults.rs` tests that planted faults are detected.
 
 /// As many as run in a few seconds without optimisation. The release binary runs 10,000.
 const HISTORIES: u64 = 400;

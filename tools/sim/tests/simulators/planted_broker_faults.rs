@@ -1,10 +1,12 @@
-//! The simulator of whole brokers notices what is broken on purpose in the code around the machines: where replicas, logs and sessions meet.
+//! Tests that the broker simulator detects planted faults in the code that connects replicas, logs
+//! and sessions.
 //!
-//! Each test begins at a seed that has shown its fault, and searches on from there, for a change of the product changes the histories.
-//! What shows in one history of a few is looked for with all tests, the rest when it is asked for:
+//! Each test starts at a seed that has exposed its fault and searches from there, because product
+//! changes alter the histories. Faults that appear within a few histories are always tested. The
+//! others run on request:
 //! `cargo test -p millrace-sim planted_broker_faults -- --ignored`.
 //!
-//! Whole brokers do not show every fault. These are noticed in their own crates:
+//! The broker simulator does not expose every fault. These are detected in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
 //!   `FallingHighWatermark`, `ForgottenProposal` and `SkippedDivergence`: `replication/tests/partition_simulation/planted.rs`;
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/main.rs`;

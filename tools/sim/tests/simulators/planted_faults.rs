@@ -1,4 +1,4 @@
-//! The checkers of the simulator notice a log that is broken on purpose.
+//! Tests that the simulator's checkers detect planted faults in the log.
 
 use millrace_sim::Failure;
 use millrace_storage::planted::{Planted, plant};

@@ -17,14 +17,14 @@ use millrace_engine::config::{Config, Cores, Layers, Listener, Security};
 use millrace_engine::{Broker, RunningBroker, StartError};
 use millrace_net::tls::ServerIdentity;
 
-/// A broker that ends with the test.
+/// A broker that stops when the test ends.
 pub struct Rig {
     broker: Option<RunningBroker>,
     config: Config,
     _directory: tempfile::TempDir,
 }
 
-/// A configuration on `directory`: two shards, free ports.
+/// Returns a configuration on `directory` with two shards and free ports.
 fn config(directory: &Path) -> Config {
     let mut config = Layers::default().build().unwrap().config;
     config.data_dir = directory.join("data");
@@ -109,7 +109,7 @@ pub async fn produce(producer: &Producer, values: impl IntoIterator<Item = Strin
     }
 }
 
-/// Everything that is in a topic now.
+/// Returns all records that are currently in a topic.
 pub async fn consume_all(client: &Client, topic: &str) -> Vec<ConsumerRecord> {
     let options = ConsumerOptions::new(topic).from(OffsetSpec::Earliest);
     let mut consumer = client.consumer(options).await.unwrap();
@@ -124,7 +124,7 @@ pub async fn drain(consumer: &mut Consumer) -> Vec<ConsumerRecord> {
     records
 }
 
-/// The values of records as text.
+/// Returns the record values as text.
 pub fn texts(records: &[ConsumerRecord]) -> Vec<String> {
     let text = |record: &ConsumerRecord| {
         String::from_utf8(record.value.as_ref().unwrap().to_vec()).unwrap()

@@ -1,4 +1,4 @@
-//! What classic consumers tell each other through the coordinator, as a client writes and reads it.
+//! A client's encoding of the subscriptions and assignments of the classic protocol.
 
 use std::collections::BTreeSet;
 

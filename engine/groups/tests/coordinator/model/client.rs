@@ -1,5 +1,5 @@
-//! Virtual consumers of both protocols. Each has one request under way at a time, and claims the
-//! partitions that it would read.
+//! Simulated consumers of both protocols. Each has one request in flight and claims the partitions
+//! that it would read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! What was committed, as clients know it: an acknowledged commit is never lost, and a refused one
-//! never seen.
+//! The clients' record of commits. An acknowledged commit must not be lost, and a rejected commit
+//! must not become visible.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,14 @@
-//! A randomized run of many virtual clients of both protocols against one coordinator, which is killed and
-//! replayed now and then. The same seed gives the same run.
+//! Runs many simulated clients of both protocols against one coordinator, which is occasionally
+//! killed and replayed. The seed determines the run.
 //!
-//! What must hold, and shares no code with the machine: no two members read a partition at one moment; every
-//! partition is read again within a bound after the last change; no acknowledged commit is lost; each ticket is
-//! answered once. `MODEL_SEED` runs one seed only, `MODEL_TRACE` prints what happened.
+//! The checks share no code with the state machine:
+//!
+//! - No two members read a partition at the same time.
+//! - Every partition is read again within a bounded time after the last change.
+//! - No acknowledged commit is lost.
+//! - Each ticket gets exactly one response.
+//!
+//! `MODEL_SEED` runs a single seed, and `MODEL_TRACE` prints the trace.
 
 #![allow(dead_code, reason = "a model may record more than its checks read")]
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]

@@ -1,4 +1,5 @@
-//! Transactions in which clients commit, and their coordinator, which ends each one however often it has to ask.
+//! Transactional offset commits, and a transaction coordinator that retries until each transaction
+//! has ended.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A shell without disks: time, the log, writes in flight, tickets; and what must always hold.
+//! A diskless driver for the coordinator: time, the log, writes in flight, tickets and invariants.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,14 +1,19 @@
-//! Requests as words. Every one is `VERB TICKET GROUP name=value ...`.
+//! Parses script requests of the form `VERB TICKET GROUP name=value ...`.
 //!
-//! `join client=C member=M instance=I type=T session=MS rebalance=MS protocols=range:a+b;sticky:a v3 v9`: the
-//! part after a protocol's colon is topics for type `consumer`, else its metadata. From version 4 on (the default)
-//! a member needs an id, from version 9 on it can skip the assignment. `sync member=M gen=N assign=M:TEXT;M:TEXT` (or
-//! `assign-topics=M:a-0+a-1`, which is what a consumer can read),
-//! `heartbeat member=M gen=N waits` (without the last word it cannot wait), `leave M1 M2 instance=I`, `commit member=M gen=N retention=MS a-0=5 a-1=7@3:text`,
-//! `fetch a-0 a-1 stable` (without the last word an open transaction does not matter), `delete-offsets a-0`, `delete`, `describe [classic|consumer]`, `list`, and
-//! `beat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`.
-//! `stage producer=7/0 ...` is a commit within a transaction, and `end TICKET 7/0 commit` or `abort` its end, which asks no
-//! group.
+//! - `join client=C member=M instance=I type=T session=MS rebalance=MS protocols=range:a+b;sticky:a
+//!   v3 v9`. A protocol's colon is followed by topics for type `consumer`, and otherwise by
+//!   metadata. From version 4 (the default) a member needs an id, and from version 9 it can skip
+//!   the assignment.
+//! - `sync member=M gen=N assign=M:TEXT;M:TEXT`, or `assign-topics=M:a-0+a-1` for an assignment in
+//!   the consumer format.
+//! - `heartbeat member=M gen=N waits`. `waits` allows a held heartbeat.
+//! - `leave M1 M2 instance=I`
+//! - `commit member=M gen=N retention=MS a-0=5 a-1=7@3:text`
+//! - `fetch a-0 a-1 stable`. Without `stable`, open transactions are ignored.
+//! - `delete-offsets a-0`, `delete`, `describe [classic|consumer]`, `list`
+//! - `beat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`
+//! - `stage producer=7/0 ...` commits offsets in a transaction. `end TICKET 7/0 commit` or `abort`
+//!   ends the transaction and takes no group.
 
 use bytes::Bytes;
 use millrace_groups::{

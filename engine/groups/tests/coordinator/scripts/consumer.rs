@@ -1,18 +1,18 @@
-//! Drives a group of the broker-driven protocol, named `g`.
+//! Drives a group named `g` that uses the consumer protocol (KIP-848).
 //!
 //! Commands (partitions are `orders:0,1;users:0`, `-` for none):
-//! - `topic NAME PARTITIONS`, `no-topic NAME`: they change, and the group is told;
-//! - `set max|classic-max|policy VALUE`; `at MS`: the time; `expire`;
+//! - `topic NAME PARTITIONS`, `no-topic NAME`: changes the topics and notifies the group;
+//! - `set max|classic-max|policy VALUE`; `at MS`: sets the time; `expire`;
 //! - `beat MEMBER EPOCH [topics=a,b] [regex=..] [owned=..] [instance=..] [rack=..] [assignor=..] [timeout=MS]`,
 //!   `join` is a `beat` with epoch 0 that owns nothing and has a timeout of 1000; MEMBER `-` leaves the id to the broker;
 //! - `commit MEMBER EPOCH [PARTITIONS]`, `fetch MEMBER EPOCH`;
 //! - `classic-join MEMBER topics=.. [owned=..] [instance=..] [version=..] [assignors=..] [no-id]`,
 //!   `classic-sync MEMBER GENERATION [PROTOCOL]`, `classic-beat MEMBER GENERATION`, `remove MEMBER[/INSTANCE]..`;
-//! - `classic-group GENERATION MEMBER/TOPIC/PARTITIONS..`: the group is made of a classic one;
+//! - `classic-group GENERATION MEMBER/TOPIC/PARTITIONS..`: converts a classic group;
 //! - `to-classic`, `describe`, `subscribed TOPIC`.
 //!
-//! Records go through their bytes to a second group, which must come to the same state. A request that
-//! fails must change nothing.
+//! Records are encoded and replayed into a second group, which must reach the same state. A failed
+//! request must change nothing.
 
 use bytes::Bytes;
 use millrace_groups::consumer::{

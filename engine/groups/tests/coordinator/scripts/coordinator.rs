@@ -1,12 +1,12 @@
-//! Drives a coordinator. After each command the whole log is replayed into another, whose snapshot must be
-//! that of the one at work; so it must with any part of a checkpoint behind the log.
+//! Drives a coordinator. After each command, the log is replayed into a second coordinator, whose
+//! snapshot must match the first. It must also match if a partial checkpoint follows the log.
 //!
-//! A command is a time, a verb and `name=value` words; see `command.rs` for requests. Besides:
-//! `settings NAME=VALUE ...`, `load TOPICS`, `topics TOPICS`, `tick`, `withdraw TICKET`, `hurry TICKET`, `hold` (writes stay in
-//! flight until `written N`), `fail N CODE`, `restart` (a new coordinator replays what was written), and
-//! `snapshot` (a restart from a snapshot).
+//! A command is a time, a verb and `name=value` arguments. `command.rs` lists the requests. The
+//! other commands are `settings NAME=VALUE ...`, `load TOPICS`, `topics TOPICS`, `tick`, `withdraw
+//! TICKET`, `hurry TICKET`, `hold` (writes stay in flight until `written N`), `fail N CODE`,
+//! `restart` (a new coordinator replays the log) and `snapshot` (a restart from a snapshot).
 //!
-//! Generated ids appear as `NAME-#N`, N counted from 1, in commands and in the trace.
+//! Generated ids appear in commands and traces as `NAME-#N`, with N starting at 1.
 
 use std::sync::Arc;
 

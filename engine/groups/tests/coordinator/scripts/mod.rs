@@ -1,8 +1,8 @@
-//! Runs `scripts/*.txt`: lines that start with `>` are commands, those after them the full
-//! trace of what the machine answered. `UPDATE_SCRIPTS=1` writes the trace anew, to be read
-//! before it is committed.
+//! Runs `scripts/*.txt`. A line that starts with `>` is a command, and the following lines are its
+//! expected trace. `UPDATE_SCRIPTS=1` rewrites the traces. Review them before committing.
 //!
-//! Scripts named `consumer_*` drive one group of the broker-driven protocol, the others a whole coordinator.
+//! Scripts named `consumer_*` drive one group of the consumer protocol. The others drive a
+//! coordinator.
 
 mod command;
 mod consumer;

@@ -1,4 +1,4 @@
-//! The trace: effects as lines.
+//! Formats effects as trace lines.
 
 use std::fmt::Write as _;
 

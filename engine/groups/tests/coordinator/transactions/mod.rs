@@ -1,6 +1,7 @@
-//! Random histories of offsets in and outside of transactions: markers, deletions, expiry, checkpoints that are cut off or not,
-//! and crashes, against an oracle that knows Kafka's rule and shares no code with the machine. The same seed gives the same
-//! run. `MODEL_SEED` runs one seed only, `MODEL_TRACE` prints what happened.
+//! Random histories of transactional and plain offset commits, with markers, deletions, expiry,
+//! complete and partial checkpoints, and crashes. An independent oracle implements Kafka's rule.
+//! The seed determines the run. `MODEL_SEED` runs a single seed, and `MODEL_TRACE` prints the
+//! trace.
 
 #![allow(dead_code, reason = "a model may record more than its checks read")]
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]

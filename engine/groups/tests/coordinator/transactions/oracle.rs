@@ -1,5 +1,5 @@
-//! Kafka's rule as it is written: each record has a number, and a COMMIT marker puts a pending offset in the place of the
-//! committed one if its record's number is higher.
+//! Kafka's rule: records are numbered, and a COMMIT marker replaces the committed offset with the
+//! pending one if the pending record has a higher number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A shell that keeps its log as the broker does, and clients that say all that can be said of offsets.
+//! A driver that maintains its log as the broker does, and clients that send every offset request.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Replicas of a compacted topic: each compacts for itself, and they come to the same all the same.
+//! Tests that replicas of a compacted topic converge although each compacts independently.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

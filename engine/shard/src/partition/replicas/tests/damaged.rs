@@ -1,4 +1,4 @@
-//! Damage on one broker whose records others have.
+//! Tests corruption on one broker while other replicas have the records.
 
 use std::rc::Rc;
 use std::time::Duration;

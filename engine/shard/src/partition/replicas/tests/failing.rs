@@ -1,4 +1,4 @@
-//! A leader whose disk fails.
+//! Tests a leader whose disk fails.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Peers that do not tell the truth: they are refused, and cost nothing.
+//! Tests that invalid messages from peers are rejected without harm.
 
 use std::rc::Rc;
 use std::time::Duration;

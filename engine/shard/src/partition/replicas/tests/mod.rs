@@ -1,5 +1,5 @@
-//! Brokers of one partition in one process: real logs on real files, real machines of the cluster's
-//! metadata, and streams in memory.
+//! Runs the replicas of one partition in one process, with real logs, files and metadata state
+//! machines, and in-memory streams.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod compaction;

@@ -1,4 +1,4 @@
-//! What producers are told, and how the logs of a partition come to be the same.
+//! Tests acknowledgements to producers and the convergence of replicas.
 
 use std::rc::Rc;
 

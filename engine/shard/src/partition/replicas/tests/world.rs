@@ -1,4 +1,4 @@
-//! The world of the tests: brokers, each with a replica of the one partition, on one executor.
+//! The test environment: brokers on one executor, each with a replica of the same partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
