@@ -71,7 +71,8 @@ impl CoordinatorTopic {
 
     /// Creates the topic. Its settings ensure that records are kept until a checkpoint replaces
     /// them, every write is durable before it is acknowledged, the largest record fits in one
-    /// batch, and a wall-clock jump cannot make a timestamp invalid.
+    /// batch, and a wall-clock jump cannot make a timestamp invalid. Segments do not roll by time,
+    /// because they would accumulate until the next checkpoint.
     async fn create(self, shard: &Rc<Shard>) -> Result<(), Refusal> {
         let id = random_topic_id()
             .map_err(|error| Refusal::new(ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
@@ -86,6 +87,7 @@ impl CoordinatorTopic {
             ("retention.bytes", "-1".to_owned()),
             ("retention.ms", "-1".to_owned()),
             ("segment.bytes", layout.segment_bytes.to_string()),
+            ("segment.ms", i64::MAX.to_string()),
             ("write.caching", "false".to_owned()),
         ];
         let request = ClusterRequest::CreateTopic {

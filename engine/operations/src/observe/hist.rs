@@ -173,7 +173,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, PageEr
         };
         for (base, (_, stages)) in bases.iter().zip(&mut windows) {
             let counts = match base {
-                Some((minute, _)) => all.since(minute.stage(stage)),
+                Some((minute, _)) => all.since(&minute.stage(stage)),
                 None => all.clone(),
             };
             stages.push(StageCounts::new(stage, counts));

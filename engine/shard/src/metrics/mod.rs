@@ -211,8 +211,13 @@ impl ShardMetrics {
         self.inner.stages.begin_copy();
     }
 
+    /// Returns a stage's latencies for a snapshot.
+    pub(crate) fn packed(&self, stage: Stage) -> PackedLatency {
+        self.inner.stages.packed(stage)
+    }
+
     /// Stores a latency snapshot as the base for windows that start now.
-    pub(crate) fn turn_minute(&self, now: Instant, stages: [Counts; Stage::COUNT]) {
+    pub(crate) fn turn_minute(&self, now: Instant, stages: [PackedLatency; Stage::COUNT]) {
         self.inner.stages.turn_minute(now, stages);
     }
 

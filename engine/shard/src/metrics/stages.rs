@@ -2,7 +2,7 @@
 //!
 //! Each stage has one histogram. [`StageRecorder::turn_minute`] stores a snapshot of them every
 //! minute while there is traffic, and a window is the difference from a snapshot. A snapshot
-//! contains only the values that occur, about 20 KiB.
+//! is packed, and takes a few hundred KiB at most.
 //!
 //! A topic is also recorded separately from the first query for it until [`WATCH_TIME`] after the
 //! last. Topic histograms are coarser and limited in number.
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_latency::{Counts, Latency, Stage};
+use millrace_latency::{Counts, Latency, PackedLatency, Stage};
 use millrace_model::TopicId;
 
 use crate::notice::Notice;
@@ -35,7 +35,7 @@ const MAX_MINUTES: usize = 11;
 #[derive(Debug)]
 pub struct Minute {
     at: Instant,
-    stages: [Counts; Stage::COUNT],
+    stages: [PackedLatency; Stage::COUNT],
 }
 
 #[derive(Debug)]
@@ -93,6 +93,10 @@ impl StageRecorder {
         Counts::from(&self.stages.borrow()[stage as usize])
     }
 
+    pub(super) fn packed(&self, stage: Stage) -> PackedLatency {
+        PackedLatency::from(&self.stages.borrow()[stage as usize])
+    }
+
     /// Returns the snapshot at which a window starts and its age, or `None` if the window reaches
     /// back to startup.
     pub(super) fn base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
@@ -117,7 +121,7 @@ impl StageRecorder {
     }
 
     /// Stores a snapshot that the caller has taken stage by stage, and drops expired topic watches.
-    pub(super) fn turn_minute(&self, now: Instant, stages: [Counts; Stage::COUNT]) {
+    pub(super) fn turn_minute(&self, now: Instant, stages: [PackedLatency; Stage::COUNT]) {
         let mut minutes = self.minutes.borrow_mut();
         if minutes.len() == MAX_MINUTES {
             minutes.pop_front();
@@ -168,8 +172,8 @@ impl StageRecorder {
 
 impl Minute {
     /// Returns a stage's cumulative latencies at the time of the snapshot.
-    pub fn stage(&self, stage: Stage) -> &Counts {
-        &self.stages[stage as usize]
+    pub fn stage(&self, stage: Stage) -> Counts {
+        Counts::from(&self.stages[stage as usize])
     }
 }
 
@@ -182,7 +186,7 @@ mod tests {
 
     fn copy(recorder: &StageRecorder, now: Instant) {
         recorder.begin_copy();
-        let stages = std::array::from_fn(|at| recorder.counts(Stage::ALL[at]));
+        let stages = std::array::from_fn(|at| recorder.packed(Stage::ALL[at]));
         recorder.turn_minute(now, stages);
     }
 
@@ -199,7 +203,7 @@ mod tests {
             let (base, length) = recorder.base(window, now).expect("there are copies");
             let counts = recorder
                 .counts(Stage::Device)
-                .since(base.stage(Stage::Device));
+                .since(&base.stage(Stage::Device));
             (counts.count(), length)
         };
         assert_eq!(within(MINUTE), (1, MINUTE + MINUTE / 2));
@@ -209,7 +213,7 @@ mod tests {
         let (base, length) = recorder.base(MINUTE, later).expect("the last copy stays");
         assert_eq!(length, 2 * MINUTE, "time without anything does not count");
         let counts = recorder.counts(Stage::Device);
-        assert!(counts.since(base.stage(Stage::Device)).is_empty());
+        assert!(counts.since(&base.stage(Stage::Device)).is_empty());
     }
 
     #[test]

@@ -325,7 +325,7 @@ pub(super) async fn keep_minutes(shard: Rc<Shard>) {
         }
         let mut stages = std::array::from_fn(|_| Default::default());
         for (stage, copy) in Stage::ALL.iter().zip(&mut stages) {
-            *copy = shard.metrics.counts(*stage);
+            *copy = shard.metrics.packed(*stage);
             stint.go_on().await;
         }
         shard.metrics.turn_minute(millrace_runtime::now(), stages);
