@@ -98,7 +98,7 @@ pub(super) async fn run(
         }
         Err(failure) => {
             parts.add("version.txt", Ok(version.into_bytes()));
-            parts.add("broker diagnostics", Err(failure.message));
+            parts.add("all that a broker tells", Err(failure.message));
             let target = Target {
                 folder: "broker".to_owned(),
                 address: broker.named().to_owned(),

@@ -245,10 +245,10 @@ fn what_support_asks_for_is_in_one_archive() {
     assert!(
         missing
             .iter()
-            .any(|part| part["part"] == "broker diagnostics"),
+            .any(|part| part["part"] == "all that a broker tells"),
         "{report}"
     );
-    assert!(unpacked(&file).contains("missing: broker diagnostics"));
+    assert!(unpacked(&file).contains("missing: all that a broker tells"));
 }
 
 #[test]
