@@ -8,13 +8,13 @@ use std::rc::Rc;
 #[derive(Default)]
 pub(crate) struct MemoryPressureSignal {
     is_told: Cell<bool>,
-    completion: RefCell<Option<Rc<dyn Fn()>>>,
+    callback: RefCell<Option<Rc<dyn Fn()>>>,
 }
 
 impl MemoryPressureSignal {
     /// Sets the callback.
-    pub(crate) fn tell_to(&self, completion: Rc<dyn Fn()>) {
-        self.completion.replace(Some(completion));
+    pub(crate) fn tell_to(&self, callback: Rc<dyn Fn()>) {
+        self.callback.replace(Some(callback));
     }
 
     pub(crate) fn tell_again(&self) {
@@ -25,8 +25,8 @@ impl MemoryPressureSignal {
         if self.is_told.replace(true) {
             return;
         }
-        if let Some(completion) = self.completion.borrow().as_deref() {
-            completion();
+        if let Some(callback) = self.callback.borrow().as_deref() {
+            callback();
         }
     }
 }

@@ -161,8 +161,8 @@ impl<D: Disk> Storage<D> {
 
     /// Sets a callback for when readers would benefit from more memory, because pages are evicted
     /// only for lack of space. It fires once, and is re-armed by [`Storage::set_reader_memory`].
-    pub fn on_lack(&self, completion: Rc<dyn Fn()>) {
-        self.shared.lack.tell_to(completion);
+    pub fn on_lack(&self, callback: Rc<dyn Fn()>) {
+        self.shared.lack.tell_to(callback);
     }
 
     /// Sets the memory limits for readers. Any excess is evicted gradually and by

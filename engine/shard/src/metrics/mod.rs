@@ -28,6 +28,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_latency::Counts;
+use millrace_latency::PackedLatency;
 use millrace_model::{ErrorCode, ShardId, TopicId};
 
 pub use broker::{

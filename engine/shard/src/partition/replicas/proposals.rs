@@ -27,9 +27,11 @@ use crate::planted::{Planted, is_planted};
 const PARTITIONS_A_COMMAND: usize = 1000;
 
 /// The [`fault_point`] before proposals are sent.
+#[allow(unreachable_pub, reason = "exported only to the simulator")]
 pub const PROPOSAL: &str = "proposal";
 
 /// The [`fault_point`] before the response is delivered to the partitions.
+#[allow(unreachable_pub, reason = "exported only to the simulator")]
 pub const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
