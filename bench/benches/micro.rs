@@ -25,10 +25,10 @@ use millrace_wire::{
 
 const RECORD_LEN: usize = 1024;
 
-/// What a packet brings of a stream.
+/// The stream bytes in one packet.
 const CHUNK_LEN: usize = 1400;
 
-/// Frames in a write: alone, and as group commits gather.
+/// Frames per write: a single frame, and a group commit.
 const FRAMES_OF_A_WRITE: [usize; 2] = [1, 64];
 
 /// Blocks of a segment of 128 MiB, and of 1 GiB.
@@ -56,7 +56,7 @@ fn log() -> LogId {
     }
 }
 
-/// Staging, the copy, and the write that holds them.
+/// Benchmarks staging, copying and building the write.
 fn append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("append plan");
     let frame = frame(log(), 1);

@@ -24,8 +24,8 @@ const RECORDED: [Stage; 6] = [
     Stage::Deliver,
 ];
 
-/// Times that a batch's way reads the clock: when its header is seen, when it is whole, when it is appended,
-/// when it is durable, when its acknowledgement has left, when it is delivered.
+/// Clock reads per batch: header received, batch complete, appended, durable, acknowledged and
+/// delivered.
 const READINGS: usize = 6;
 
 fn stages(criterion: &mut Criterion) {

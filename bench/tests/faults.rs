@@ -15,7 +15,7 @@ fn bench(line: &str) -> Command {
     command
 }
 
-/// What a finished bench said: its exit code, its report, its complaints.
+/// Returns the exit code, report and error output of a finished run.
 fn said(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (
@@ -29,7 +29,7 @@ fn run(line: &str) -> (Option<i32>, String, String) {
     said(&bench(line).output().unwrap())
 }
 
-/// A sink in a process of its own, which can be killed.
+/// A sink in a separate process, which can be killed.
 struct SinkProcess {
     child: Child,
     address: String,
@@ -77,7 +77,7 @@ fn options_that_contradict_each_other_have_an_exit_code_of_their_own() {
 
 #[test]
 fn a_target_that_is_not_there_is_named() {
-    // Nobody reads from this socket, and nobody listens at this port.
+    // This socket is never read, and the port has no listener.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let over_quic = silent.local_addr().unwrap().to_string();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

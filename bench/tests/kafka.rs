@@ -11,7 +11,7 @@ use millrace_bench::{consume, e2e, produce, sink};
 use millrace_engine::config::Layers;
 use millrace_engine::{Broker, RunningBroker};
 
-/// A sink that serves as long as the test runs.
+/// Starts a sink that runs until the test ends.
 async fn listening() -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has a free port");
@@ -20,7 +20,7 @@ async fn listening() -> SocketAddr {
     address
 }
 
-/// A broker of two shards on an empty directory, which is removed with what is returned.
+/// A two-shard broker on an empty directory, which is removed on drop.
 struct Started {
     broker: RunningBroker,
     _directory: tempfile::TempDir,

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// On the device of the build; that of temporary files may be one in memory.
+/// Runs the benchmark on the build's device, because the temporary directory may be in memory.
 fn bench(line: &str) -> std::process::Output {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-bench"));

@@ -47,7 +47,7 @@ async fn clients_spread_over_topics_partitions_and_connections() {
         );
         let (measured, _) = measured(&line).await;
         let tally = measured.tally;
-        // Where the rate does not divide by the producers, each of them may have one more.
+        // If the rate is not divisible by the number of producers, each may send one extra record.
         let acked = tally.acked.records;
         assert!((180..187).contains(&acked), "{clients}: {acked}");
         assert_eq!(
@@ -85,7 +85,7 @@ async fn sizes_of_a_range_are_counted_byte_by_byte() {
             tally.acked.records
         );
         assert_eq!(tally.delivered.records, tally.acked.records, "{more}");
-        // Where records count one by one, the bytes of those at the edge are shared out.
+        // Records are counted individually, so the bytes at the window's edge are prorated.
         let off = tally.delivered.bytes.abs_diff(tally.acked.bytes);
         assert!(off <= 2_500, "{more}: {off}");
     }

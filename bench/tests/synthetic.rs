@@ -21,10 +21,10 @@ use millrace_bench::sink::{self, Delays};
 use millrace_bench::window::Window;
 use millrace_model::ErrorCode;
 
-/// The histogram tells latencies apart to three digits.
+/// The histogram has three significant digits.
 const PRECISION: f64 = 0.001;
 
-/// On the virtual clock nothing is ever late.
+/// The virtual clock has no scheduling delay.
 const SCHEDULING: Duration = Duration::ZERO;
 
 const QUANTILES: [f64; 7] = [0.0, 0.5, 0.9, 0.99, 0.999, 0.9999, 1.0];
@@ -39,8 +39,7 @@ fn load(line: &str) -> Load {
     }
 }
 
-/// A server that takes one batch after the other and needs the same time for each, except that
-/// it does nothing at all while it stalls.
+/// A server that processes batches sequentially in constant time, except during a stall.
 struct Server {
     each: Duration,
     stall: Option<Stall>,
@@ -56,7 +55,7 @@ impl Server {
         }
     }
 
-    /// When a batch that comes now is answered.
+    /// Returns the response time of a batch that arrives now.
     fn answers(&mut self, now: Duration) -> Duration {
         let mut begin = now.max(self.free);
         let mut done = begin + self.each;
@@ -73,8 +72,8 @@ impl Server {
     }
 }
 
-/// What a run of one producer measures against this server: `supply` and `flow` decide, and this
-/// moves the clock from one event to the next.
+/// Measures one producer against this server, using `supply` and `flow` and advancing the clock
+/// from event to event.
 fn measured(load: &Load, mut server: Server) -> Tally {
     let window = Window::new(load);
     let shapes = Arc::new(Shapes::new(load, 1));
@@ -114,8 +113,7 @@ fn measured(load: &Load, mut server: Server) -> Tally {
     }
 }
 
-/// The latencies that somebody has who comes to this server by the schedule, whatever the
-/// server does, worked out from the schedule alone.
+/// Computes the true latencies of an open-loop client from the schedule alone.
 fn truth(line: &Load, mut server: Server) -> Vec<Duration> {
     let rate = u64::from(line.rate.unwrap().get());
     let due = |number: u64| Duration::from_nanos(number * 1_000_000_000 / rate);
@@ -135,7 +133,7 @@ fn quantile(sorted: &[Duration], quantile: f64) -> Duration {
     sorted[rank.clamp(1, sorted.len()) - 1]
 }
 
-/// Fails unless each quantile is the true one.
+/// Asserts that each quantile matches the true value.
 fn reproduces(tally: &Tally, truth: &[Duration]) {
     let latencies = &tally.acked.latencies;
     assert_eq!(latencies.count(), truth.len() as u64);
@@ -177,7 +175,7 @@ fn a_stall_of_a_second_is_reproduced_whole_by_an_open_loop() {
     let server = || Server::new(MILLI / 2, STALL);
     let tally = measured(&load, server());
     reproduces(&tally, &truth(&load, server()));
-    // A thousand batches were due in that second, and a thousand in the next, in which it catches up.
+    // A thousand batches were due during the stall, and a thousand while the server catches up.
     let p95 = tally.acked.latencies.quantile(0.95);
     assert!(p95 > 400 * MILLI, "{p95:?}");
     assert!(tally.lost.is_none() && tally.errors.is_empty());
@@ -240,7 +238,7 @@ fn a_rate_beyond_the_server_shows_what_it_did_and_a_queue_that_grows() {
     let server = || Server::new(MILLI / 2, None);
     let tally = measured(&load, server());
     reproduces(&tally, &truth(&load, server()));
-    // Twice what it can: the last one was due at ten seconds and answered at twenty.
+    // At twice the capacity, the last batch is due at 10 s and acknowledged at 20 s.
     let wall = Window::new(&load).wall(tally.acked.until).as_secs_f64();
     assert!(
         (tally.acked.records as f64 / wall - 2_000.0).abs() < 1.0,
@@ -248,7 +246,7 @@ fn a_rate_beyond_the_server_shows_what_it_did_and_a_queue_that_grows() {
     );
 }
 
-/// What a run over a real socket measures against the sink with a stall of a second planted.
+/// Measures a sink with a one-second stall over a real socket.
 async fn over_a_socket(line: &str) -> Tally {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -278,7 +276,7 @@ async fn over_a_socket_only_the_open_loop_sees_the_stall() {
     let visible = 300 * MILLI;
     let (open, closed) = (open.acked.latencies, closed.acked.latencies);
     assert_eq!(open.count(), 250, "all that was due is in it");
-    // Two fifths of the time nothing was answered.
+    // The sink was stalled for two fifths of the time.
     assert!(open.quantile(0.8) > visible, "{:?}", open.quantile(0.8));
     assert!(open.quantile(0.99) > visible);
     assert!(
