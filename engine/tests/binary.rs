@@ -15,7 +15,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_testkit::client::Kafka;
 
-/// A broker in a process of its own; killed if a test fails before it ends.
+/// A broker process, which is killed on drop.
 struct Broker {
     child: Child,
     stdout: BufReader<ChildStdout>,
@@ -46,7 +46,7 @@ impl Broker {
         }
     }
 
-    /// The address that the line `ready` gives for a listener.
+    /// Returns a listener's address from the `ready` line.
     fn address(&self, listener: &str) -> Option<SocketAddr> {
         let mut words = self
             .ready
@@ -57,7 +57,7 @@ impl Broker {
         address.map(|address| address.parse().unwrap())
     }
 
-    /// The next line of the log that has this part.
+    /// Returns the next log line that contains `part`.
     fn logged(&mut self, part: &str) -> String {
         let mut line = String::new();
         while !line.contains(part) {
@@ -86,7 +86,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It has ended already where the test waited for it.
+        // The process has already exited if the test waited for it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -300,7 +300,7 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
     assert_eq!(broker.wait().0, Some(0));
 }
 
-/// What Kafka's tools show of something: 2 is a topic, 8 the loggers of a broker.
+/// Describes the configuration of a resource. Type 2 is a topic, and type 8 a broker's loggers.
 fn configs(kafka: &mut Kafka, resource_type: i8, name: &str) -> BTreeMap<String, String> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
@@ -322,7 +322,7 @@ fn configs(kafka: &mut Kafka, resource_type: i8, name: &str) -> BTreeMap<String,
         .collect()
 }
 
-/// Sets the level of a logger of broker 0, or takes it back.
+/// Sets or resets the level of a logger on broker 0.
 fn set_level(kafka: &mut Kafka, logger: &str, level: Option<&str>) -> ErrorCode {
     let config = IncrementalAlterableConfig {
         name: logger.to_owned(),
@@ -368,7 +368,7 @@ fn kafkas_tools_change_what_is_logged_while_the_broker_runs() {
     assert_eq!(level_of("root"), "ERROR");
     assert_eq!(level_of("millrace_engine.reload"), "INFO");
     assert_eq!(level_of(inner), "DEBUG");
-    // Reading the same level again takes nothing back.
+    // Reloading an unchanged level does not reset the override.
     broker.signal("HUP");
     broker.logged("no setting has changed");
 
@@ -385,7 +385,7 @@ fn a_broker_whose_terminal_is_gone_serves_on() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start(dir.path());
     let kafka = broker.address("kafka").unwrap();
-    // Nobody reads what it says any more; each line of the log is an error from now on.
+    // The pipe has no reader, so every log write fails from now on.
     let (reader, _) = std::io::pipe().unwrap();
     broker.stderr = BufReader::new(ChildStderr::from(std::os::fd::OwnedFd::from(reader)));
     for _ in 0..3 {
@@ -412,7 +412,7 @@ fn every_address_is_served_and_told_as_one_of_ipv4() {
     let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
     for host in ["127.0.0.1", "::1"].iter().take(1 + usize::from(has_ipv6)) {
         let mut client = TcpStream::connect((*host, kafka.port())).unwrap();
-        // Metadata in version 1, for no topic: the answer has the address that the client came to.
+        // Metadata v1 without topics. The response has the address that the client connected to.
         client
             .write_all(b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x07\0\0\0\0\0\0")
             .unwrap();

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// `millrace dev` with its data below a directory of the test's, where the machine lets it.
+/// A `millrace dev` process, with its data under the test's directory if the host allows it.
 struct Dev {
     child: Child,
     stdout: BufReader<ChildStdout>,
@@ -55,7 +55,7 @@ impl Dev {
         self.line[protocol].as_str().unwrap().parse().unwrap()
     }
 
-    /// The status and the JSON of an answer.
+    /// Sends a request and returns the status and JSON body.
     fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         ask(self.address("http"), method, path, body)
     }
@@ -66,12 +66,12 @@ impl Dev {
         assert_eq!(status, 200, "{clock}");
     }
 
-    /// Directories that this process has made.
+    /// Returns the directories that this process created.
     fn directories(&self) -> Vec<String> {
         left_by(self.child.id())
     }
 
-    /// Ends the input; the exit code and the rest of the output.
+    /// Closes standard input, and returns the exit code and remaining output.
     fn end(mut self) -> (Option<i32>, String) {
         drop(self.child.stdin.take());
         let mut rest = String::new();
@@ -82,7 +82,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It has ended already where the test waited for it.
+        // The process has already exited if the test waited for it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -268,7 +268,7 @@ fn requests_fail_as_often_as_a_test_wants() {
     assert_eq!(refused.error_code, ErrorCode::KafkaStorageError as i16);
     assert_eq!(records(&kafka.fetch("orders", 0, 0)).len(), 1);
     assert_eq!(dev.ask("GET", "/dev/fault", ""), (200, json!([])));
-    // Taken back before it has struck.
+    // Cancel the fault before it triggers.
     for count in [5, 0] {
         let (status, left) = dev.ask(
             "POST",

@@ -28,7 +28,7 @@ fn millrace(data_dir: &Path) -> Command {
     command
 }
 
-/// A broker that serves. It is killed if a test fails before it ends.
+/// A running broker, which is killed on drop.
 struct Broker(Child);
 
 impl Broker {
@@ -54,7 +54,7 @@ impl Broker {
         assert_eq!(code, 0);
     }
 
-    /// The signal that has ended it, and its log.
+    /// Returns the signal that ended the broker, and its log.
     fn wait(mut self) -> (Option<i32>, String) {
         let mut log = String::new();
         if let Some(stderr) = &mut self.0.stderr {

@@ -24,7 +24,7 @@ struct Family {
     samples: Vec<(String, Labels, f64)>,
 }
 
-/// Parses, and holds the text to the rules of the specification on the way.
+/// Parses the text and validates it against the specification.
 fn parse(text: &str) -> BTreeMap<String, Family> {
     let body = text
         .strip_suffix("# EOF\n")
@@ -78,7 +78,7 @@ fn sample(line: &str) -> (String, Labels, f64) {
     (name.to_owned(), unique, value.parse().unwrap())
 }
 
-/// The suffixes that samples of a kind have.
+/// Returns the sample suffixes of a metric type.
 fn suffixes(kind: &str) -> &'static [&'static str] {
     match kind {
         "counter" => &["_total"],
@@ -184,7 +184,7 @@ fn example_in(format: Exposition) -> String {
     report.render(format)
 }
 
-/// The alerts and the dashboard of the manual ask for metrics that there are.
+/// The documented alerts and dashboard refer only to existing metrics.
 #[test]
 fn what_the_manual_watches_is_told() {
     let families = parse(&example());
@@ -347,7 +347,7 @@ fn what_is_not_known_is_left_out() {
     }
 }
 
-/// The older format has five types, and a metric has the name of its samples.
+/// The older format has five types, and names a metric after its samples.
 #[test]
 fn the_older_format_has_only_what_its_readers_know() {
     let text = example_in(Exposition::Prometheus);
@@ -382,7 +382,7 @@ fn the_older_format_has_only_what_its_readers_know() {
         }
     }
     assert!(types.keys().all(|name| helped.contains(name)));
-    // The same samples, whoever reads them.
+    // Both formats have the same samples.
     let families = parse(&example());
     let newer = families.into_values().flat_map(|family| family.samples);
     let newer: BTreeSet<_> = newer.map(|(name, labels, _)| (name, labels)).collect();

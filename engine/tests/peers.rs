@@ -40,7 +40,7 @@ const ONE: BrokerId = BrokerId(1);
 const TWO: BrokerId = BrokerId(2);
 const FIRST: ShardId = ShardId(0);
 
-/// A request that the other side refuses.
+/// A request that the peer rejects.
 const REFUSED: &[u8] = b"refuse this";
 
 fn name(broker: BrokerId) -> PeerName {
@@ -74,14 +74,14 @@ where
     running.unwrap().join().unwrap()
 }
 
-/// A connection that a broker has accepted: on which shard, and of whom.
+/// The shard and peer name of an accepted connection.
 type Accepted = (ShardId, Option<PeerName>);
 
-/// The shards of a broker that writes down what it is told.
+/// The shards of a stub broker that records what it receives.
 struct Called {
     addr: SocketAddr,
     endpoints: Vec<ShardEndpoint>,
-    /// They hold the endpoints, and end when they are dropped.
+    /// The tasks that own the endpoints. They stop on drop.
     _accepting: Vec<Task<()>>,
     accepted: Rc<RefCell<Vec<Accepted>>>,
     messages: flume::Receiver<(BrokerId, Bytes)>,
@@ -135,7 +135,7 @@ impl Called {
         }
     }
 
-    /// The first connections that it has accepted, once there are so many.
+    /// Waits for and returns the first `count` accepted connections.
     async fn accepted(&self, count: usize) -> Vec<Accepted> {
         while self.accepted.borrow().len() < count {
             sleep(Duration::from_millis(1)).await;
@@ -227,7 +227,7 @@ fn peers(authority: &Authority, voters: &[Voter]) -> Peers {
     Peers::new(identity(authority, ONE), voters, Duration::ZERO)
 }
 
-/// An image in which a broker listens there with so many shards.
+/// Builds an image in which a broker has this address and shard count.
 fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
     let mut image = Cluster::default();
     let found = Command::Found {
@@ -309,7 +309,7 @@ fn a_connection_lands_on_the_shard_that_was_asked_for() {
         let mut shards: Vec<u8> = accepted.iter().map(|(shard, _)| shard.0).collect();
         shards.sort_unstable();
         assert_eq!(shards, [0, 1, 2]);
-        // It has left the cluster: what there was is closed.
+        // The broker has left the cluster, so its connections are closed.
         peers.learn(&Cluster::default());
         assert_eq!(held.closed().await, ConnectionError::LocallyClosed);
     });
@@ -368,7 +368,7 @@ fn a_stream_that_was_refused_is_opened_again() {
     });
 }
 
-/// A broker on an executor of its own, which ends with it.
+/// A broker on its own executor, which stops with it.
 struct Life {
     addr: SocketAddr,
     messages: flume::Receiver<(BrokerId, Bytes)>,

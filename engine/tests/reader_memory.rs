@@ -14,7 +14,7 @@ use millrace_testkit::client::{Kafka, batch, records};
 
 const MIB: u64 = 1 << 20;
 
-/// Longer than anything takes that is not broken.
+/// The test timeout. Only a failure reaches it.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Records of a hundredth of a MiB.
@@ -73,17 +73,17 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It has ended already where a test has failed for that.
+        // The process may already have exited if the test failed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Has the kernel say that so much of 8 GiB is free.
+/// Writes kernel files that report `bytes` of 8 GiB as available.
 fn free(kernel: &Path, bytes: u64) {
     let text = format!("MemTotal: 8388608 kB\nMemAvailable: {} kB\n", bytes / 1024);
     fs::create_dir_all(kernel.join("proc")).unwrap();
-    // In one step: a file that is half written says something else.
+    // Replace the file atomically, because a partial file would report another value.
     fs::write(kernel.join("proc/next"), text).unwrap();
     fs::rename(kernel.join("proc/next"), kernel.join("proc/meminfo")).unwrap();
 }

@@ -36,7 +36,7 @@ export const session = {
   },
 }
 
-/** Renders action links for users who may make changes. Other users see what they lack. */
+/** Renders action links if the user may make changes, and otherwise a login link or "Read only". */
 export function actions(...links) {
   const { may_change: may, why_not: why, logins, user } = session.state
   if (may) return h('div.actions', links)

@@ -22,7 +22,7 @@ use millrace_groups::{
 };
 use millrace_model::{ErrorCode, Timestamp, TopicId};
 
-/// `MODEL_SEEDS` runs more.
+/// The default number of seeds. `MODEL_SEEDS` overrides it.
 const SEEDS: u64 = 150;
 const STEPS: usize = 250;
 const CLIENTS: usize = 6;
@@ -30,9 +30,9 @@ const NAMES: [&str; 3] = ["orders", "orders-eu", "users"];
 const SESSION_MS: i64 = 500;
 const REBALANCE_MS: i32 = 800;
 const ROUND_MS: i64 = 100;
-/// The dead are noticed after a session. A slow member holds a change back for a rebalance timeout, 8 rounds; it is
-/// fenced then, which is a change, and so is its return. So each of the clients can cause two changes after the
-/// last one of the history, of at most 9 rounds each.
+/// Dead members are detected after a session timeout. A slow member delays a change by a rebalance
+/// timeout (8 rounds) and is then fenced. Its fencing and its return are both changes, so each
+/// client can cause two more changes of at most 9 rounds each.
 const ROUNDS: usize = 120;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,23 +41,23 @@ enum Speaks {
     Classic,
 }
 
-/// A client, from its own point of view.
+/// A client's own view of its state.
 struct Reader {
     id: String,
     speaks: Speaks,
     instance: Option<String>,
     topics: Vec<String>,
     regex: Option<String>,
-    /// `None`: not in the group.
+    /// `None` if the client is not in the group.
     epoch: Option<i32>,
     reads: Partitions,
-    /// What it was told to read last.
+    /// The latest assignment.
     assigned: Partitions,
-    /// Whether it takes its time to revoke.
+    /// Whether the client revokes partitions slowly.
     is_slow: bool,
-    /// Whether it must say all, for it may have missed an answer.
+    /// Whether the client must send a full heartbeat, because it may have missed a response.
     must_say_all: bool,
-    /// Classic: the next step of a rebalance.
+    /// Whether a classic member must rejoin.
     must_join: bool,
 }
 
@@ -71,7 +71,7 @@ struct World {
     drawn: u8,
     clients: BTreeMap<usize, Reader>,
     born: usize,
-    /// The history is over: who is slow now never revokes, until it is fenced.
+    /// Whether the history has ended. Slow members then never revoke and are eventually fenced.
     is_over: bool,
 }
 
@@ -137,7 +137,7 @@ impl World {
         self.check_safety();
     }
 
-    /// Nothing changes any more, but everybody beats.
+    /// Runs heartbeats without further changes.
     fn settle(&mut self) {
         self.is_over = true;
         for round in 0.. {
@@ -167,7 +167,7 @@ impl World {
         alone && current && stable && read == self.wanted()
     }
 
-    /// How many partitions are subscribed to.
+    /// Returns the number of subscribed partitions.
     fn wanted(&self) -> usize {
         let wants = |name: &String| {
             self.clients.values().any(|client| {
@@ -252,7 +252,7 @@ impl World {
         }
     }
 
-    /// One request of a client; its answer may be lost.
+    /// Sends one request from a client. The response may be lost.
     fn beat(&mut self, at: usize, heard: bool) {
         let client = self.clients.get_mut(&at).unwrap();
         if !client.is_slow || (!self.is_over && self.rng.u8(0..20) == 0) {
@@ -396,8 +396,8 @@ impl World {
             Ok(assignment) => {
                 client.assigned = assignment;
                 client.take();
-                // A cooperative consumer joins again once it has revoked something; this one revokes
-                // with its next beat.
+                // A cooperative consumer rejoins after revoking. This one revokes on its next
+                // heartbeat.
                 if client.reads.is_subset(&client.assigned) {
                     client.reads = client.assigned.clone();
                 } else {
@@ -445,7 +445,7 @@ impl World {
         if let Some(old) = old {
             self.topics.by_id.remove(&old.id);
         }
-        // Classic members know topics by name: what is deleted they cannot even name.
+        // Classic members know topics by name, so they cannot refer to deleted ones.
         let classic = self
             .clients
             .values_mut()
@@ -486,7 +486,7 @@ impl World {
         );
     }
 
-    /// A new machine, from the log, stands where the old one stood.
+    /// Replays the log into a new state machine and checks that the state is the same.
     fn restart(&mut self) {
         let mut group = ConsumerGroup::new("g");
         for record in &self.log {
@@ -527,14 +527,14 @@ impl World {
 }
 
 impl Reader {
-    /// Goes on to what it was given; what it was not, it reads until it has revoked it.
+    /// Adopts the new assignment, and keeps reading other partitions until they are revoked.
     fn take(&mut self) {
         if !self.is_slow {
             self.reads = self.reads.intersection(&self.assigned);
         }
     }
 
-    /// Gives all up, and joins again.
+    /// Releases all partitions and rejoins.
     fn lose(&mut self, failure: &Failure, at: usize) {
         match failure.code {
             ErrorCode::RebalanceInProgress => self.must_join = true,

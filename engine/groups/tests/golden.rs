@@ -259,7 +259,7 @@ fn values_of_other_versions_are_read() {
     let mark = read("0000 fffffffffffffffe 0000 00000000000003e8").unwrap();
     assert_eq!(mark.committed.offset, SaidOffset(-2));
     assert_eq!(mark.committed.offset.offset(), None);
-    // Compact, with a tagged field that is not known.
+    // The compact encoding with an unknown tagged field.
     let newest = "0004 000000000000002a 00000005 05 6e6f7465 00000000000003e8 01 07 02 ffff";
     assert_eq!(
         read(newest).unwrap().committed.leader_epoch,

@@ -23,7 +23,7 @@ use millrace_runtime::{
 const MILLI: Duration = Duration::from_millis(1);
 const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 
-/// Runs a shard on a thread of its own, once on each runtime.
+/// Runs a shard on its own thread, once for each runtime.
 fn run<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
     for kind in KINDS {
         let name = format!("on {kind}");
@@ -37,7 +37,7 @@ fn run<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + '
     }
 }
 
-/// As [`run`], and in simulations: for what needs no socket, no file and no other thread.
+/// Like [`run`], but also in simulations. The body must not use sockets, files or other threads.
 fn run_everywhere<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
     #[cfg(feature = "simulated")]
     simulate(&body);
@@ -101,7 +101,8 @@ fn one_may_wait_to_read_while_another_waits_to_write() {
     });
 }
 
-/// A connection moves to another shard as a duplicate of its socket. The number that it had here is another socket's then.
+/// A connection moves to another shard as a duplicate of its socket, so its old descriptor number
+/// can be reused by another socket.
 #[test]
 fn a_number_that_is_given_out_again_is_another_socket() {
     run(|| async {
@@ -111,8 +112,9 @@ fn a_number_that_is_given_out_again_is_another_socket() {
         assert!(poll_once(readable(number)).await.is_none());
         let elsewhere = leaving.try_clone().unwrap();
         let new = UdpSocket::bind("127.0.0.1:0").unwrap();
-        // Closed and given out again in one step, for other tests open descriptors meanwhile.
-        // SAFETY: both are open, and `leaving` goes on owning its number.
+        // Close and reuse the descriptor atomically, because other tests open descriptors
+        // concurrently.
+        // SAFETY: both are open, and `leaving` continues to own its number.
         assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         sender.send_to(b"for who has left", to_leaving).unwrap();
@@ -281,7 +283,7 @@ fn who_wakes_itself_while_it_runs_runs_again() {
     });
 }
 
-/// Says that it was dropped, and on which thread.
+/// Records that it was dropped, and on which thread.
 struct Dropped(Arc<AtomicBool>, std::thread::ThreadId);
 
 impl Drop for Dropped {
@@ -348,7 +350,7 @@ fn files_are_written_synced_and_read_whoever_waits() {
     run(|| async {
         let _ = take_stats();
         let (file, _) = file();
-        // Begun by the call, and ended by nobody.
+        // The call starts the write, and its future is never awaited.
         drop(millrace_runtime::write(&file, vec![1; 4096], 0));
         let written = millrace_runtime::write(&file, vec![2; 4096], 4096).await;
         assert_eq!(written.unwrap(), 4096);
@@ -364,7 +366,7 @@ fn files_are_written_synced_and_read_whoever_waits() {
     });
 }
 
-/// An operation has its file: the number is nobody else's before it is done.
+/// A pending operation keeps its file open, so the descriptor cannot be reused before it completes.
 #[test]
 fn a_write_that_nobody_waits_for_goes_to_its_own_file() {
     run(|| async {
@@ -404,7 +406,7 @@ fn files_are_opened_as_asked_and_closed() {
         millrace_runtime::sync_all(&names.await.unwrap())
             .await
             .unwrap();
-        // Opened for nobody.
+        // The result of the open is abandoned.
         assert!(
             poll_once(millrace_runtime::open(&path, Access::default()))
                 .await
@@ -435,7 +437,7 @@ fn files_that_are_let_go_last_are_closed_with_the_shard() {
         };
         let running = millrace_runtime::start(&how, shard).unwrap();
         running.join().unwrap();
-        // The system may take a moment for it; a file that is never closed is one for ever.
+        // The kernel may close the file with a delay. A leaked file stays open.
         let looks = (0..10_000).take_while(|_| is_open(&path));
         let looks = looks.inspect(|_| std::thread::sleep(MILLI)).count();
         assert!(looks < 10_000, "it stays open on {kind}");
@@ -543,7 +545,7 @@ fn an_idle_shard_sleeps() {
     });
 }
 
-/// Timers that are due, given up and begun anew at any moment, and files that are opened: nothing of it may keep an answer.
+/// Expiring, cancelled and restarted timers and file opens must not delay a response.
 #[test]
 fn a_question_is_answered_whatever_else_is_awaited() {
     for kind in KINDS {

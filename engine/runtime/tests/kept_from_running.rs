@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use millrace_runtime::{Class, Kind, Start, across, spawn};
 
-/// Questions asked of each runtime. Where a preemption timer of 1 ms fires, one in a thousand is lost.
+/// Requests per runtime. With a 1 ms preemption timer, one in a thousand is lost.
 const QUESTIONS: u64 = 3000;
 
-/// Microseconds from a question to its answer, seldom more.
+/// The usual upper bound on the response time, in microseconds.
 const LONGEST_WAY: u64 = 150;
 
-/// For how long the thread is kept from running at a time: more than its tasks may go on
-/// before others get their turn.
+/// The length of each pause. It exceeds the time slice of the shard's tasks.
 static HOLD: libc::timespec = libc::timespec {
     tv_sec: 0,
     tv_nsec: 1_500_000,
@@ -31,9 +30,9 @@ fn handle_signal() {
     assert_ne!(before, libc::SIG_ERR);
 }
 
-/// Keeps a thread from running, from some point of its way from sleep to answer.
+/// Pauses a thread at some point between its wake-up and its response.
 fn disturb(thread: libc::pid_t, question: u64) {
-    // Every moment has its turn.
+    // Vary the delay to cover every point.
     let after = Duration::from_micros(question * 37 % LONGEST_WAY);
     let until = Instant::now() + after;
     while Instant::now() < until {
@@ -79,7 +78,8 @@ fn a_thread_that_is_kept_from_running_still_answers() {
     }
 }
 
-/// Whether an executor gets through its rounds whose preemption timer has this length while they run. Nothing else wakes it.
+/// Returns whether an executor completes its rounds with this preemption timer and no other
+/// wake-up.
 fn gets_through(timer: Duration) -> bool {
     const ROUNDS: usize = 500;
     const PAUSE: Duration = Duration::from_micros(100);
@@ -108,8 +108,9 @@ fn gets_through(timer: Duration) -> bool {
     is_through
 }
 
-/// A preemption timer that fires often stands for the seldom completion of one that was cancelled: without a backstop one round in a
-/// hundred is the last. On a slow machine the shorter ones fire before anything can run, each time.
+/// A frequent preemption timer simulates the rare completion of a cancelled one. Without a
+/// backstop, one round in a hundred hangs. On a slow machine, the shorter timers always fire before
+/// any task runs.
 #[test]
 fn an_executor_that_falls_asleep_on_work_wakes_by_itself() {
     let timers = [25, 50, 100].map(Duration::from_micros);

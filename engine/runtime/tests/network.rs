@@ -29,7 +29,7 @@ fn call(transport: Transport) -> Call {
     }
 }
 
-/// Sends back whatever comes, on each stream of each connection.
+/// Echoes the data of every stream of every connection.
 async fn echo(transport: Transport) {
     let listener = listen(PORT, transport, Some("server".into()));
     loop {

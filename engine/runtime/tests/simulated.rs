@@ -19,10 +19,10 @@ const FIRST: ProcessId = ProcessId(1);
 const SECOND_PROCESS: ProcessId = ProcessId(2);
 const SHARD: ShardId = ShardId(0);
 
-/// Who did something, in order.
+/// The order in which tasks acted.
 type Log = Rc<RefCell<Vec<u32>>>;
 
-/// A bit of everything that a seed decides.
+/// Exercises everything that the seed determines.
 async fn work(name: u32, log: Log, to: flume::Sender<u32>, from: flume::Receiver<u32>) {
     for round in 0..20 {
         let pause = Duration::from_micros(random() % 3_000);
@@ -42,7 +42,7 @@ async fn work(name: u32, log: Log, to: flume::Sender<u32>, from: flume::Receiver
     }
 }
 
-/// The trace and the order of what three processes of two shards do to each other.
+/// Returns the trace and event order of three communicating processes with two shards each.
 fn history(seed: u64) -> (u64, Vec<u32>) {
     let (world, log) = (World::new(seed), Log::default());
     let (to, from) = flume::unbounded();
@@ -183,7 +183,7 @@ fn each_process_has_clocks_of_its_own() {
     assert!(first == SECOND && second > 1_000_000 * SECOND);
 }
 
-/// Says where it is dropped.
+/// Records where it is dropped.
 struct Tells(Rc<Cell<Option<Place>>>);
 
 impl Drop for Tells {

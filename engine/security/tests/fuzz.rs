@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use millrace_security::fuzz;
 
-/// Changes valid inputs at random: bytes, lengths, and parts that are there twice.
+/// Runs a fuzz target on valid inputs with mutated bytes, changed lengths and duplicated parts.
 fn run(body: fn(&[u8]), seeds: &[&[u8]], rounds: usize) {
     let mut random = Rng::with_seed(3);
     for seed in seeds {

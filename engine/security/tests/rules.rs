@@ -53,7 +53,7 @@ fn acl(permission: Permission, operation: Operation, pattern: PatternType, name:
     }
 }
 
-/// A name of few letters, so that names often begin alike.
+/// Returns a name from a small alphabet, so that names often share a prefix.
 fn name(random: &mut Rng) -> String {
     let len = random.usize(1..5);
     (0..len)
@@ -87,7 +87,7 @@ fn any_acl(random: &mut Rng) -> Acl {
     }
 }
 
-/// Whether a rule's host has an address, by hand for each of [`HOSTS`].
+/// Returns whether an ACL's host matches an address, hard-coded for each of [`HOSTS`].
 fn has(host: &str, address: &str) -> bool {
     match host {
         "*" => true,
@@ -107,7 +107,7 @@ fn implies(operation: Operation, asked: Operation) -> bool {
     }
 }
 
-/// The rules of the requirements, one after another: `None` where nobody has a rule for the resource.
+/// Evaluates the ACLs by a linear scan. Returns `None` if the resource has no ACL.
 fn plain_loop(
     acls: &[Acl],
     (user, address): (&str, &str),
@@ -196,7 +196,7 @@ fn the_index_decides_as_a_plain_loop_does() {
             let explained = rules.explain(who, operation, resource);
             assert_eq!(explained.is_allowed, expected);
             assert_eq!(explained.remedies.is_empty(), expected);
-            // What is said to help does. To try it takes a cluster, so it is tried now and then.
+            // The suggested ACL must grant access. This check needs a cluster, so it is sampled.
             if random.u8(..16) == 0 {
                 let mended = mended(with(&acls), explained.remedies);
                 assert!(
@@ -209,7 +209,7 @@ fn the_index_decides_as_a_plain_loop_does() {
     assert!(allowed > 3_000 && denied > 3_000, "{allowed} {denied}");
 }
 
-/// Kafka compares hosts, names and letters as they are.
+/// Kafka compares hosts and names literally and case-sensitively.
 #[test]
 fn case_matters() {
     let rules = with(&[acl(
@@ -295,7 +295,7 @@ fn operations_are_told_as_kafka_tells_them() {
             "{resource:?}"
         );
     }
-    // To read implies to describe.
+    // Read implies Describe.
     let reads = Acl {
         principal: principal.to_string(),
         ..acl(
@@ -310,7 +310,8 @@ fn operations_are_told_as_kafka_tells_them() {
     assert_eq!(bits, 1 << 3 | 1 << 8);
 }
 
-/// What `kafka-acls.sh --producer` makes is enough for an idempotent producer, the default of Java's (KIP-679).
+/// The ACLs from `kafka-acls.sh --producer` suffice for an idempotent producer, which is the Java
+/// default (KIP-679).
 #[test]
 fn write_on_some_topic_is_enough_for_a_producer_id() {
     use Operation::Write;
@@ -405,7 +406,7 @@ fn a_connection_forgets_its_verdicts_when_the_rules_change() {
     assert!(!remembered.allows(&after, who, Operation::Write, id, name));
 }
 
-/// A host that a later version has written, and this one cannot read, closes and does not open.
+/// A host in a later release's format, which this release cannot parse, fails closed.
 #[test]
 fn what_cannot_be_read_opens_nothing() {
     let principal = Principal::user("alice");

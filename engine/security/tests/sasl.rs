@@ -31,11 +31,11 @@ const SCRAM: [Mechanism; 2] = [
     Mechanism::Scram(ScramMechanism::Sha512),
 ];
 
-/// A name and a password that every client has to write right.
+/// A name and a password that need correct escaping and encoding.
 const ALICE: &str = "a=b,ü";
 const PASSWORD: &str = "pä ss,=\"";
 
-/// What a broker has at hand.
+/// The broker state that authentication uses.
 struct Broker {
     settings: SaslSettings,
     users: Cluster,
@@ -106,7 +106,8 @@ impl Broker {
         }
     }
 
-    /// Says something, as SaslAuthenticate does. A password is checked at once; whether it had to be is told, too.
+    /// Sends a SaslAuthenticate message and runs any password check immediately. Also returns
+    /// whether a check was needed.
     fn say(&mut self, session: &mut Session, message: &[u8]) -> (AuthenticateAnswer, bool) {
         let now = self.now();
         let api = ApiKey::SaslAuthenticate;
@@ -175,7 +176,8 @@ impl Broker {
     }
 }
 
-/// The client's side of SCRAM, written from the RFC and not from the broker's side: its last message, and what the broker has to answer.
+/// An independent SCRAM client written from the RFC. Returns its final message and the expected
+/// response.
 fn prove(mechanism: Mechanism, bare: &str, told: &[u8], password: &str) -> (Vec<u8>, Vec<u8>) {
     let (hashes, rounds_of, len) = match mechanism {
         Mechanism::Scram(ScramMechanism::Sha512) => (
@@ -240,7 +242,7 @@ fn one_password_opens_every_mechanism() {
     }
     let mut session = Session::new();
     let (answer, _) = broker.plain(&mut session, ALICE, PASSWORD);
-    // librdkafka and aiokafka check that there is nothing in it.
+    // librdkafka and aiokafka require empty `auth_bytes`.
     assert_eq!((answer.code, answer.auth_bytes.len()), (ErrorCode::None, 0));
     assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
 }
@@ -295,7 +297,7 @@ fn good_passwords_are_remembered_until_the_user_has_another() {
     assert_eq!(try_it(&mut broker, "new"), (false, true));
 }
 
-/// Who is sent away could begin a hundred logins before, and end them afterwards.
+/// Otherwise a user could start logins before a password change and complete them afterwards.
 #[test]
 fn a_password_that_was_changed_during_the_login_is_wrong() {
     for mechanism in SCRAM {
@@ -366,7 +368,7 @@ fn nobody_acts_as_another() {
             "{mechanism}"
         );
     }
-    // aiokafka says whom it means, and means itself.
+    // aiokafka sends its own name as the authorization id.
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
     let (answer, _) = broker.say(&mut session, b"alice\0alice\0p");
@@ -388,14 +390,14 @@ fn strangers_reach_three_apis_only() {
     }
     let mut session = Session::new();
     let versions = ApiKey::ApiVersions.key();
-    // A newer client tries again with a version that is known.
+    // A newer client retries with a supported version.
     assert_eq!(session.admit(now, versions, 99), Admission::Serve);
     assert_eq!(session.admit(now, versions, 4), Admission::Serve);
     let again = session.admit(now, versions, 4);
     assert_eq!(again, Admission::Close(WhyClosed::NoLogin));
     let unknown = Session::new().admit(now, 999, 0);
     assert_eq!(unknown, Admission::Close(WhyClosed::NoLogin));
-    // After the handshake only SaslAuthenticate, and the connection is lost otherwise.
+    // After the handshake, any request other than SaslAuthenticate closes the connection.
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
     let metadata = session.admit(now, ApiKey::Metadata.key(), 12);
@@ -468,7 +470,7 @@ fn a_login_ends_and_is_renewed_by_the_same_user_in_the_same_way() {
         session.admit(broker.now(), ApiKey::ApiVersions.key(), 4),
         expired
     );
-    // It is not too late to log in again.
+    // Reauthentication is still allowed.
     assert_eq!(
         broker.plain(&mut session, ALICE, PASSWORD).0.code,
         ErrorCode::None

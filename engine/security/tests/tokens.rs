@@ -13,7 +13,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-/// A moment within the life of the tokens below.
+/// A time at which the tokens below are valid.
 const NOW_MS: i64 = 1_500_000_000_000;
 
 /// A key of 2,048 bits and two tokens, made by OpenSSL.
@@ -89,7 +89,7 @@ fn each_algorithm_is_checked_with_its_key() {
         }
         assert!(verify(&forged).is_err());
     }
-    // The signature of the one algorithm is none of the other.
+    // A signature of one algorithm is invalid for the other.
     let mixed = format!(
         "{}.{}",
         RS256.rsplit_once('.').unwrap().0,
@@ -105,7 +105,7 @@ fn each_algorithm_is_checked_with_its_key() {
     let keys = json!({"keys": [
         {"kty": "EC", "crv": "P-256", "x": text(&point[1..33]), "y": text(&point[33..])},
     ]});
-    // A token may leave out the key where there is one only.
+    // A token may omit the key id if there is only one key.
     let message = unsigned(&json!({"alg": "ES256"}), &claims());
     let signature = pair.sign(&random, message.as_bytes()).unwrap();
     let token = format!("{message}.{}", text(signature.as_ref()));
@@ -122,7 +122,7 @@ fn unsigned_tokens_and_those_with_a_shared_secret_are_none() {
             let header = json!({"alg": algorithm, "kid": kid});
             let message = unsigned(&header, &claims());
             assert_eq!(verify(&format!("{message}.")), Err(TokenError::Algorithm));
-            // HMAC with what everybody knows.
+            // HMAC with public data as the secret.
             for secret in [
                 RSA_MODULUS.as_bytes(),
                 ed25519().public_key().as_ref(),
@@ -135,7 +135,7 @@ fn unsigned_tokens_and_those_with_a_shared_secret_are_none() {
             }
         }
     }
-    // The algorithm is the key's, not the token's choice.
+    // The key determines the algorithm, not the token.
     let header = json!({"alg": "EdDSA", "kid": "rsa"});
     let unknown = Err(TokenError::UnknownKey("rsa".to_owned()));
     assert_eq!(verify(&signed(&header, &claims())), unknown);
@@ -172,7 +172,7 @@ fn every_claim_counts() {
         assert_eq!(with("aud", audience), Err(TokenError::Audience));
     }
     assert_eq!(with("aud", json!(["a", "kafka"])), Ok(60_000));
-    // Clocks may differ by 30 s, which is what such a token has left.
+    // The allowed clock skew is 30 s, which is the remaining lifetime of such a token.
     let now = NOW_MS / 1_000;
     assert_eq!(with("exp", json!(now)), Ok(30_000));
     assert_eq!(with("exp", json!(now - 9)), Ok(21_000));

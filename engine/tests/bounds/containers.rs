@@ -81,7 +81,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It has ended already where a test has failed for that.
+        // The process may already have exited if the test failed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

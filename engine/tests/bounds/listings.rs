@@ -17,10 +17,10 @@ use millrace_kafka::{
 use crate::client::Kafka;
 use crate::rig::Rig;
 
-/// Of each kind, and enough that responses are encoded beside the shard.
+/// The number of items of each kind. It is large enough that responses are encoded off the shard.
 const ITEMS: usize = 5000;
 
-/// Items between two pauses: a slice, and the topic or coordinator that ends it.
+/// The maximum items between two pauses: a slice, plus the topic or coordinator that ends it.
 const MOST_ITEMS: usize = 1600;
 
 fn names(prefix: &str) -> Vec<String> {

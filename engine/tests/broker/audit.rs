@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::logins::{connect_as, options_of, stored};
 use crate::rig::Rig;
 
-/// The page that describes the file.
+/// The documentation of the audit file.
 const PAGE: &str = include_str!("../../../docs/security.md");
 
 fn has(lines: &[Value], wanted: &Value) -> bool {

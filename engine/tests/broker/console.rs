@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use crate::logins::{connect_as, password_of, stored};
 use crate::rig::{Rig, producer};
 
-/// Headers that a change of the API has.
+/// The headers that a mutating API request needs.
 const CHANGE: &str = "content-type: application/json\r\nx-millrace: 1\r\n";
 
-/// An answer: its status, its headers, and its body.
+/// An HTTP response.
 struct Answer {
     status: u16,
     head: String,
@@ -35,7 +35,7 @@ impl Answer {
     }
 }
 
-/// Asks at the broker's address, where `Host` is one of the headers if it is to be another.
+/// Sends a request to the broker. A `Host` in `headers` overrides the default.
 fn ask(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     stream
@@ -75,7 +75,7 @@ fn change(rig: &Rig, line: &str, body: &Value) -> Answer {
     ask(rig, &line, CHANGE, &body.to_string())
 }
 
-/// What every run has otherwise is exchanged for its type.
+/// Replaces values that differ between runs with their type.
 fn steady(mut value: Value) -> Value {
     const OTHER: [&str; 20] = [
         "at_ms",
@@ -132,7 +132,7 @@ async fn filled() -> Rig {
     for number in 0..10 {
         let value = format!("{{\"id\":{number},\"total\":9007199254740993}}");
         let record = ProducerRecord::new(value).with_key(format!("user-{number}"));
-        // Their order over partitions is that of their times.
+        // Records of different partitions are ordered by timestamp.
         let record = record.with_timestamp(Timestamp(begun + number));
         sender.send(record).await.unwrap().await.unwrap();
     }
@@ -279,7 +279,7 @@ async fn records_are_read_in_both_directions() {
     });
     assert_eq!(*first, expected);
     assert!(first["offset"].is_string());
-    // On to the beginning, each record once.
+    // Page back to the start. Each record must appear once.
     let mut seen = keys(&newest);
     let mut next = newest["next"].clone();
     while let Some(cursor) = next.as_str() {
@@ -474,7 +474,7 @@ async fn a_group_is_told_and_sent_elsewhere() {
         (&json!("billing"), &json!(10), &json!(0))
     );
     assert_eq!(get(&rig, "topics/orders")["groups"], json!(["billing"]));
-    // The plan was for where the group was.
+    // The plan was based on the group's previous offsets.
     assert_eq!(change(&rig, "POST group/reset?id=billing", &to).status, 409);
     assert_eq!(
         change(&rig, "DELETE group?id=billing", &json!({})).status,
@@ -521,7 +521,8 @@ async fn who_follows_is_told_of_what_comes() {
     stream
         .set_read_timeout(Some(Duration::from_millis(200)))
         .unwrap();
-    // It begins when its first look is over, which nothing tells: so there are more until one is seen.
+    // The tail starts after an initial scan that is not signalled, so produce until a record
+    // appears.
     while !text.contains("event: hit") {
         for key in ["old", "new"] {
             let record = ProducerRecord::new("v").with_key(key);
@@ -642,7 +643,7 @@ async fn where_clients_log_in_so_does_the_console() {
         ask(&rig, "POST /api/v1/topics", &with_cookie, &topic).status,
         200
     );
-    // Somebody without rights sees nothing and changes nothing.
+    // A user without permissions can neither see nor change anything.
     let admin = connect_as(&rig, "admin").await;
     admin
         .create_user("alice", stored("alice"), false)

@@ -22,7 +22,7 @@ async fn a_damaged_batch_costs_that_batch() {
     client.create_topic("t", Some(1), &[]).await.unwrap();
     let first = producer(&client, "t").await;
     for number in 0..RECORDS {
-        // Each in a write of its own, which vouches for those before it.
+        // Use separate writes, because each one proves that the earlier ones were complete.
         produce(&first, [number.to_string()]).await;
     }
     first.close().await;

@@ -17,7 +17,7 @@ async fn a_topic_deleted_under_load_is_gone_and_its_name_is_free() {
         let old = log_of(&client, "t", 0).await;
         let producer = producer(&client, "t").await;
         let load = tokio::spawn(async move {
-            // Until the topic's end is told.
+            // Produce until the deletion is reported.
             while let Ok(delivery) = producer.send(ProducerRecord::new("x".repeat(1_000))).await {
                 drop(delivery);
                 tokio::task::yield_now().await;

@@ -114,7 +114,8 @@ async fn the_end_of_a_topic_reaches_forwarded_streams() {
     );
 }
 
-/// Two shards that forward to each other each hold what they have received until the other has stored it.
+/// Two shards that forward to each other each hold their received data until the other has stored
+/// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_that_forward_to_each_other_do_not_wait_for_each_others_memory() {
     const FRAMES: u64 = 40;

@@ -12,7 +12,7 @@ pub(crate) fn get(rig: &Rig, path: &str) -> String {
     get_as(rig, path, "*/*")
 }
 
-/// The answer to a client that takes these media types.
+/// Returns the response to a request with this `Accept` header.
 fn get_as(rig: &Rig, path: &str, accept: &str) -> String {
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     write!(
@@ -129,7 +129,7 @@ async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
     client.create_topic("orders", Some(1), &[]).await.unwrap();
     let sender = producer(&client, "orders").await;
     for number in 0..20 {
-        // Each in a write of its own, which vouches for those before it.
+        // Use separate writes, because each one proves that the earlier ones were complete.
         produce(&sender, [number.to_string()]).await;
     }
     sender.close().await;
@@ -144,7 +144,7 @@ async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
     std::fs::write(&segment, bytes).unwrap();
     rig.start_again();
     let client = rig.client().await;
-    // The log is opened for whoever comes first.
+    // The log is opened on first use.
     let options = ConsumerOptions::new("orders").from(OffsetSpec::Earliest);
     let mut consumer = client.consumer(options).await.unwrap();
     while let Ok(Some(_)) = consumer.next_before_end().await {}

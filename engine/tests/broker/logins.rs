@@ -38,7 +38,7 @@ pub(crate) async fn connect_as(rig: &Rig, user: &str) -> Client {
     Client::connect(options_of(rig, user)).await.unwrap()
 }
 
-/// Allows alice this operation with a topic.
+/// Returns an ACL that allows alice this operation on a topic.
 fn rule(operation: i8, topic: &str) -> AccessRule {
     AccessRule {
         resource: 2,
@@ -75,7 +75,7 @@ async fn who_logs_in_has_the_rights_of_that_user_and_no_others() {
     let local = rig.client().await;
     local.create_topic("t", Some(2), &[]).await.unwrap();
     produce(&producer(&local, "t").await, ["x".to_owned()]).await;
-    // Nobody has to log in yet, so credentials are no hindrance.
+    // Authentication is not required yet, and credentials do no harm.
     assert_eq!(
         consume_all(&connect_as(&rig, "admin").await, "t")
             .await
@@ -95,7 +95,7 @@ async fn who_logs_in_has_the_rights_of_that_user_and_no_others() {
     assert_eq!(code(again), ErrorCode::DuplicateResource);
     let alice = connect_as(&rig, "alice").await;
     let options = || ConsumerOptions::new("t").from(OffsetSpec::Earliest);
-    // Without a right to describe it she is not told that the topic is there.
+    // Without Describe, the topic's existence is hidden from her.
     assert_eq!(
         code(alice.consumer(options()).await),
         ErrorCode::UnknownTopicOrPartition
@@ -125,7 +125,7 @@ async fn who_logs_in_has_the_rights_of_that_user_and_no_others() {
 async fn streams_end_when_their_right_does_and_connections_with_their_user() {
     let rig = Rig::start();
     let local = rig.client().await;
-    // One partition for each shard, so that one at least is reached over the other.
+    // One partition per shard, so that at least one request is forwarded.
     local.create_topic("t", Some(2), &[]).await.unwrap();
     local
         .create_user("admin", stored("admin"), false)
@@ -145,7 +145,7 @@ async fn streams_end_when_their_right_does_and_connections_with_their_user() {
     for _ in 0..8 {
         consumer.next().await.unwrap();
     }
-    // A change that leaves her the rights disturbs nothing.
+    // A change that keeps her permissions has no effect on her.
     allow(
         &admin,
         vec![rule(READ, "t"), rule(WRITE, "t"), rule(READ, "u")],
@@ -178,7 +178,7 @@ async fn streams_end_when_their_right_does_and_connections_with_their_user() {
     );
 }
 
-/// The answer to a request for a page, by a user if one is named.
+/// Requests a page, optionally as a user.
 fn get(rig: &Rig, path: &str, user: Option<(&str, &str)>) -> String {
     let authorization = user.map(|(user, password)| {
         let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
@@ -206,7 +206,7 @@ async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
     let stranger = rig.client().await;
     let refused = code(stranger.create_topic("t", Some(1), &[]).await);
     assert_eq!(refused, ErrorCode::TopicAuthorizationFailed);
-    // The user is made once the broker has joined its cluster, which is after it answers.
+    // The user is created after the broker joins its cluster, which is after it starts responding.
     let admin = loop {
         match Client::connect(options_of(&rig, "admin")).await {
             Ok(admin) => break admin,
@@ -236,7 +236,7 @@ async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
     let alice = get(&rig, "/metrics", Some(("alice", &password_of("alice"))));
     assert!(alice.starts_with("HTTP/1.1 403"), "{alice}");
 
-    // A password that is lost is given anew while the broker does not run.
+    // Reset a lost password while the broker is stopped.
     rig.shut_down();
     let reset = rig.data_dir().join(RESET_FILE);
     std::fs::write(&reset, format!("carol:{}", password_of("carol"))).unwrap();

@@ -10,7 +10,7 @@ use millrace_latency::{ConnectionEntry, ConnectionsDocument, Document, SlowDocum
 use crate::http::get;
 use crate::rig::{Rig, consume_all, produce, producer};
 
-/// The body of an answer that must be a good one.
+/// Returns the body of a response that must succeed.
 fn body(rig: &Rig, path: &str) -> String {
     let answer = get(rig, path);
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
@@ -214,7 +214,7 @@ async fn what_cannot_be_told_is_explained() {
     assert_eq!(client.observe(well).await.unwrap(), "");
 }
 
-/// Says hello as a client of Kafka's that calls itself so.
+/// Connects as a Kafka client with this client id.
 fn hello(rig: &Rig, client_id: &str) -> TcpStream {
     let mut stream = TcpStream::connect(rig.broker().kafka().unwrap()).unwrap();
     let hello = ApiVersionsRequest {

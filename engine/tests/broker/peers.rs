@@ -24,7 +24,7 @@ fn name(broker: BrokerId, cluster: ClusterId) -> PeerName {
     PeerName { broker, cluster }
 }
 
-/// Makes a configuration that of broker 1, the only voter of its cluster.
+/// Configures broker 1 as the only voter of its cluster.
 fn make_member(config: &mut Config, files: &Files) {
     config.node_id = ONE.0;
     config.cluster_id = Some(CLUSTER);
@@ -83,7 +83,7 @@ async fn request(raw: &Raw, request: &Request) -> ErrorCode {
     }
 }
 
-/// Whoever has not proved to be a broker of the cluster gets nothing that is for brokers.
+/// Asserts that a caller that is not an authenticated peer cannot use inter-broker streams.
 async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
     const REFUSED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let open = quorum_open(broker, cluster);
@@ -136,7 +136,7 @@ async fn a_peer_that_talks_nonsense_harms_nobody() {
     let authority = Authority::new("ours");
     let rig = member(&authority);
     let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
-    // Messages that are none, and then one that is announced too long.
+    // Send invalid messages, and then one whose declared length is too large.
     let open = encode(StreamKind::Quorum, &quorum_open(TWO, CLUSTER)).unwrap();
     let mut bytes = BytesMut::from(&open[..]);
     for nonsense in [&b""[..], b"x", &[0xff; 300]] {

@@ -18,7 +18,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
-/// A connection to a shard of choice.
+/// A connection to a chosen shard.
 pub(crate) struct Raw {
     pub(crate) connection: Connection,
     _endpoint: Endpoint,
@@ -35,7 +35,7 @@ impl Raw {
         }
     }
 
-    /// As another broker of a cluster, to the one of this name.
+    /// Connects to the named broker as a cluster peer.
     pub(crate) async fn connect_as_peer(
         addr: SocketAddr,
         peer: &PeerIdentity,
@@ -103,7 +103,7 @@ impl Stream {
         Ok((preface.kind, M::from_archive(&message).unwrap()))
     }
 
-    /// The error that a refused stream is answered with.
+    /// Returns the error of a rejected stream.
     pub(crate) async fn refusal(&mut self) -> ErrorCode {
         match self.message::<Response>().await {
             Ok((StreamKind::Control, Response::Error(error))) => ErrorCode::from_i16(error.code),
@@ -129,8 +129,7 @@ impl Stream {
     }
 }
 
-/// A frame with these values, as a producer sends it. Its records are new, so that retention
-/// leaves them alone.
+/// Builds a producer frame with these values. Its timestamps are recent so that retention keeps it.
 pub(crate) fn frame(log: LogId, values: &[&str], stamp: Option<ProducerStamp>) -> Bytes {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -169,7 +168,7 @@ fn config(shard: u8, shards: u8) -> ClientConfig {
     config
 }
 
-/// Certificates are not what these tests are about.
+/// These tests do not verify certificates.
 #[derive(Debug)]
 struct AnyCertificate;
 

@@ -21,7 +21,7 @@ async fn rig_with_topic(configs: &[(&str, &str)]) -> (Rig, Raw, LogId) {
     (rig, raw, log)
 }
 
-/// The broker still serves everyone else.
+/// Asserts that the broker still serves other clients.
 async fn assert_serves(rig: &Rig, raw: &Raw, log: LogId) {
     let (mut stream, _) = raw.produce(log, Acks::All).await;
     stream
@@ -93,7 +93,7 @@ async fn openings_that_do_not_hold_are_refused() {
         bytes
     };
     let mut flipped = good.clone();
-    // The last byte of the archive holds the acks, which have no such value.
+    // The last byte of the archive holds the acks. Set it to an invalid value.
     let tail = flipped.len() - 8..;
     flipped[tail].fill(0xFF);
     let refused = [

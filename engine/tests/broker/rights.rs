@@ -23,7 +23,7 @@ use crate::rig::Rig;
 
 const WHO: &str = "User:ANONYMOUS";
 
-/// What refusals of rights are told by.
+/// The error codes of authorization failures.
 const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
@@ -38,11 +38,11 @@ enum Ask {
     Consume(StreamKind, ConsumeOpen),
 }
 
-/// Something to ask for, and which of the needs of its kind are its own.
+/// A request and the required permissions that apply to it.
 struct Sample {
     ask: Ask,
     when: &'static [When],
-    /// Stands in the answer only if the client may know of it.
+    /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
     topic: &'static str,
 }
@@ -162,7 +162,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         .map(|kind| Sample::new(Ask::Consume(kind, consume)))
         .into(),
         NativeApi::Metadata => {
-            // Those who may not know of a topic are not told that there is one, by name or not.
+            // The existence of a topic is hidden from unauthorized clients, even if they name it.
             let ask = |topics| request(Request::Metadata { topics }).shows("name: \"t\"");
             vec![
                 ask(None).when(&[When::FindsTopics]),
@@ -295,7 +295,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             asks.map(|ask| request(Request::Cluster(ask))).into()
         }
         NativeApi::AlterCluster => {
-            // There is one broker only, so most of it is refused for another reason.
+            // With a single broker, most of these requests fail for another reason.
             let (this, other) = (BrokerId(0), BrokerId(7));
             let asks = [
                 ClusterAsk::Cordon {
@@ -344,7 +344,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 }),
             ]
         }
-        // The rest of it is tested beside the logins.
+        // The other login requests are covered by the login tests.
         NativeApi::Login => vec![request(Request::Introduce { client_id: t() })],
         NativeApi::BetweenBrokers => vec![
             request(Request::Peer(Vec::new())),
@@ -368,12 +368,12 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
 struct Cast {
     admin: Client,
     somebody: Raw,
-    /// What is otherwise than the table says.
+    /// Deviations from the permission table.
     faults: Vec<String>,
 }
 
 impl Cast {
-    /// Makes these the only rules that somebody has.
+    /// Replaces the user's ACLs with these.
     async fn allow(&self, rules: Vec<AccessRule>) {
         let all = RuleFilter {
             principal: Some(WHO.to_owned()),
@@ -383,7 +383,7 @@ impl Cast {
         exchanged.await.unwrap();
     }
 
-    /// Brings back what was taken away.
+    /// Recreates the resources that earlier requests deleted.
     async fn prepare(&self) -> LogId {
         let _ = self.admin.create_topic("t", Some(1), &[]).await;
         let commit = Request::Group(Box::new(GroupRequest::Commit(commit())));
@@ -455,7 +455,7 @@ impl Cast {
                 }
                 RefusedBy::LeftOut => refusals(&text).is_empty() && !text.contains(sample.shown),
             };
-            // A right that another one implies is not missed.
+            // A permission that another one implies cannot be missing.
             let is_implied = implies(&needs, at);
             if !is_told && !is_implied {
                 self.faults
@@ -498,7 +498,8 @@ impl Cast {
     }
 }
 
-/// Whether the need at this place is met by the first rights of the others: to read a topic implies to describe it.
+/// Returns whether the other permissions imply the one at `at`. For example, Read on a topic
+/// implies Describe.
 fn implies(needs: &[&Need], at: usize) -> bool {
     use millrace_replication::cluster::Operation as O;
     let wanted = needs[at].any_of[0];
@@ -511,9 +512,9 @@ fn implies(needs: &[&Need], at: usize) -> bool {
     })
 }
 
-/// The refusals that an answer tells, as its own or beside its items.
+/// Returns the authorization errors in a response, at the top level or per item.
 fn refusals(text: &str) -> Vec<ErrorCode> {
-    // Whole words: the digits inside of an id are no code.
+    // Match whole words, because digits inside an id are not an error code.
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     let is_group = text.starts_with("Group(") || text.starts_with("Error(");
     let told: Vec<&str> = words.filter(|_| is_group).collect();
@@ -521,7 +522,7 @@ fn refusals(text: &str) -> Vec<ErrorCode> {
     REFUSALS.into_iter().filter(has).collect()
 }
 
-/// The needs of a request that no sample has.
+/// Returns the required permissions of a request that no sample covers.
 fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
     let Requirement::Needs(needs) = needs_of_native(api) else {
         return Vec::new();
@@ -534,7 +535,7 @@ fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
     kinds.filter(|when| !has_sample(when)).collect()
 }
 
-/// A broker where everybody has to log in, an administrator, and somebody who has not logged in.
+/// Starts a broker that requires authentication, with an administrator and an anonymous client.
 async fn start() -> (Rig, Cast) {
     let mut rig = Rig::start();
     let local = rig.client().await;
@@ -585,7 +586,7 @@ async fn a_right_that_is_gone_helps_no_request_that_was_begun_before() {
     let bytes = millrace_wire::encode(StreamKind::Control, request).unwrap();
     let (begun, rest) = bytes.split_at(bytes.len() / 2);
     let mut stream = cast.somebody.open_with(begun).await;
-    // What comes later on the connection is answered, so the broker has seen what came before.
+    // A response to a later request shows that the broker has seen the earlier ones.
     cast.somebody.request(&Request::InitProducerId).await;
     cast.allow(Vec::new()).await;
     stream.send.write_all(rest).await.unwrap();

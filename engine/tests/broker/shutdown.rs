@@ -49,7 +49,7 @@ async fn a_shutdown_under_load_keeps_every_acknowledged_record() {
             });
         }
     });
-    // Some have been acknowledged, many are on their way.
+    // Some records are acknowledged, and many are in flight.
     let mut ledger = vec![acknowledged.recv().unwrap()];
     tokio::task::block_in_place(|| rig.shut_down());
     load.abort();
@@ -80,7 +80,7 @@ async fn a_shutdown_ends_consumers_that_wait() {
     waiting.abort();
 }
 
-/// The first segment below `directory`.
+/// Returns the first segment under `directory`.
 fn segment(directory: &Path) -> PathBuf {
     let mut entries: Vec<_> = std::fs::read_dir(directory)
         .unwrap()

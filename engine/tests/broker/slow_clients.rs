@@ -7,7 +7,7 @@ use millrace_wire::ConsumeOpen;
 use crate::raw::{Raw, frame};
 use crate::rig::{Rig, drain, log_of, produce, producer, texts};
 
-/// 64 MB, far beyond every window between the two, in records that do not repeat.
+/// 64 MB of distinct records, far more than any flow control window.
 const RECORDS: usize = 64;
 const RECORD_LEN: usize = 1_000_000;
 
@@ -45,7 +45,7 @@ async fn frames_that_never_end_do_not_stop_others() {
     let log = log_of(&client, "t", 0).await;
     let raw = Raw::connect(rig.addr(), log.shard(rig.broker().shards()).0, 2).await;
     let half = frame(log, &[&"x".repeat(100_000)], None);
-    // Together they promise three times the memory that there is.
+    // Together they announce three times the available memory.
     let mut held = Vec::new();
     for _ in 0..240 {
         let (mut stream, _) = raw.produce(log, Acks::All).await;

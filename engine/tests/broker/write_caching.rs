@@ -9,7 +9,7 @@ use millrace_wire::{ACK_LEN, Ack};
 use crate::raw::{Raw, Stream, frame};
 use crate::rig::{Rig, log_of};
 
-/// What a shard may hold, and what is sent without waiting: many times as much.
+/// The shard's memory budget. The test sends many times as much without waiting.
 const MEMORY: u64 = 2 << 20;
 const FRAMES: u64 = 512;
 const FRAME_LEN: usize = 64 << 10;
@@ -23,7 +23,7 @@ async fn rig_with_topic() -> (Rig, LogId) {
     (rig, log)
 }
 
-/// Sends as fast as the broker reads, and looks at every acknowledgement.
+/// Sends as fast as the broker reads, and checks every acknowledgement.
 async fn none_is_refused(rig: &Rig, log: LogId, shard: u8) {
     let raw = Raw::connect(rig.addr(), shard, rig.broker().shards().get()).await;
     let (stream, _) = raw.produce(log, Acks::All).await;

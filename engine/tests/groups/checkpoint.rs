@@ -7,7 +7,7 @@ use crate::rig::Rig;
 
 const PARTITIONS: i32 = 20;
 
-/// Commits to all partitions with long words, 80 KB at a time.
+/// Commits to all partitions with long metadata, 80 KB per request.
 pub(crate) fn commit_much(kafka: &mut Kafka, rounds: std::ops::Range<i64>) {
     let words = "x".repeat(4_000);
     for round in rounds {
@@ -33,7 +33,7 @@ fn check(kafka: &mut Kafka, round: i64) {
 fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
     let mut rig = Rig::start_with(&[
         ("num.partitions", "20"),
-        // Both groups are of one coordinator.
+        // Both groups have the same coordinator.
         ("offsets.topic.num.partitions", "1"),
         ("offsets.topic.segment.bytes", "1MiB"),
     ]);

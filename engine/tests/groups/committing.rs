@@ -10,7 +10,7 @@ use millrace_model::ErrorCode;
 use crate::client::{Kafka, commit};
 use crate::rig::Rig;
 
-/// Groups of many coordinators, on both shards.
+/// Returns groups that are spread over many coordinators on both shards.
 fn groups() -> impl Iterator<Item = String> {
     (0..12).map(|number| format!("group-{number}"))
 }
@@ -106,7 +106,7 @@ fn what_is_no_offset_is_kept_as_it_was_said() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
     partitions(&mut kafka);
-    // KafkaJS resets a group so, to the end and to the start, and reads its marks again.
+    // KafkaJS resets a group to the end or start with these values, and reads them back.
     kafka.commit("g", "t", &[(0, -1), (1, -2)]);
     assert_eq!(kafka.committed("g", "t", &[0, 1]), [-1, -2]);
     rig.kill();
@@ -118,7 +118,7 @@ fn what_is_no_offset_is_kept_as_it_was_said() {
 fn a_topic_that_was_just_made_takes_commits() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
-    // Many in a row: a coordinator hears of topics with a pause between.
+    // Repeat quickly, because a coordinator learns of topic changes only at intervals.
     for number in 0..12 {
         let topic = format!("t-{number}");
         kafka.make_topic(&topic);

@@ -12,17 +12,17 @@ use crate::rig::Rig;
 const HOLD: (&str, &str) = ("group.heartbeat.hold.max.ms", "10m");
 const NO_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
-/// Enough for an answer that waits for nothing.
+/// Long enough for a response that is not held.
 const A_WHILE: Duration = Duration::from_millis(300);
 
-/// One whose client counts on a connection that nothing waits behind.
+/// A member whose client does not queue other requests behind its heartbeat.
 struct Member {
     kafka: Kafka,
     joined: JoinGroupResponse,
 }
 
 impl Member {
-    /// The first of the group, of a client of this name.
+    /// Joins the first member, with this client software name.
     fn first(rig: &Rig, software: &str) -> Self {
         let mut kafka = connect(rig, software);
         let request = with_id(&mut kafka);
@@ -34,7 +34,8 @@ impl Member {
         Self { kafka, joined }
     }
 
-    /// The next, while this one's heartbeat waits. It is told of the rebalance, and joins again.
+    /// Joins a second member while this one's heartbeat is held. This member learns of the
+    /// rebalance and rejoins.
     fn and_second(mut self, rig: &Rig) -> (Self, Self) {
         let mut second = connect(rig, "apache-kafka-java");
         let request = with_id(&mut second);
@@ -69,7 +70,7 @@ fn connect(rig: &Rig, software: &str) -> Kafka {
     kafka
 }
 
-/// A session that allows for the hold.
+/// Builds a join with a session timeout that allows for the hold.
 fn long_join(member: &str) -> JoinGroupRequest {
     JoinGroupRequest {
         session_timeout_ms: 30 * 60 * 1000,
@@ -77,7 +78,7 @@ fn long_join(member: &str) -> JoinGroupRequest {
     }
 }
 
-/// A join with the id that the broker gives.
+/// Builds a join with the member id that the broker assigns.
 fn with_id(kafka: &mut Kafka) -> JoinGroupRequest {
     let Response::JoinGroup(told) = kafka.ask(7, long_join("")) else {
         panic!("another answer");
@@ -112,7 +113,7 @@ fn a_member_that_is_removed_hears_of_it() {
 fn nothing_waits_behind_a_heartbeat() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     rig.kafka().make_topic("t");
-    // Members on both shards, so that some are on another than the group.
+    // Use members on both shards, so that some are not on the group's shard.
     for round in 0..8 {
         let mut member = Member::first(&rig, "apache-kafka-java");
         member.kafka.send_heartbeat("g", &member.joined);
@@ -126,7 +127,7 @@ fn nothing_waits_behind_a_heartbeat() {
         member.kafka.send_heartbeat("g", &member.joined);
         let id = member.joined.member_id.clone();
         member.kafka.send_leave("g", &id);
-        // It hears that it is gone, if the leave was quicker.
+        // If the leave was processed first, the heartbeat reports that the member is gone.
         let told = member.kafka.receive_heartbeat();
         assert!(
             matches!(told, ErrorCode::None | ErrorCode::UnknownMemberId),
@@ -168,7 +169,7 @@ fn a_client_that_hung_up_on_a_heartbeat_is_answered_at_once() {
         let since = Instant::now();
         let is_answered = |kafka: &mut Kafka| kafka.answers_heartbeat_within(A_WHILE);
         while !is_answered(&mut member.kafka) {
-            // Each time it loses patience its connection ends.
+            // Each client timeout closes the connection.
             member.kafka = connect(&rig, "apache-kafka-java");
             member.kafka.send_heartbeat("g", &member.joined);
             assert!(since.elapsed() < TIMEOUT);

@@ -34,7 +34,7 @@ fn it_is_made_on_first_use_and_shown_as_internal() {
     assert_eq!(internal(), [("__consumer_offsets".to_owned(), 5)]);
 }
 
-/// Through the native protocol, whose requests end in the same registry as Kafka's.
+/// Uses the native protocol, whose requests reach the same registry as Kafka requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_neither_make_nor_change_nor_write_nor_remove_it() {
     let rig = Rig::start();

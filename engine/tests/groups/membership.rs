@@ -45,7 +45,7 @@ fn members(address: SocketAddr, count: usize) -> Vec<Member> {
                 barrier.wait();
                 let mut joined = kafka.join("g", "");
                 assert_eq!(joined.error_code, 0);
-                // The generation is that of all when a sync does not tell to join again.
+                // All members share the generation once no sync asks for a rejoin.
                 loop {
                     match kafka.sync("g", &joined) {
                         Ok(assignment) => {
@@ -67,7 +67,7 @@ fn members(address: SocketAddr, count: usize) -> Vec<Member> {
         .collect()
 }
 
-/// All of them at once.
+/// Rejoins all members concurrently.
 fn rejoin(members: Vec<Member>) -> Vec<Member> {
     let threads: Vec<_> = members
         .into_iter()
@@ -163,7 +163,7 @@ fn members_that_died_with_the_broker_are_let_go_without_being_asked_for() {
     kafka.sync("g", &joined).unwrap();
     rig.kill();
     rig.start_again();
-    // Nothing but the metrics is asked: the coordinator wakes by itself.
+    // Only metrics are requested, so the coordinator must wake by itself.
     let stable = "millrace_groups{type=\"classic\",state=\"Stable\"} 1";
     let empty = "millrace_groups{type=\"classic\",state=\"Empty\"} 1";
     wait_for("the group was loaded", || {
@@ -198,7 +198,7 @@ fn a_join_whose_connection_is_gone_keeps_nobody_waiting() {
     let Response::JoinGroup(told) = first.ask(7, join("g", "")) else {
         panic!("another answer");
     };
-    // Its join waits for the delay, and it goes away.
+    // The member disconnects while its join waits for the delay.
     first.send(7, join("g", &told.member_id)).unwrap();
     drop(first);
     let mut second = rig.kafka();
@@ -215,13 +215,13 @@ fn a_stop_does_not_wait_for_a_rebalance() {
     let Response::JoinGroup(told) = second.ask(7, join("g", "")) else {
         panic!("another answer");
     };
-    // Waits for the first member, which does not come.
+    // This join waits for the first member, which never rejoins.
     second.send(7, join("g", &told.member_id)).unwrap();
     wait_for("the rebalance has begun", || {
         member.heartbeat() == ErrorCode::RebalanceInProgress
     });
     rig.stop();
-    // Whether the answer came or the connection went first: it is over, and not a success.
+    // The join must not succeed, whether a response arrives or the connection closes first.
     if let Ok(Response::JoinGroup(answer)) = second.receive(ApiKey::JoinGroup, 7) {
         assert_eq!(
             ErrorCode::from_i16(answer.error_code),

@@ -24,7 +24,7 @@ fn lag_is_the_way_from_what_is_committed_to_the_end() {
             r#"millrace_group_members{type="classic",state="Stable"} 1"#,
             "millrace_group_offsets_omitted 0",
         ];
-        // After a restart coordinators and logs come to life by themselves.
+        // After a restart, coordinators and logs load without a request.
         let since = Instant::now();
         loop {
             let text = rig.metrics();

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::client::Kafka;
 
-/// A broker that ends with the test.
+/// A broker that stops when the test ends.
 pub(crate) struct Rig {
     directory: tempfile::TempDir,
     arguments: Vec<String>,
@@ -23,7 +23,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It has ended already where the test waited for it.
+        // The process has already exited if the test waited for it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -39,12 +39,12 @@ impl Drop for Rig {
 }
 
 impl Rig {
-    /// Two shards, free ports.
+    /// Starts a broker with two shards and free ports.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// With these settings besides.
+    /// Starts a broker with these additional settings.
     pub(crate) fn start_with(settings: &[(&str, &str)]) -> Self {
         let mut arguments = vec!["--cores".to_owned(), "2".to_owned()];
         for (key, value) in settings {
@@ -82,8 +82,8 @@ impl Rig {
             .arg("serve")
             .stdout(Stdio::piped())
             .stderr(log);
-        // SAFETY: `signal` may be called between fork and exec. A write beyond a limit of the
-        // process is an error of that write, as on a disk that fails, and not its end.
+        // SAFETY: `signal` may be called between fork and exec. Ignoring the signal makes a write
+        // beyond the file size limit fail, as on a failing disk, instead of killing the process.
         unsafe {
             command.pre_exec(|| {
                 libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
@@ -128,17 +128,17 @@ impl Rig {
         self.directory.path().join("data")
     }
 
-    /// A connection.
+    /// Opens a connection.
     pub(crate) fn kafka(&self) -> Kafka {
         Kafka::connect(self.kafka_address())
     }
 
-    /// `kill -9`.
+    /// Kills the broker with SIGKILL.
     pub(crate) fn kill(&mut self) {
         drop(self.broker.take());
     }
 
-    /// A clean end.
+    /// Shuts the broker down cleanly.
     pub(crate) fn stop(&mut self) {
         let mut broker = self.broker.take().unwrap();
         let pid = broker.child.id().to_string();

@@ -17,7 +17,7 @@ use crate::write_failure::limit_files;
 /// The group and the transactional id.
 const GROUP: &str = "in-transaction";
 
-/// Who writes, in the flow in which each transaction has an epoch of its own.
+/// A producer that uses transaction version 2, in which each transaction has its own epoch.
 #[derive(Clone, Copy)]
 struct Producer {
     id: i64,
@@ -79,7 +79,7 @@ impl Producer {
     }
 }
 
-/// What a consumer is told that goes on from where transactions have come.
+/// Fetches the committed offset with `require_stable`.
 fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -113,7 +113,7 @@ fn wait_for_stable(kafka: &mut Kafka, offset: i64) {
 fn start(timeout_ms: i32) -> (Rig, Kafka, Producer) {
     let rig = Rig::start_with(&[
         ("num.partitions", "20"),
-        // All groups are of one coordinator.
+        // All groups have the same coordinator.
         ("offsets.topic.num.partitions", "1"),
         ("offsets.topic.segment.bytes", "1MiB"),
     ]);
@@ -162,7 +162,7 @@ fn the_offset_before_counts_when_the_transaction_takes_too_long() {
 #[test]
 fn a_marker_that_the_disk_refuses_is_written_when_it_takes_it() {
     let (mut rig, mut kafka, producer) = start(600_000);
-    // The log of groups is longer than the limit, that of transactions is not.
+    // The group log exceeds the limit, but the transaction log does not.
     commit_much(&mut kafka, 0..3);
     assert_eq!(producer.stage(&mut kafka, 9), ErrorCode::None);
     limit_files(rig.pid(), 128 << 10);

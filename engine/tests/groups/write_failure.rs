@@ -5,14 +5,14 @@ use millrace_model::{ErrorCode, SHORT_BATCH_LEN};
 
 use crate::rig::Rig;
 
-/// Lets no file of the broker grow beyond this.
+/// Limits the size of the broker's files.
 pub(crate) fn limit_files(pid: u32, bytes: u64) {
     let limit = libc::rlimit {
         rlim_cur: bytes,
         rlim_max: libc::RLIM_INFINITY,
     };
     let pid = libc::pid_t::try_from(pid).unwrap();
-    // SAFETY: the limit is read from a valid structure, and none is asked for.
+    // SAFETY: the new limit is a valid structure, and the old limit is not requested.
     let set = unsafe {
         libc::prlimit(
             pid,
@@ -42,7 +42,7 @@ fn a_write_that_fails_is_no_commit_and_takes_nothing_back() {
         None
     });
     assert_eq!(failed, Some(ErrorCode::CoordinatorNotAvailable));
-    // The coordinator is made again from its log, which still can be read.
+    // The coordinator is rebuilt from its log, which is still readable.
     assert_eq!(kafka.committed("g", "t", &[0]), [last]);
     assert!(rig.metric("millrace_group_write_failures_total") > 0);
     rig.kill();

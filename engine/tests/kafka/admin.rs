@@ -39,7 +39,7 @@ fn topic(name: &str) -> CreatableTopic {
     }
 }
 
-/// The codes of a dry run, which must be those of the change.
+/// Creates topics and returns the error codes, which must match those of a dry run.
 fn create(kafka: &mut Kafka, topics: &[CreatableTopic]) -> Vec<ErrorCode> {
     let [dry, real] = [true, false].map(|validate_only| {
         let request = CreateTopicsRequest {
@@ -90,7 +90,7 @@ fn topics_are_refused_as_kafka_refuses_them_and_so_by_a_dry_run() {
         (assigned("m", &[&[-1]]), ErrorCode::InvalidReplicaAssignment),
         (assigned("m", &[&[]]), ErrorCode::InvalidReplicaAssignment),
         (configured("retention.ms", None), ErrorCode::InvalidConfig),
-        // Of several things that are wrong, Kafka names this one.
+        // If there are several errors, Kafka reports this one.
         (
             CreatableTopic {
                 replication_factor: 0,
@@ -117,7 +117,7 @@ fn topics_are_refused_as_kafka_refuses_them_and_so_by_a_dry_run() {
     }
     let twice = [topic("t"), topic("t")];
     assert_eq!(create(&mut kafka, &twice), [ErrorCode::InvalidRequest]);
-    // Nor is one made because a client asks for it.
+    // Auto-creation rejects these names too.
     for (name, code) in [
         ("a_b_c", ErrorCode::InvalidTopicException),
         ("__cluster_metadata", ErrorCode::UnknownTopicOrPartition),

@@ -110,7 +110,7 @@ fn it_serves_every_rack() {
     assert_eq!(records(&data), from(0, &["a"]));
 }
 
-/// Kafka's tool for reassignments takes back the throttles that it may have set.
+/// Kafka's reassignment tool removes any throttles that it may have set.
 #[test]
 fn what_was_never_set_can_be_taken_back() {
     let (_rig, mut kafka) = start();

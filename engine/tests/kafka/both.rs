@@ -62,11 +62,11 @@ async fn topics_are_refused_alike() {
     for (name, settings, code) in [
         ("taken", &[][..], ErrorCode::TopicAlreadyExists),
         ("no name", &[], ErrorCode::InvalidTopicException),
-        // Kafka's tools would take its records for those of the cluster's metadata.
+        // Kafka's tools would mistake its records for cluster metadata.
         ("__cluster_metadata", &[], ErrorCode::InvalidRequest),
         ("t", &[("retention.ms", "soon")], ErrorCode::InvalidConfig),
         ("t", &[("retention", "5")], ErrorCode::InvalidConfig),
-        // Of two things that are wrong the name is told first.
+        // If there are two errors, the invalid name is reported.
         (
             "no name",
             &[("retention", "5")],
@@ -150,7 +150,7 @@ async fn records_are_deleted_and_found_alike_on_every_shard() {
         let earliest = client.list_offset(log, OffsetSpec::Earliest).await.unwrap();
         assert_eq!(earliest.offset, Offset(2));
         assert_eq!(delete(&mut kafka, index, -1), (ErrorCode::None, 4));
-        // No record is left that is as young: the end.
+        // No record is this recent, so the result is the end offset.
         let since = OffsetSpec::Timestamp(millrace_model::Timestamp(0));
         let found = client.list_offset(log, since).await.unwrap();
         assert_eq!(found.offset, Offset(4));

@@ -12,7 +12,7 @@ use crate::rig::Rig;
 
 const TOPIC: i8 = 2;
 
-/// Kafka's numbers.
+/// Kafka's numeric codes.
 const SET: i8 = 0;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
@@ -108,7 +108,7 @@ fn the_brokers_own_topic_is_not_compacted_whatever_the_default() {
     let rig = Rig::start_with(|config| config.log_cleanup_policy = "compact".to_owned());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    // Who asks for a group has the topic made.
+    // Looking up a group's coordinator creates the topic.
     let coordinator = FindCoordinatorRequest {
         coordinator_keys: vec!["group".to_owned()],
         ..Default::default()

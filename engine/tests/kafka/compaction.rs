@@ -11,7 +11,7 @@ use millrace_model::{BatchSpec, Compression, ProducerEpoch, ProducerId, Producer
 use crate::client::{Kafka, PRODUCE, end_of, keyed, only, produce_request, produced, with_keys};
 use crate::rig::{Rig, consume_all, producer};
 
-/// Longer than a pass takes to begin and to end: only a hang reaches it.
+/// Longer than a compaction pass takes. Only a hang reaches it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a topic that is compacted as soon as a segment is sealed.
@@ -78,7 +78,7 @@ fn batches_that_take_long_to_be_looked_at_keep_their_order() {
                 epoch: ProducerEpoch(0),
                 base_sequence: Sequence(sequence),
             }),
-            // Every other one is small as it is sent.
+            // Every second batch is compressed.
             compression: [Compression::Zstd, Compression::None][sequence as usize % 2],
             ..BatchSpec::default()
         };
@@ -99,7 +99,7 @@ fn a_batch_that_nobody_could_read_is_refused() {
     let (_rig, mut kafka) = start();
     let long = "\0".repeat(1 << 20);
     let whole = keyed(&[(Some("k"), Some(&long))], &compressed(Compression::Gzip));
-    // What gzip has written may stand there again and again.
+    // A gzip stream may consist of several concatenated members.
     let (header, records) = whole.split_at(BATCH_HEADER_LEN);
     let mut bomb = [header, &records.repeat(102)].concat();
     let len = i32::try_from(bomb.len() - 12).unwrap();
@@ -135,7 +135,8 @@ async fn native_producers_learn_it_too_and_a_topic_may_change_its_mind() {
     assert_eq!(consume_all(&client, "t").await.len(), 2);
 }
 
-/// Writes `rounds` values of each of `keys` keys, the last of which deletes every third key, and gives what is left.
+/// Writes `rounds` values for each of `keys` keys, deleting every third key in the last round.
+/// Returns the expected state.
 fn update(
     kafka: &mut Kafka,
     topic: &str,
@@ -160,7 +161,7 @@ fn update(
     left
 }
 
-/// All that a consumer of the Kafka protocol gets of a partition from the start on.
+/// Reads a whole partition over the Kafka protocol.
 fn read_all(
     kafka: &mut Kafka,
     topic: &str,
@@ -189,7 +190,7 @@ async fn of_each_key_the_newest_record_stays_for_consumers_of_both_protocols() {
     let begun = Instant::now();
     let compacted = loop {
         let all = read_all(&mut kafka, "t", end);
-        // Those of the open segment stay.
+        // Records in the open segment are not compacted.
         if all.len() < 4 * keys {
             break all;
         }
@@ -215,7 +216,7 @@ async fn of_each_key_the_newest_record_stays_for_consumers_of_both_protocols() {
     assert_eq!(state_of(read_all(&mut kafka, "t", end)), expected);
 }
 
-/// What a reader holds that takes the newest value of each key, and forgets keys that are deleted.
+/// Returns the newest value of each key that is not deleted.
 fn state_of(records: Vec<(u64, Option<String>, Option<String>)>) -> BTreeMap<String, String> {
     let mut state = BTreeMap::new();
     for (_, key, value) in records {

@@ -18,7 +18,7 @@ fn connect(rig: &Rig) -> Kafka {
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
-/// How many connections this process may well open, both ends.
+/// Returns how many connections this process can open, counting both ends.
 fn affordable(wanted: usize) -> usize {
     let open = std::fs::read_to_string("/proc/self/limits").unwrap();
     let line = open.lines().find(|line| line.starts_with("Max open files"));
@@ -54,7 +54,7 @@ fn connections_over_the_limit_are_closed() {
     assert!(connect(&rig).is_closed());
     first.topic("t");
     drop(first);
-    // The place is free once the broker has seen the end.
+    // The slot is free once the broker has seen the close.
     let served = (0..200).any(|_| {
         let mut next = connect(&rig);
         let (_, frame) = next.frame(12, &MetadataRequest::default().into());
@@ -113,7 +113,7 @@ fn a_client_that_never_reads_costs_little_and_nobody_notices() {
     deaf.stream().set_write_timeout(timeout).unwrap();
     let (_, fetch) = deaf.frame(FETCH, &fetch_request("t", [(0, 0)]).into());
     let (_, metadata) = deaf.frame(12, &MetadataRequest::default().into());
-    // Until the broker reads no more.
+    // Send until the broker stops reading.
     let mut sent = 0;
     for _ in 0..1_000_000 {
         if deaf.stream().write_all(&fetch).is_err() || deaf.stream().write_all(&metadata).is_err() {
@@ -148,7 +148,7 @@ fn a_client_that_reads_late_gets_every_answer_in_order() {
     }
 }
 
-/// Requests of lengths around those that the broker reads at a time, one behind the other, cut anywhere.
+/// Pipelines requests with lengths near the broker's read size, split at arbitrary points.
 #[test]
 fn frames_are_found_however_their_bytes_arrive() {
     let rig = Rig::start();

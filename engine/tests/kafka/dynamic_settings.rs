@@ -20,7 +20,7 @@ const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Kafka's numbers of where a value comes from.
+/// Kafka's codes for configuration sources.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 2;
 const OF_ALL: i8 = 3;
@@ -50,7 +50,7 @@ fn described(kafka: &mut Kafka, (kind, name): (i8, &str)) -> Described {
         .collect()
 }
 
-/// Changes one setting, or takes it back.
+/// Sets or deletes one setting.
 pub(crate) fn alter(
     kafka: &mut Kafka,
     (kind, resource): (i8, &str),
@@ -86,7 +86,7 @@ fn incrementally(
     }
 }
 
-/// The sources of a value, the one in force first.
+/// Returns the sources of a value, the effective one first.
 fn sources(setting: &DescribeConfigsResourceResult) -> Vec<i8> {
     setting.synonyms.iter().map(|one| one.source).collect()
 }

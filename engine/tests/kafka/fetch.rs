@@ -160,7 +160,7 @@ fn offsets_inside_of_batches_and_at_the_end_are_served_and_others_are_out_of_ran
 #[test]
 fn errors_come_at_once_and_for_their_partition_only() {
     let (mut rig, _) = start(1);
-    // So that there is an earlier epoch.
+    // Restart to create an earlier epoch.
     rig.shut_down();
     rig.start_again();
     let mut kafka = connect(&rig);
@@ -198,7 +198,8 @@ fn errors_come_at_once_and_for_their_partition_only() {
     );
 }
 
-/// As Kafka does where a topic does not ask for zstd itself: what a client makes of it is its own.
+/// Kafka does the same if the topic is not configured for zstd, and leaves the decoding to the
+/// client.
 #[test]
 fn zstd_is_sent_to_clients_of_every_version() {
     let (_rig, mut kafka) = start(1);

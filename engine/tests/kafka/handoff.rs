@@ -6,7 +6,7 @@ use crate::client::{Kafka, PRODUCE, batch, from, produce_request, produced, reco
 use crate::metrics::metric;
 use crate::rig::Rig;
 
-/// So many that the kernel does not give all of them to the right shard.
+/// Enough connections that the kernel assigns some to the wrong shard.
 const CONNECTIONS: u8 = 16;
 
 fn start(connections: u32) -> (Rig, Vec<Kafka>) {
@@ -26,7 +26,7 @@ fn a_connection_moves_once_and_everything_stays_in_order() {
     let mut stored = [Vec::new(), Vec::new()];
     for (number, kafka) in (0..).zip(&mut connections) {
         let index = number % 2;
-        // All are on their way before the first is answered, or the connection has moved.
+        // All requests are in flight before the first response or the handoff.
         let values: Vec<String> = (0..20).map(|sent| format!("{number} {sent}")).collect();
         let send = |value: &String| {
             let batch = Some(batch(&[value]));

@@ -23,7 +23,7 @@ fn connect(rig: &Rig) -> Kafka {
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
-/// A frame of an API's key and version, with this body.
+/// Builds a request frame with this API key, version and body.
 fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let len = 8 + body.len();
@@ -35,7 +35,7 @@ fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// No client id, in the form of both headers.
+/// A null client id, valid in both header versions.
 const NO_CLIENT: [u8; 2] = [0xFF, 0xFF];
 
 #[test]
@@ -117,7 +117,7 @@ fn garbage_of_any_kind_is_survived() {
     for _ in 0..200 {
         let mut bytes: Vec<u8> = (0..random.usize(1..400)).map(|_| random.u8(..)).collect();
         if random.bool() {
-            // A likely header.
+            // Use a plausible header.
             let key = random.i16(0..80);
             bytes = frame(key, random.i16(0..15), &bytes);
         }
@@ -222,7 +222,7 @@ fn promises_of_long_frames_hold_little_memory() {
         kafka.stream().write_all(&promise).unwrap();
         kafka.stream().write_all(&[0; 1000]).unwrap();
     }
-    // 100 promises of 90 MiB against 32 MiB a shard.
+    // 100 requests that announce 90 MiB each, against 32 MiB per shard.
     for number in 0..20 {
         assert_eq!(other.produce("t", 0, batch(&["x"])), number);
     }

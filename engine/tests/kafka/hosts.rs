@@ -28,7 +28,7 @@ fn connect_as(rig: &Rig, address: IpAddr, user: &str) -> Kafka {
     kafka
 }
 
-/// Lets alice see the topic from this host, and from nowhere else.
+/// Allows alice to see the topic from this host only.
 fn allow_from(admin: &mut Kafka, host: &str) {
     let others = DeleteAclsFilter {
         resource_type_filter: ANY,
@@ -78,7 +78,7 @@ fn a_rule_for_a_host_holds_however_the_client_comes() {
         ("::ffff:127.0.0.1", &[V4]),
         ("127.0.0.0/8", &[V4]),
         ("::1", &[V6]),
-        // As Java writes it.
+        // Java's notation.
         ("0:0:0:0:0:0:0:1", &[V6]),
         ("::/64", &[V6]),
         ("10.0.0.0/8", &[]),

@@ -14,7 +14,7 @@ use crate::client::{Kafka, PRODUCE, batch, end_of, produce_request, produced, re
 
 const PARTITIONS: i32 = 40;
 
-/// A broker in a process of its own; killed when the test is done with it.
+/// A broker process, which is killed on drop.
 struct Broker {
     child: Child,
     kafka: SocketAddr,
@@ -52,7 +52,7 @@ impl Broker {
         Self { child, kafka, http }
     }
 
-    /// A metric, over all shards.
+    /// Returns the sum of a metric over all shards.
     fn metric(&self, name: &str) -> u64 {
         let mut http = TcpStream::connect(self.http).unwrap();
         http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
@@ -74,13 +74,13 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It may have ended in good order.
+        // The process may already have exited cleanly.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// What a producer was told: each partition's values by their offsets.
+/// The acknowledged values of each partition, by offset.
 #[derive(Default)]
 struct Told {
     values: BTreeMap<i32, BTreeMap<u64, String>>,
@@ -108,7 +108,7 @@ impl Told {
         }
     }
 
-    /// Each record that was acknowledged is there, at its offset, and none is there twice.
+    /// Checks that each acknowledged record is at its offset and that none is duplicated.
     fn check(&self, kafka: &mut Kafka) {
         for (partition, values) in &self.values {
             let (mut found, mut next) = (Vec::new(), 0);
@@ -154,7 +154,7 @@ fn a_kill_keeps_what_the_journal_has_whatever_the_cores() {
         kafka.topic("t");
         told.check(&mut kafka);
         let first = told.rounds;
-        // The first batches of a log may go there by themselves.
+        // The first batches of a log may bypass the journal.
         while broker.metric("millrace_journal_runs_total") < 100 {
             let value = told.send(&mut kafka);
             told.receive(&mut kafka, &value);
@@ -191,7 +191,7 @@ fn an_orderly_stop_leaves_the_journal_empty() {
         broker.stop();
         assert_eq!(journals(directory.path()), ["1000"], "life {life}");
     }
-    // Without its journal, for it holds nothing.
+    // The journal is empty and can be removed.
     fs::remove_dir_all(directory.path().join("data/journal")).unwrap();
     let broker = Broker::start(directory.path(), 1);
     told.check(&mut Kafka::connect(broker.kafka));

@@ -77,7 +77,7 @@ fn the_check_removes_them_and_young_ones_protect_what_shares_their_segment() {
     assert_eq!(kafka.produce("t", 0, batch(&["next"])), 10);
 }
 
-/// Commits an offset from outside of a group.
+/// Commits an offset as a non-member.
 fn commit(kafka: &mut Kafka, topic: &str, committed_offset: i64) {
     let coordinator = FindCoordinatorRequest {
         coordinator_keys: vec!["readers".to_owned()],
@@ -104,7 +104,7 @@ fn commit(kafka: &mut Kafka, topic: &str, committed_offset: i64) {
     }
 }
 
-/// Every offset that the group has.
+/// Returns all committed offsets of the group.
 fn committed(kafka: &mut Kafka) -> Vec<i64> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -140,7 +140,7 @@ fn groups_keep_their_offsets_whatever_is_set_for_all_topics() {
             assert_eq!(code, ErrorCode::None, "{topic}");
         }
     }
-    // Once for a check that had begun, and once for one that looked at all of them.
+    // Wait for the check in progress, and then for a complete one.
     for _ in 0..2 {
         let offset = kafka.produce("t", 0, batch(&["soon gone"]));
         while kafka.fetch("t", 0, offset).error_code == 0 {
@@ -243,7 +243,7 @@ fn a_consumer_is_told_once_of_a_damaged_batch_and_then_taken_over_it() {
     assert_eq!(records(&first), from(0, &["a", "b"]));
     let told = kafka.fetch("t", 0, 2);
     assert_eq!(told.error_code, ErrorCode::CorruptMessage as i16);
-    // Also after it has started again.
+    // The same holds after a restart.
     let mut kafka = connect(&rig);
     let rest = kafka.fetch("t", 0, 2);
     assert_eq!((rest.error_code, end_of(&rest)), (0, 12));

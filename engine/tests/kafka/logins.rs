@@ -21,7 +21,7 @@ pub(crate) fn connect(rig: &Rig) -> Kafka {
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
-/// A connection of a user.
+/// Connects as a user.
 pub(crate) fn connect_as(rig: &Rig, user: &str) -> Kafka {
     let mut kafka = connect(rig);
     assert_eq!(kafka.log_in(user, &password_of(user)), (0, None));
@@ -32,7 +32,7 @@ pub(crate) fn password_of(user: &str) -> String {
     format!("p\u{e4}ss of {user}, =")
 }
 
-/// Gives a user a password as `kafka-configs.sh` does it.
+/// Sets a user's password as `kafka-configs.sh` does.
 pub(crate) fn give_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
     let (salt, iterations) = ([7; 20], 4_096);
     let mut salted = vec![0; 32];
@@ -78,7 +78,7 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
     before.topic("t");
     before.produce("t", 0, batch(&["from the open days"]));
     assert_eq!(give_password(&mut before, "admin"), ErrorCode::None);
-    // The connection that was there has to log in as well.
+    // The existing connection must also authenticate.
     before.send(12, MetadataRequest::default());
     assert!(before.is_closed());
     rig.shut_down();
@@ -106,7 +106,7 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
     let told = &told.results[0];
     let ways = &told.credential_infos[0];
     assert_eq!((told.user.as_str(), ways.iterations), ("admin", 4_096));
-    // Without him everybody could do everything again.
+    // Deleting this user would give all clients full access again.
     assert_eq!(
         take_password(&mut admin, "admin"),
         ErrorCode::InvalidRequest

@@ -7,10 +7,11 @@ use crate::client::{Kafka, PRODUCE, batch, from, produce_request, produced, reco
 use crate::metrics::{metric, metrics};
 use crate::rig::Rig;
 
-/// So many that the kernel gives them to several shards.
+/// Enough connections that the kernel assigns them to several shards.
 const CONNECTIONS: usize = 6;
 
-/// Each connection writes to all partitions in one request, and reads them all; before and after a restart.
+/// Each connection writes to all partitions in one request and reads them, before and after a
+/// restart.
 fn all_serve(shards: u8) {
     let partitions = 2 * i32::from(shards);
     let mut rig = Rig::start_with(|config| {
@@ -20,7 +21,7 @@ fn all_serve(shards: u8) {
     });
     let connect = |rig: &Rig| Kafka::connect(rig.broker().kafka().unwrap());
     let mut connections: Vec<Kafka> = (0..CONNECTIONS).map(|_| connect(&rig)).collect();
-    // From the answer on every shard knows of it.
+    // Every shard knows the topic once the response has arrived.
     connections[0].topic("t");
     let values: Vec<String> = (0..CONNECTIONS).map(|number| number.to_string()).collect();
     let values: Vec<&str> = values.iter().map(String::as_str).collect();

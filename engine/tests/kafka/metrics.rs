@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::rig::Rig;
 
-/// What `/metrics` says.
+/// Returns the body of `/metrics`.
 pub(crate) fn metrics(rig: &Rig) -> String {
     let mut http = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
@@ -15,7 +15,7 @@ pub(crate) fn metrics(rig: &Rig) -> String {
     text
 }
 
-/// The sum over all shards of a metric whose lines begin so.
+/// Sums the metric lines with this prefix over all shards.
 pub(crate) fn metric(rig: &Rig, name: &str) -> u64 {
     let text = metrics(rig);
     let lines = text.lines().filter(|line| line.starts_with(name));

@@ -16,7 +16,7 @@ fn produce(kafka: &mut Kafka, partition: i32, batches: i32) {
     }
 }
 
-/// A broker whose partitions have so many batches, none of them in memory.
+/// Starts a broker whose partitions have these numbers of batches, none of them in memory.
 fn start(batches: &[i32]) -> (Rig, Kafka) {
     let partitions = u32::try_from(batches.len()).unwrap();
     let mut rig = Rig::start_with(|config| config.num_partitions = partitions.try_into().unwrap());
@@ -44,7 +44,7 @@ fn request(partitions: i32, min: i32, partition_max: i32) -> FetchRequest {
     request
 }
 
-/// The number of batches in a response, each partition's without a gap.
+/// Counts the batches in a response and checks that each partition has no gap.
 fn count(response: Response) -> usize {
     let response = fetched(response);
     let counts = response.responses[0].partitions.iter().map(|data| {

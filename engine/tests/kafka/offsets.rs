@@ -48,7 +48,7 @@ fn list(
 fn offsets_are_listed_by_place_and_by_time_in_every_version_of_every_shard() {
     let (_rig, mut kafka) = start();
     for partition in 0..2 {
-        // Timestamps from the base to two above it, then again.
+        // Both batches have timestamps from the base to the base plus two.
         kafka.produce("t", partition, batch(&["a", "b", "c"]));
         kafka.produce("t", partition, batch(&["d", "e"]));
     }
@@ -127,7 +127,7 @@ fn the_largest_timestamp_is_that_of_a_record_that_can_be_read() {
 #[test]
 fn leader_epochs_are_checked() {
     let (mut rig, _) = start();
-    // So that there is an earlier epoch.
+    // Restart to create an earlier epoch.
     rig.shut_down();
     rig.start_again();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());

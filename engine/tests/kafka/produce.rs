@@ -91,7 +91,7 @@ fn pipelined_requests_are_stored_and_answered_in_order_from_the_first_batch_on()
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    // Both partitions, one of which another shard owns and both of which must be opened first.
+    // Neither partition is open yet, and one belongs to another shard.
     let mut ids = Vec::new();
     for sequence in 0..200 {
         let value = sequence.to_string();
@@ -135,7 +135,7 @@ fn what_was_on_its_way_behind_a_refused_batch_is_not_taken_before_it() {
     let refused = (ErrorCode::UnknownTopicOrPartition, -1);
     assert_eq!(send(&mut kafka, 0), refused);
     kafka.topic("t");
-    // Taken, it would be the first of a producer that the log does not know.
+    // If accepted, this would be the first batch of an unknown producer.
     assert_eq!(send(&mut kafka, 1), refused);
     assert_eq!(send(&mut kafka, 0), (ErrorCode::None, 0));
     assert_eq!(send(&mut kafka, 1), (ErrorCode::None, 1));
@@ -156,7 +156,7 @@ fn what_is_no_single_sound_batch_is_refused_by_kafkas_codes() {
         (None, ErrorCode::InvalidRecord),
         (Some(Bytes::new()), ErrorCode::InvalidRecord),
         (changed(good.len() - 1, 1), ErrorCode::CorruptMessage),
-        // The number of records, under a checksum that does not hold any more.
+        // Changing the record count invalidates the checksum.
         (changed(57, 0x80), ErrorCode::CorruptMessage),
         (changed(7, 5), ErrorCode::InvalidRecord),
         (changed(16, 0), ErrorCode::InvalidRecord),
@@ -236,7 +236,7 @@ fn without_acknowledgements_nothing_is_answered_and_an_error_ends_the_connection
             produce_request(0, "t", [(0, Some(batch(&[value])))]),
         );
     }
-    // The next response is that of the next request.
+    // The next response belongs to the next request.
     assert_eq!(kafka.produce("t", 0, batch(&["d"])), 3);
     kafka.send(
         PRODUCE,
@@ -281,7 +281,7 @@ fn producer_ids_are_given_once() {
     assert!(first.producer_id >= 0 && first.producer_id != second.producer_id);
 }
 
-/// A batch with `value` written at `at`, and its CRC right again.
+/// Returns the batch with `value` written at `at` and its CRC recomputed.
 fn patched(batch: &Bytes, at: usize, value: &[u8]) -> Option<Bytes> {
     let mut bytes = batch.to_vec();
     bytes[at..at + value.len()].copy_from_slice(value);
@@ -332,7 +332,7 @@ fn offset_at(kafka: &mut Kafka, topic: &str, timestamp: i64) -> i64 {
     }
 }
 
-/// How the batches of a response are compressed.
+/// Returns the compression codec of each batch in a response.
 fn codecs(data: &PartitionData) -> Vec<Compression> {
     let mut rest = data.records.clone().into_bytes();
     let mut codecs = Vec::new();
@@ -358,7 +358,7 @@ fn records_that_no_consumer_could_read_are_refused_in_every_codec() {
         assert!(refused.error_message.is_some());
         kafka.produce("t", 0, good);
     }
-    // The second of three records says that it is the third.
+    // The second of three records has the offset delta of the third.
     let second = patched(&batch(&["a", "b", "c"]), 61 + 8 + 3, &[4]);
     let refused = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, second)])));
     let code = ErrorCode::from_i16(refused.error_code);
@@ -417,7 +417,8 @@ fn a_topic_stores_batches_in_its_codec_and_in_their_order() {
         let topic = CompressionType::Codec(codec).name();
         create(&mut kafka, topic, &[("compression.type", topic)]);
         let mut expected = Vec::new();
-        // Some are stored as they come, others are worked on beside the shard; all are on their way together.
+        // Some batches are stored directly and others are processed off the shard. All are in
+        // flight together.
         for sequence in 0..40 {
             let value = format!("{sequence} ").repeat(1 + sequence as usize * 50);
             let sent = Compression::ALL[sequence as usize % 5];
@@ -457,7 +458,7 @@ fn batches_that_a_topic_stores_longer_than_a_shards_memory_do_not_wait_for_each_
     let value = "x".repeat(3 << 20);
     let short = compressed(&[&value], Compression::Zstd);
     assert!(short.len() < 10_000);
-    // One request has them all, so none is answered before each is stored.
+    // A single request gets its response only after all partitions are stored.
     let request = || {
         let of = |topic| produce_request(-1, topic, [(0, Some(short.clone()))]).topic_data;
         ProduceRequest {

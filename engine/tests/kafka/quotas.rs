@@ -21,7 +21,7 @@ use crate::logins::connect;
 use crate::metrics::metric;
 use crate::rig::{Rig, consume_all, produce, producer};
 
-/// The client id of whoever has the quotas here.
+/// The client id that the quotas apply to.
 const GREEDY: &str = "greedy";
 
 fn start() -> (Rig, Kafka) {
@@ -37,7 +37,7 @@ fn greedy(rig: &Rig) -> Kafka {
     connect(rig).called(GREEDY)
 }
 
-/// Sets a quota, or takes it away.
+/// Sets or removes a quota.
 pub(crate) fn limit(
     admin: &mut Kafka,
     (kind, name): (&str, Option<&str>),
@@ -69,7 +69,7 @@ fn limit_greedy(admin: &mut Kafka, key: &str, value: Option<f64>) {
     limit(admin, ("client-id", Some(GREEDY)), key, value);
 }
 
-/// A batch that a quota of a thousand bytes a second pays for in minutes.
+/// Returns a batch that takes minutes at a quota of 1,000 bytes per second.
 fn long_batch() -> Bytes {
     batch(&[&"x".repeat(500_000)])
 }
@@ -81,13 +81,13 @@ fn who_produces_more_is_stored_and_muted_until_the_quota_is_gone() {
     let mut greedy = greedy(&rig);
     let request = || produce_request(-1, "t", [(0, Some(long_batch()))]);
     let told = produced(greedy.ask(PRODUCE, request()));
-    // 500,000 bytes at 1,000 a second, less the second that was saved up.
+    // 500,000 bytes at 1,000 per second, minus one second of burst allowance.
     assert!((490_000..=500_000).contains(&told.throttle_time_ms));
     assert_eq!(only(told.into()).base_offset, 0);
-    // What is not a Produce is heard after a while, so that no group loses a member.
+    // Requests other than Produce are served after a short delay, so that no group loses a member.
     greedy.ask(0, ApiVersionsRequest::default());
     greedy.send(PRODUCE, request());
-    // Others do not wait.
+    // Other clients are not throttled.
     let others = produce_request(-1, "t", [(0, Some(batch(&["of others"])))]);
     let told = produced(admin.ask(PRODUCE, others));
     assert_eq!(told.throttle_time_ms, 0);
@@ -110,7 +110,7 @@ fn a_producer_that_has_waited_is_served_whatever_other_connections_owe() {
     };
     let (mut patient, mut other) = (greedy(&rig), greedy(&rig));
     let wait = send(&mut patient, PRODUCE, batch(&[&"x".repeat(1_200)]));
-    // A version from before KIP-219 is answered in the same way.
+    // A version before KIP-219 gets the same response.
     assert!(send(&mut other, 3, long_batch()) > 400_000);
     std::thread::sleep(Duration::from_millis(wait));
     // Holding this request for the shared debt would take minutes.
@@ -145,7 +145,7 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
         session_epoch: 0,
         ..fetch_request("t", [(0, 0)])
     };
-    // A batch that is longer than the quota comes alone.
+    // A batch that exceeds the quota is returned alone.
     let first = fetched(greedy.ask(FETCH, begins.clone()));
     assert_eq!(records(&first.responses[0].partitions[0]).len(), 1);
     assert_eq!(first.throttle_time_ms, 0);
@@ -194,7 +194,7 @@ fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
     let (rig, mut admin) = start();
     limit_greedy(&mut admin, "controller_mutation_rate", Some(0.01));
     let mut greedy = greedy(&rig);
-    // A change is made as a whole.
+    // A request is applied in full.
     assert_eq!(create(&mut greedy, 6, "a"), (ErrorCode::None, false));
     let refused = (ErrorCode::ThrottlingQuotaExceeded, true);
     assert_eq!(create(&mut greedy, 6, "b"), refused);
@@ -208,7 +208,7 @@ fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
     };
     let code = ErrorCode::from_i16(told.responses[0].error_code);
     assert_eq!((code, told.throttle_time_ms > 1_000_000), refused);
-    // Those that come into being by being asked for count as well.
+    // Auto-created topics count too.
     let told = greedy.topic("c");
     let again = ErrorCode::LeaderNotAvailable;
     assert_eq!(ErrorCode::from_i16(told.error_code), again);
@@ -269,7 +269,7 @@ async fn native_clients_stand_still_until_their_quota_has_paid() {
     long().await.unwrap();
     let mut second = std::pin::pin!(long());
     assert!(poll_once(&mut second).await.is_none());
-    // Others do not wait.
+    // Other clients are not throttled.
     produce(
         &producer(&rig.client().await, "t").await,
         ["of others".to_owned()],
@@ -299,7 +299,7 @@ fn an_address_opens_so_many_connections_and_the_others_are_closed() {
     let here = ("ip", Some("127.0.0.1"));
     limit(&mut admin, here, "connection_creation_rate", Some(1.0));
     let mut opened: Vec<Kafka> = (0..100).map(|_| connect(&rig)).collect();
-    // Some are closed before a minute and more has passed, in which all could be served.
+    // Some connections are closed, because serving all of them would take over a minute.
     assert!(opened.last_mut().unwrap().is_closed());
     limit(&mut admin, here, "connection_creation_rate", None);
     connect(&rig).ask(0, ApiVersionsRequest::default());

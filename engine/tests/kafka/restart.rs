@@ -10,7 +10,7 @@ use millrace_kafka::ApiKey;
 use crate::client::{Kafka, PRODUCE, batch, only, produce_request, records};
 use crate::seccomp::refuse_io_uring;
 
-/// A broker in a process of its own; killed when the test is done with it.
+/// A broker process, which is killed on drop.
 struct Broker {
     child: Child,
     kafka: SocketAddr,
@@ -61,7 +61,8 @@ fn so_it_does_in_a_container_and_on_the_way_there_and_back() {
     keeps_what_was_acknowledged(&[false, false, true, false]);
 }
 
-/// Starts and kills a broker, each time with io_uring or without, and reads with the last one.
+/// Repeatedly starts and kills a broker, with or without io_uring, and reads from the last
+/// instance.
 fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = Vec::new();

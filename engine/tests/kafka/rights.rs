@@ -10,7 +10,7 @@ use crate::client::{Kafka, batch, fetch_request, produce_request};
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::Rig;
 
-/// What refusals of rights are told by.
+/// The error codes of authorization failures.
 const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
@@ -18,12 +18,12 @@ const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::TransactionalIdAuthorizationFailed,
 ];
 
-/// A request, and which of the needs of its API are its own.
+/// A request and the required permissions that apply to it.
 struct Sample {
     version: i16,
     request: Request,
     when: &'static [When],
-    /// Stands in the response only if the client may know of it.
+    /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
     topic: &'static str,
 }
@@ -515,7 +515,7 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                 sample(0, request).when(&[When::NamesTopics]),
             ]
         }
-        // Alice has become a member when she was asked for a heartbeat, and reads the topic.
+        // The earlier heartbeat made alice a member that reads the topic.
         ApiKey::ConsumerGroupDescribe => vec![sample(
             0,
             ConsumerGroupDescribeRequest {
@@ -553,12 +553,12 @@ impl Sample {
 struct Cast {
     admin: Kafka,
     alice: Kafka,
-    /// What is otherwise than the table says.
+    /// Deviations from the permission table.
     faults: Vec<String>,
 }
 
 impl Cast {
-    /// Makes these the only rules that alice has.
+    /// Replaces alice's ACLs with these.
     fn allow(&mut self, rules: Vec<AclCreation>) {
         let all = DeleteAclsFilter {
             resource_type_filter: 1,
@@ -580,7 +580,8 @@ impl Cast {
         );
     }
 
-    /// The refusals in alice's response, and whether it shows what she may know.
+    /// Returns the authorization errors in alice's response, and whether it contains the protected
+    /// text.
     fn ask(&mut self, sample: &Sample) -> (Vec<ErrorCode>, bool, String) {
         let response = self.alice.ask(sample.version, sample.request.clone());
         let text = format!("{response:?}");
@@ -593,7 +594,7 @@ impl Cast {
         (codes.collect(), text.contains(sample.shown), text)
     }
 
-    /// Brings back what requests of others have taken away.
+    /// Recreates the resources that earlier requests deleted.
     fn prepare(&mut self) {
         self.admin.topic("t");
         let request = OffsetCommitRequest {
@@ -667,7 +668,7 @@ impl Cast {
     }
 }
 
-/// The needs of an API that no sample has.
+/// Returns the required permissions of an API that no sample covers.
 fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
     let Requirement::Needs(needs) = needs_of(api) else {
         return Vec::new();

@@ -4,9 +4,10 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Has `command` run without io_uring: the three calls fail as they do under the default profiles of Docker and containerd.
+/// Makes the three io_uring system calls fail for `command`, as the default profiles of Docker and
+/// containerd do.
 pub(crate) fn refuse_io_uring(command: &mut Command) {
-    // SAFETY: between fork and exec it makes two system calls with memory of its own.
+    // SAFETY: between fork and exec, the closure only makes two system calls on its own memory.
     unsafe { command.pre_exec(install) };
 }
 
@@ -54,7 +55,7 @@ fn install() -> io::Result<()> {
     }
 }
 
-/// An instruction that goes on `then` further if it is true.
+/// Builds an instruction that skips `then` instructions if its condition is true.
 fn jump(code: u32, operand: u32, then: u8) -> libc::sock_filter {
     libc::sock_filter {
         code: code as u16,

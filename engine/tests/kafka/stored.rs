@@ -20,7 +20,7 @@ use crate::client::{Kafka, batches, metadata};
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::{Rig, consume_all};
 
-/// Kafka's numbers: a resource that is a topic, and a setting that is the topic's own.
+/// Kafka's codes for the topic resource type and the topic configuration source.
 const TOPIC: i8 = 2;
 const OF_TOPIC: i8 = 1;
 
@@ -49,7 +49,8 @@ async fn what_earlier_releases_stored_is_found_whole() {
     }
 }
 
-/// Nobody was asked for a login so far. The first user closes the cluster, for which its metadata has to be raised.
+/// Checks that the first user enables authentication on a previously open cluster, which requires a
+/// metadata upgrade.
 fn assert_closes(rig: &mut Rig, holds: &Value) {
     assert_eq!(give_password(&mut connect(rig), "admin"), ErrorCode::None);
     rig.shut_down();
@@ -165,7 +166,7 @@ fn assert_records(found: &[ConsumerRecord], listed: &Value, log: &str) {
     assert_eq!(found.len(), listed.len(), "{log}");
 }
 
-/// A compacted partition may lose more of what is not the newest of its key.
+/// Compaction may have removed more records, but never the newest of a key.
 fn assert_newest(found: &[ConsumerRecord], listed: &Value, log: &str) {
     let mut newest = BTreeMap::new();
     for record in found {
@@ -180,7 +181,7 @@ fn or_null(bytes: &Option<Bytes>) -> Value {
     bytes.as_ref().map_or(Value::Null, |bytes| shown(bytes))
 }
 
-/// A text, or one that is repeated and how often.
+/// Formats bytes as text, or as a repeated text and its count.
 fn shown(bytes: &[u8]) -> Value {
     const LONG: usize = 1000;
     if bytes.len() < LONG {
@@ -195,7 +196,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// What a group has committed, with its notes.
+/// Returns a group's committed offsets and their metadata.
 fn committed(kafka: &mut Kafka, group: &str) -> Value {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {

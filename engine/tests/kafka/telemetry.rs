@@ -22,7 +22,7 @@ fn connect(rig: &Rig) -> Kafka {
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
-/// Says hello as a client's library does. Returns whether it may tell of its work.
+/// Sends ApiVersions as a client library does, and returns whether telemetry is offered.
 fn may_tell(kafka: &mut Kafka) -> bool {
     let hello = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
@@ -47,7 +47,7 @@ fn ask(
     told
 }
 
-/// One gauge without attributes, as Protocol Buffers have it.
+/// Encodes one gauge without attributes as Protocol Buffers.
 fn message(name: &str, value: f64) -> Vec<u8> {
     let field = |number: u8, content: &[u8]| {
         let mut out = vec![number << 3 | 2, content.len() as u8];
@@ -162,7 +162,7 @@ fn clients_tell_what_somebody_has_subscribed_to() {
     );
 }
 
-/// The next request to a collector: its path and what it was sent.
+/// Returns the path and body of the next request to a collector.
 fn next_request(collector: &TcpListener) -> (String, serde_json::Value) {
     let (stream, _) = collector.accept().unwrap();
     let mut reader = BufReader::new(stream);

@@ -30,17 +30,17 @@ use crate::rig::Rig;
 
 struct Secured {
     stream: StreamOwned<ClientConnection, TcpStream>,
-    /// Makes frames.
+    /// Encodes the frames.
     plain: Kafka,
 }
 
-/// Who signs the certificates of clients.
+/// The CA for client certificates.
 struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// By what a client proves who it is.
+/// A client's certificate and private key.
 type Proof = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 impl Authority {
@@ -159,7 +159,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
     let mut plain = Kafka::connect(rig.broker().kafka().unwrap());
     plain.topic("t");
-    // More than a record of TLS holds, and than the socket takes at a time.
+    // Larger than a TLS record and than the socket buffer.
     let long = "x".repeat(900_000);
     for (offset, version) in (0..).zip([&rustls::version::TLS13, &rustls::version::TLS12]) {
         for index in 0..2 {
@@ -188,7 +188,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     assert_eq!(records(&plain.fetch("t", 0, 0))[0].1, long);
 }
 
-/// `MILLRACE_MOVES` says how many connections are to move; without it some do.
+/// `MILLRACE_MOVES` overrides the number of connections to hand off.
 #[test]
 fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
     const IN_FLIGHT: i64 = 20;
@@ -218,7 +218,7 @@ fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
         let index = number % 2;
         let mut alice = Secured::connect(&rig, versions[number as usize / 2 % 2]);
         alice.log_in("alice");
-        // All are on their way before the first is answered, or the connection has moved.
+        // All requests are in flight before the first response or the handoff.
         let request = || produce_request(-1, "t", [(index, Some(batch(&["x"])))]);
         let ids: Vec<i32> = (0..IN_FLIGHT)
             .map(|_| alice.send(PRODUCE, request()))
@@ -233,7 +233,7 @@ fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
         let found = records(&found.responses[0].partitions[0]).len();
         assert_eq!(found, IN_FLIGHT as usize);
         *begin += IN_FLIGHT;
-        // It is still alice, and nobody else.
+        // The principal is still alice.
         let refused = produce_request(-1, "of-others", [(index, Some(batch(&["x"])))]);
         let refused = only(alice.ask(PRODUCE, refused)).error_code;
         assert_eq!(refused, ErrorCode::TopicAuthorizationFailed as i16);
@@ -256,7 +256,7 @@ fn records_of_any_length_make_up_frames_and_what_is_no_record_ends_its_connectio
     }
     let mut other = Secured::connect(&rig, &rustls::version::TLS12);
     other.ask(12, MetadataRequest::default());
-    // It looks like a record of 32 bytes, and nobody has encrypted it.
+    // A forged, unencrypted TLS record of 32 bytes.
     let mut forged = vec![0x17, 3, 3, 0, 32];
     forged.extend([7; 32]);
     secured.stream.sock.write_all(&forged).unwrap();
@@ -264,7 +264,7 @@ fn records_of_any_length_make_up_frames_and_what_is_no_record_ends_its_connectio
     other.ask(12, MetadataRequest::default());
 }
 
-/// Some clients keep the connection until the broker has said goodbye as well.
+/// Some clients keep the connection open until the broker also sends `close_notify`.
 #[test]
 fn who_says_goodbye_is_answered_alone_or_behind_a_request_with_quotas_and_without() {
     let rig = Rig::start();
@@ -322,7 +322,7 @@ fn an_authority_of_clients_is_exchanged_while_the_broker_runs() {
         secured.try_ask(12, MetadataRequest::default()).is_ok()
     };
     assert!(gets_in(&old) && !gets_in(&new));
-    // The name of the file stays the same. What is half written changes nothing.
+    // The file name stays the same. A partially written file has no effect.
     for (text, good, bad) in [("-----BEGIN", &old, &new), (new.pem.as_str(), &new, &old)] {
         std::fs::write(&file, text).unwrap();
         rig.broker().reconfigure(&config);

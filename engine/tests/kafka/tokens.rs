@@ -31,7 +31,7 @@ fn key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
 }
 
-/// A set with one key, which is called like its seed.
+/// Returns a key set with one key, named after its seed.
 fn key_set(seed: u8) -> String {
     let key = text(key(seed).public_key().as_ref());
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": seed.to_string(), "x": key}]})
@@ -43,7 +43,7 @@ fn now() -> u64 {
     since.as_secs()
 }
 
-/// What a good token says.
+/// Returns the claims of a valid token.
 fn claims() -> Value {
     json!({"iss": "issuer", "aud": "kafka", "sub": "alice", "iat": now(), "exp": now() + 600})
 }
@@ -56,7 +56,7 @@ fn token(seed: u8, claims: &Value) -> String {
     format!("{message}.{signature}")
 }
 
-/// A broker that takes tokens of an issuer whose keys are there. Alice may do everything.
+/// Configures an issuer whose keys are at `keys_url`. Alice has full access.
 fn issued(config: &mut Config, keys_url: &str) {
     config.security = Security::Required;
     config.super_users = SuperUsers([Principal::user("alice")].into());
@@ -91,7 +91,7 @@ fn authenticate(kafka: &mut Kafka, message: String) -> SaslAuthenticateResponse 
     answer
 }
 
-/// A connection that has sent a token, with the answer. The broker may still have to read the keys.
+/// Sends a token and returns the connection and response. The broker may still be loading the keys.
 fn log_in(rig: &Rig, token: &str) -> (Kafka, SaslAuthenticateResponse) {
     let mut kafka = loop {
         let mut kafka = connect(rig);
@@ -124,7 +124,7 @@ fn a_token_lets_its_user_in_for_as_long_as_it_is_good() {
     short["exp"] = json!(now() + 1);
     let (mut kafka, answer) = log_in(&rig, &token(1, &short));
     assert!(is_in(&answer));
-    // Answered until the token ends, and then no more.
+    // Requests succeed until the token expires.
     loop {
         kafka.send(0, ApiVersionsRequest::default());
         if kafka.receive_frame().is_err() {
@@ -154,7 +154,7 @@ fn a_token_lets_its_user_in_for_as_long_as_it_is_good() {
     }
 }
 
-/// Serves whatever the text is at the moment.
+/// Serves the current value of `document`.
 fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -171,7 +171,7 @@ fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
             let len = body.len();
             let answer =
                 format!("HTTP/1.1 200 OK\r\ncontent-length: {len}\r\nconnection: close\r\n\r\n");
-            // The broker may have gone.
+            // The broker may have disconnected.
             let _ = stream.write_all((answer + &body).as_bytes());
         }
     });

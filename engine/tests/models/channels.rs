@@ -103,7 +103,7 @@ impl<F: Future + Unpin> Future for Locked<F> {
         let Self { inner, lock } = self.get_mut();
         let _step = lock.lock();
         let polled = Pin::new(inner.as_mut().unwrap()).poll(cx);
-        // One step fewer than if it were dropped later.
+        // Dropping it now saves one loom step.
         inner.take_if(|_| polled.is_ready());
         polled
     }

@@ -39,7 +39,7 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     lent_page_is_never_dropped_abroad_when_its_shard_ends,
 ];
 
-/// Polls a future once and drops it, as a Fetch does with all but the first answer.
+/// Polls a future once and drops it, as a Fetch does with all but the first response.
 async fn cancel(future: impl Future) {
     let mut future = pin!(future);
     let _ = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
@@ -63,7 +63,7 @@ fn bell_publishes_each_of_two_writes() {
     }
 }
 
-/// The second job must get a thread although the first one blocks, also where one thread is idle for both.
+/// The second job must get a thread while the first blocks, even if both see the same idle thread.
 fn pool_runs_jobs_side_by_side() {
     let pool = Pool::new(2);
     run_and_wait(&pool);
@@ -108,7 +108,7 @@ fn pool_wakes_the_shard_after_a_cancelled_job() {
     });
 }
 
-/// A way to one other shard, and that shard's inbox.
+/// Returns a mesh to one other shard, and that shard's inbox.
 fn mesh_to_one() -> (Mesh, Receiver<Message>) {
     mesh(1)[0].attach(ShardMetrics)
 }
@@ -117,7 +117,7 @@ fn echo(number: u8) -> impl FnOnce(Reply<u8>) -> Message {
     move |reply| Message::Work(Box::new(move |_| reply.send(number)))
 }
 
-/// The inbox has one slot, so the second question may have to wait for it.
+/// The inbox has one slot, so the second request may have to wait.
 fn mesh_answers_after_a_cancelled_question() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || {
@@ -136,7 +136,7 @@ fn mesh_answers_after_a_cancelled_question() {
     });
 }
 
-/// The shard takes the question and ends without an answer.
+/// The shard receives the request and exits without responding.
 fn mesh_reports_a_shard_that_ends() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
@@ -170,7 +170,7 @@ fn lend_to_two(lender: Lender) -> Arc<AtomicUsize> {
     for chunk in lender.lend(chunks) {
         let drops = Arc::clone(&drops);
         spawn(move || {
-            // An update reads the latest value, which a load need not.
+            // A read-modify-write sees the latest value, but a load may not.
             assert_eq!(
                 drops.fetch_add(0, AcqRel),
                 0,

@@ -64,7 +64,7 @@ fn records_have_the_bytes_that_they_always_had() {
         TransactionRecord::decode(&bytes(KEY), Some(&bytes(VALUE_1))),
         Ok(written)
     );
-    // Version 0 has no room for what is in tagged fields.
+    // Version 0 cannot store the tagged fields.
     let value = TransactionValue {
         previous_id: None,
         flow: Flow::Tv1,
@@ -141,7 +141,7 @@ fn a_short_run_of_each_fuzz_body() {
             _ => VALUE_1,
         };
         let (key, mut value) = (bytes(KEY), bytes(value));
-        // Every state, and then some damage.
+        // Cover every state and some invalid values.
         value[16] = random.u8(..8);
         for _ in 0..random.usize(..4) {
             let at = random.usize(2..value.len());

@@ -19,7 +19,7 @@ static COUNTING: Counting = Counting;
 
 const IDS: usize = 10_000;
 const OPEN: usize = 1_000;
-/// The promise, for each id.
+/// The guaranteed limit per id.
 const MAX_BYTES: usize = 1_024;
 
 struct Shell {

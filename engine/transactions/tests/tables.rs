@@ -39,7 +39,8 @@ fn state(shell: &mut Shell) -> TransactionState {
     }
 }
 
-/// An id in this state, and its producer. In the TV2 flow the one before has epoch 1 less, and is the same producer.
+/// Returns an id in this state and its producer. In TV2, the previous epoch belongs to the same
+/// producer.
 fn at(state: TransactionState, flow: Flow) -> (Shell, Producer) {
     let version = match flow {
         Flow::Tv1 => TransactionVersion::Tv1,
@@ -148,8 +149,8 @@ fn ends_of_who_is_not_the_producer() {
     }
 }
 
-/// In the TV1 flow the next transaction has the same epoch. A coordinator that does not know of it, for another one has its log by now,
-/// must not say that it is committed.
+/// In TV1, the next transaction has the same epoch. A deposed coordinator that does not know of it
+/// must not report it as committed.
 #[test]
 fn a_repeated_end_is_answered_once_a_record_behind_it_is_durable() {
     for flow in [Flow::Tv1, Flow::Tv2] {
@@ -164,7 +165,7 @@ fn a_repeated_end_is_answered_once_a_record_behind_it_is_durable() {
     }
 }
 
-/// A repeat in the TV2 flow proves nothing of a transaction that another producer has ended in the TV1 flow.
+/// A TV2 retry proves nothing about a transaction that another producer ended in TV1.
 #[test]
 fn a_repeat_is_of_the_same_producer() {
     for outcome in [Outcome::Commit, Outcome::Abort] {
@@ -200,7 +201,7 @@ fn producers_that_are_refused_whatever_is_known() {
     for timeout_ms in [i32::MIN, -1, 0, 900_001] {
         let answer = shell.call(init_as(Some(ID), timeout_ms, Producer::NONE));
         assert_eq!(code(&answer), ErrorCode::InvalidTransactionTimeout);
-        // Nobody aborts the transactions of a producer that has none.
+        // A producer without transactions has none to abort.
         let plain = shell.call(init_as(None, timeout_ms, Producer::NONE));
         assert!(matches!(plain, Response::Initialized(it) if it.epoch.0 == 0));
     }
@@ -254,7 +255,7 @@ fn producers_after_a_transaction() {
         TransactionState::CompleteAbort,
     ] {
         let next = |by: i16| move |now: Producer| producer(now.id.0, now.epoch.0 + by);
-        // Whoever it is, then itself, then a repeat of that; and a failover changes nothing.
+        // Initialize without a producer, then with one, then retry. A failover changes nothing.
         for fails_over in [false, true] {
             let (mut shell, now) = at(from, Flow::Tv2);
             let first = initialized(&mut shell, ID, Producer::NONE);
@@ -301,19 +302,19 @@ fn producers_while_a_transaction_is_open() {
             shell.call(Request::Add(join(ID, now, &[("t", 0)])));
             (shell, long_fenced, now)
         };
-        // Somebody takes it over: the epoch that fences is told to nobody.
+        // Another producer takes over. The fencing epoch is never returned to a client.
         let (mut shell, long_fenced, now) = opened();
         assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
         assert_eq!(state(&mut shell), TransactionState::CompleteAbort);
         assert_eq!(code(&shell.call(init(ID, now))), FENCED);
         let taken = initialized(&mut shell, ID, Producer::NONE);
         assert_eq!(taken, producer(now.id.0, now.epoch.0 + 2));
-        // Its own producer wants a new epoch, and gets one.
+        // The current producer requests and receives a new epoch.
         let (mut shell, ..) = opened();
         assert_eq!(code(&shell.call(init(ID, now))), CONCURRENT);
         let again = initialized(&mut shell, ID, now);
         assert_eq!(again, producer(now.id.0, now.epoch.0 + 1));
-        // One that was fenced long ago does not disturb.
+        // A producer that was fenced long ago has no effect.
         let (mut shell, ..) = opened();
         assert_eq!(code(&shell.call(init(ID, long_fenced))), FENCED);
         assert_eq!(state(&mut shell), TransactionState::Ongoing);
@@ -322,7 +323,7 @@ fn producers_while_a_transaction_is_open() {
     }
 }
 
-/// While replicas are missing, each attempt fails, and the next coordinator knows the log only.
+/// While replicas are missing, every attempt fails, and the next coordinator has only the log.
 #[test]
 fn producers_that_begin_in_vain_use_up_no_epochs() {
     let mut shell = Shell::new(TransactionVersion::Tv2);

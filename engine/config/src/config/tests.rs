@@ -279,7 +279,7 @@ fn a_value_is_spelled_the_same_in_each_place() {
     }
 }
 
-/// The lines that a broker of Kafka's has usually, its own controller among them.
+/// A typical configuration of a Kafka broker that is also a controller.
 const SERVER_PROPERTIES: &str = "# written for Kafka
 process.roles=broker,controller
 node.id=1
@@ -371,7 +371,7 @@ fn an_empty_file_is_remarked() {
     }
 }
 
-/// What Kafka 3 ships as `config/server.properties` says beside that.
+/// The additional settings in Kafka 3's `config/server.properties`.
 const OF_OLDER_RELEASES: &str = "broker.id=1
 socket.send.buffer.bytes=102400
 num.recovery.threads.per.data.dir=1

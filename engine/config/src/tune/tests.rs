@@ -7,7 +7,7 @@ use std::path::Path;
 use super::*;
 use crate::config::Layers;
 
-/// A host where everything is as it should be.
+/// A correctly tuned host.
 const GOOD: &[(&str, &str)] = &[
     ("proc/self/status", "Name:\tx\nCpus_allowed_list:\t0-3\n"),
     (
@@ -71,7 +71,7 @@ struct Made {
 }
 
 impl Made {
-    /// A good host with these files changed, or taken away where there is no text.
+    /// Returns a tuned host with these files changed. `None` removes a file.
     fn with(changes: &[(&str, Option<&str>)]) -> Self {
         let made = Self {
             directory: tempfile::tempdir().unwrap(),

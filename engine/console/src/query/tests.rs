@@ -5,7 +5,7 @@ use millrace_model::{Compression, Decompressor, Timestamp};
 
 use super::*;
 
-/// Whether a query finds a record of partition 3.
+/// Returns whether a query matches a record of partition 3.
 fn finds(query: &str, key: Option<&str>, value: Option<&str>) -> bool {
     let mut builder = BatchBuilder::new();
     let header = |key: &'static str, value: Option<&'static [u8]>| Header {
@@ -70,7 +70,7 @@ fn each_word_finds_what_it_says() {
         ("size>1.5KB", false),
         ("null", false),
         ("-null", true),
-        // What looks like a name but has no comparison is text.
+        // A field name without a comparison is plain text.
         ("size", false),
         ("note", true),
     ] {

@@ -23,7 +23,7 @@ fn directory() -> PathBuf {
     PathBuf::from("/data/metadata/quorum")
 }
 
-/// A clock that moves, so that a full disk is probed again.
+/// A clock that advances, so that a full disk is probed again.
 pub(crate) fn passing() -> Timestamp {
     thread_local! {
         static NOW: Cell<i64> = const { Cell::new(1_700_000_000_000) };
@@ -45,7 +45,7 @@ fn entry(index: u64, term: u64, text: &str) -> Entry {
     }
 }
 
-/// What a metadata log holds, as a node sees it: entries that the snapshot covers do not count.
+/// The contents of a metadata log, excluding entries that the snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model(Recovered);
 
@@ -61,7 +61,7 @@ impl Model {
         self.0.entries.last().map_or(snapshot, |it| it.index).0
     }
 
-    /// The states that a crash in the middle of this write may leave, the last is all of it.
+    /// Returns the states that a crash during this write may leave. The last is the complete write.
     fn steps(&self, write: &Write) -> Vec<Self> {
         let mut steps = vec![self.clone()];
         let mut state = self.clone();
@@ -131,7 +131,7 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
     write
 }
 
-/// What may be found after a crash.
+/// The permitted states after a crash.
 type Possible = Rc<RefCell<Vec<Model>>>;
 
 async fn live(disk: MemoryDisk, life: u32, possible: Possible, mut random: fastrand::Rng) {
@@ -168,7 +168,7 @@ fn a_crash_at_any_moment_leaves_the_first_parts_of_a_write() {
             disk.crash_after(random.u64(1..250));
             let tasks = LocalTasks::new(random.u64(..));
             let life = live(disk.clone(), life, Rc::clone(&possible), random.fork());
-            // An error says that the disk stopped in the middle, which is what it is for.
+            // An error means that the injected crash occurred.
             crashes += usize::from(tasks.block_on(life).is_err());
             tasks.kill_all();
             disk = disk.crash(&mut random);

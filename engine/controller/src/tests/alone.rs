@@ -77,7 +77,7 @@ fn many_changes_share_a_write() {
     );
 }
 
-/// Awaits all of them at once.
+/// Awaits all futures concurrently.
 async fn join<T>(all: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let mut all: Vec<_> = all.map(|it| (Some(Box::pin(it)), None)).collect();
     std::future::poll_fn(move |cx| {
@@ -133,7 +133,7 @@ fn a_full_disk_refuses_until_there_is_space() {
     disk.set_capacity(Some(disk.allocated()));
     let client = world.nodes[&ME].client.clone();
     let asking = client.clone();
-    // The log has space prepared; what fills it is refused with the next.
+    // The log has preallocated space. Writes fail only after it is used up.
     let refusal = world.ask(async move {
         for id in 1..=255 {
             let name = format!("{}{id}", "x".repeat(200));
@@ -218,7 +218,7 @@ fn a_crash_at_any_moment_of_a_start_harms_nothing() {
     crash_at_each_moment_of_a_start(4);
 }
 
-/// With no `topics` it is the first start, else one after a life that has created them.
+/// Crashes the first start if `topics` is 0, and otherwise a restart with that many topics.
 fn crash_at_each_moment_of_a_start(topics: u8) {
     for points in 1.. {
         let mut world = World::new(points, 1);

@@ -17,7 +17,7 @@ fn held(cluster: &Cluster, broker: BrokerId) -> usize {
         .count()
 }
 
-/// Whoever is copied to has all of it at once, and the leaders say so.
+/// Completes all replica copies immediately, and has the leaders report it.
 fn finish_copies(world: &World, at: BrokerId) {
     let cluster = image(world, at);
     let logs = cluster.topics().flat_map(|topic| topic.logs());

@@ -36,7 +36,7 @@ pub(super) fn until_all_serve(world: &World) {
     );
 }
 
-/// Who leads the quorum, according to itself.
+/// Returns the broker that considers itself the quorum leader.
 pub(super) fn leader(world: &World) -> BrokerId {
     let statuses = world.nodes.iter().map(|(id, node)| {
         let client = node.client.clone();
@@ -70,7 +70,7 @@ pub(super) fn image(world: &World, at: BrokerId) -> Cluster {
     world.nodes[&at].image().cluster
 }
 
-/// Every broker comes to the same state, and its images were told of every change on the way.
+/// Waits until all brokers have the same state, and checks that their images saw every change.
 pub(super) fn until_all_agree(world: &World) {
     world.until("all states are the same", |world| {
         let mut states = world.nodes.keys().map(|id| image(world, *id));
@@ -93,7 +93,7 @@ pub(super) fn until_all_agree(world: &World) {
     }
 }
 
-/// Whether a shard that is told the one looks at what the other is about.
+/// Returns whether one change notification covers the subject of the other.
 fn same(
     told: &millrace_replication::cluster::Changed,
     needed: &millrace_replication::cluster::Changed,
@@ -150,7 +150,7 @@ fn what_a_stale_image_would_refuse_is_judged_by_the_leader() {
     let world = started(1);
     let leads = leader(&world);
     let other = other_than(&world, leads);
-    // The answers are those of the leader's state, however late the asked broker's image is.
+    // Responses reflect the leader's state, even if the receiving broker's image lags.
     for id in 1..=20 {
         let name = "orders".to_owned();
         assert_eq!(
@@ -196,7 +196,8 @@ fn a_dead_leader_is_replaced_and_fenced() {
     }
 }
 
-/// How long it takes until others lead what a broker led that was killed; `leads` the quorum, or does not.
+/// Returns the time until the partitions of a killed broker have new leaders. `leads` selects
+/// whether it was the quorum leader.
 fn missed_for(seed: u64, leads: bool, tells: bool) -> i64 {
     let mut world = started(seed);
     if tells {
@@ -339,10 +340,10 @@ fn who_wants_to_stop_leads_nothing_when_it_may() {
         let took = world.now() - begun;
         assert!(took < 500, "{took} ms of virtual time");
         let at = other_than(&world, stops);
-        // What a majority has on disk reaches the image of the third with the next message.
+        // The third broker learns of the commit with the next message.
         world.pass(10);
         assert!(!leaders(&image(&world, at)).contains(&Some(stops)));
-        // Nobody waits for the election of another leader of the quorum.
+        // The quorum must not have to wait for an election.
         let begun = world.now();
         request(&world, at, create("more", 2, 3, 2)).unwrap();
         let took = world.now() - begun;
@@ -371,7 +372,7 @@ fn a_broker_that_is_added_learns_and_serves() {
     let answer = request(&world, added, create("wide", 2, 4, 4));
     assert_eq!(answer, Ok(Answer::Done));
     until_all_agree(&world);
-    // It has no vote, and goes on learning after its own death and that of the leader.
+    // The learner keeps replicating after its own restart and after the leader is killed.
     let dead = leader(&world);
     world.kill(dead);
     world.kill(added);
@@ -393,7 +394,7 @@ fn a_learner_that_comes_back_with_an_empty_disk_learns_again() {
     world.add(added);
     world.start(added);
     until_all_serve(&world);
-    // Its leader stays, and remembers what the learner had.
+    // The leader stays and remembers the learner's progress.
     let led_by = leader(&world);
     world.kill(added);
     world.add(added);
@@ -403,7 +404,7 @@ fn a_learner_that_comes_back_with_an_empty_disk_learns_again() {
     assert_eq!(leader(&world), led_by);
 }
 
-/// Each leader takes every replica into its in-sync set, as it does when they have caught up.
+/// Has each leader add every replica to its ISR, as if they had caught up.
 fn sync_all(world: &World) -> usize {
     let mut changed = 0;
     for (id, node) in &world.nodes {
@@ -500,7 +501,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
     disk.set_capacity(Some(disk.allocated()));
     let mut made = 0;
     for id in 1..=250 {
-        // Long enough that what is prepared on the disk is soon used up.
+        // Large enough to use up the preallocated space quickly.
         let assignments = vec![vec![at]; 3_000];
         let request = ClusterRequest::CreateAssignedTopic {
             name: format!("topic-{id}"),
@@ -538,7 +539,7 @@ fn seeds() -> std::ops::Range<u64> {
     from.parse().unwrap()..to.parse().unwrap()
 }
 
-/// Kills, cuts and heals at random under a load of changes; what was answered stays.
+/// Randomly kills, partitions and heals brokers under load. Acknowledged changes must survive.
 #[test]
 fn nothing_that_was_answered_is_lost() {
     let mut answered_in_all = 0;
@@ -598,8 +599,8 @@ fn the_same_seed_gives_the_same_history() {
     assert_eq!(run(), run());
 }
 
-/// What topics are by default decides who is eligible to lead, so the metadata must know it as the leaders of
-/// partitions do: it comes from whoever leads the quorum.
+/// Topic defaults affect leader eligibility, so the metadata and the partition leaders must agree
+/// on them. The quorum leader supplies them.
 #[test]
 fn the_defaults_of_who_leads_are_those_of_the_cluster() {
     let mut world = World::new(5, COUNT);
@@ -629,7 +630,7 @@ fn the_defaults_of_who_leads_are_those_of_the_cluster() {
         brokers().all(|at| of_topic(world, at) == Some((2, true)))
     });
 
-    // The next leader was configured otherwise.
+    // The next leader has a different configuration.
     world.topic_defaults = vec![default("min.insync.replicas", "3")];
     let old = leader(&world);
     for id in brokers().filter(|id| *id != old) {

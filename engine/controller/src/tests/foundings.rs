@@ -20,7 +20,7 @@ fn start(world: &mut World, ids: impl IntoIterator<Item = u32>) {
     ids.into_iter().for_each(|id| world.start(BrokerId(id)));
 }
 
-/// Broker 1 alone, with a topic, configured to let others join.
+/// Returns a standalone broker 1 with a topic, configured to let others join.
 fn grown(seed: u64) -> World {
     let mut world = World::new(seed, 3);
     (1..=3).for_each(|id| world.configure(BrokerId(id), &[1]));
@@ -30,7 +30,7 @@ fn grown(seed: u64) -> World {
     world
 }
 
-/// What broker 1 says of the metadata of the others: whether it is of its own founding.
+/// Returns whether broker 1 considers each other broker's metadata to be of its own founding.
 fn compared(world: &World, at: u32) -> Vec<(u32, bool)> {
     let client = world.nodes[&BrokerId(at)].client.clone();
     let copies = world.ask(async move { client.compare_metadata().await });
@@ -47,7 +47,7 @@ fn two_clusters_under_one_id_are_kept_apart() {
     for seed in SEEDS {
         let mut world = grown(seed);
         world.stop(BrokerId(1));
-        // While it was away, two found a cluster that was to have three.
+        // While broker 1 is down, the other two bootstrap a three-voter cluster.
         (2..=3).for_each(|id| world.configure(BrokerId(id), &[1, 2, 3]));
         start(&mut world, [2, 3]);
         until_all_serve(&world);
@@ -55,7 +55,7 @@ fn two_clusters_under_one_id_are_kept_apart() {
             world.stop(BrokerId(id));
             world.configure(BrokerId(id), &[1]);
         });
-        // Whoever comes first, and leads in a later term.
+        // The result must not depend on which broker starts first and leads in a later term.
         let order: [u32; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]][seed as usize % 3];
         start(&mut world, order);
         for round in 0..3 {

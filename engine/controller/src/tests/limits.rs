@@ -6,7 +6,7 @@ use millrace_replication::cluster::{ClusterRequest, FOUNDING_LEVEL, LARGE_METADA
 use super::cluster::{image, leader, other_than, request, started, until_all_serve};
 use super::world::{World, create};
 
-/// Submits all requests before any is answered.
+/// Submits all requests before any completes.
 fn together(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec<ErrorCode> {
     let begin = |request| {
         let client = world.nodes[&at].client.clone();
@@ -66,7 +66,7 @@ fn the_level_rises_on_demand_and_a_large_state_reaches_a_new_broker_and_survives
     assert_eq!(image(&world, at).feature_level(), FOUNDING_LEVEL);
     request(&world, at, create("large", 3, 10_001, 3)).unwrap();
     assert_eq!(image(&world, at).feature_level(), LARGE_METADATA);
-    // Enough changes for a snapshot, behind which the log is cut.
+    // Enough changes to trigger a snapshot and trim the log.
     let grow = ClusterRequest::CreatePartitions {
         name: "large".to_owned(),
         total: 45_000,

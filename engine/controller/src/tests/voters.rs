@@ -24,7 +24,7 @@ fn members(view: &QuorumReport, votes: bool) -> Vec<u32> {
     members.map(|it| it.id.0).collect()
 }
 
-/// Time passes until these vote, according to the leader, as this broker finds out.
+/// Advances time until this broker learns from the leader that these are the voters.
 fn until_they_vote(world: &World, at: BrokerId, voters: &[u32]) {
     let begun = world.now();
     loop {
@@ -59,7 +59,7 @@ pub(super) fn decommission(world: &World, at: BrokerId, id: u32) {
     propose(world, at, Command::Cordon { broker, cordoned });
 }
 
-/// A broker with an empty disk that knows of these.
+/// Starts a broker with an empty disk and these known voters.
 pub(super) fn join(world: &mut World, id: u32, known: &[u32]) {
     let id = BrokerId(id);
     world.add(id);
@@ -91,7 +91,7 @@ fn a_broker_alone_grows_into_a_cluster() {
         until_all_serve(&world);
         until_they_vote(&world, ONE, &[1, 2, 3]);
         request(&world, BrokerId(3), create("more", 2, 3, 3)).unwrap();
-        // It may die now, and comes back with the list that names only itself.
+        // Broker 1 can now be killed. It restarts with a voter list that contains only itself.
         world.kill(ONE);
         request(&world, BrokerId(2), create("meanwhile", 3, 1, 1)).unwrap();
         world.start(ONE);
@@ -141,7 +141,7 @@ fn one_address_is_enough_to_join_whoever_leads() {
         world.add(BrokerId(4));
         world.start(BrokerId(4));
         until_all_serve(&world);
-        // A learner, a follower or the leader: whoever it is says who leads.
+        // Any known broker (learner, follower or leader) can name the leader.
         join(&mut world, 9, &[known]);
         until_all_serve(&world);
         until_all_agree(&world);
@@ -178,7 +178,7 @@ fn decommissioned_voters_are_replaced_the_leader_too() {
             learners.is_empty(),
             "who is struck off does not learn: {learners:?}"
         );
-        // One more may die.
+        // The quorum tolerates one more failure.
         let dead = leader(&world);
         world.kill(dead);
         let at = other_than(&world, dead);
@@ -226,7 +226,7 @@ fn who_was_removed_while_it_was_away_finds_the_others_with_an_old_list() {
     world.pass(90_000);
     let found = view(&world, BrokerId(4)).unwrap();
     assert!(!found.members.iter().any(|it| it.id == away), "{found:?}");
-    // By its own log it votes, and its list is of the first voters.
+    // Its log still lists it as a voter, and its configuration lists the initial voters.
     world.start(away);
     until_all_serve(&world);
     until_all_agree(&world);
@@ -254,7 +254,7 @@ fn a_voter_whose_disk_is_lost_is_removed_and_comes_back_as_another() {
     world.start(lost);
     until_all_serve(&world);
     until_all_agree(&world);
-    // It was told not to vote; now it may again.
+    // Add the removed voter again.
     assert_eq!(change(&world, at, VoterChange::Add(lost)), Ok(Answer::Done));
     until_they_vote(&world, lost, &[1, 2, 3]);
 }
@@ -273,7 +273,7 @@ fn people_change_the_voters_from_any_broker() {
     until_they_vote(&world, BrokerId(4), &[1, 2, 3, 4]);
     let refused = change(&world, BrokerId(4), VoterChange::Add(BrokerId(9)));
     assert_eq!(refused, Err(ErrorCode::BrokerIdNotRegistered));
-    // The leader gives up its lead first.
+    // The leader resigns first.
     let leads = leader(&world);
     assert_eq!(
         change(&world, BrokerId(2), VoterChange::Remove(leads)),

@@ -28,19 +28,19 @@ use crate::{
     HEARTBEAT_INTERVAL_MS, PeerTransport, Published, Rebalance, Time,
 };
 
-/// A message takes this long.
+/// The network delay of a message.
 const NETWORK_MS: u64 = 2;
 
 pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// Where a data directory has its metadata.
+/// Returns the path of the metadata in a data directory.
 pub(super) fn metadata() -> PathBuf {
     PathBuf::from("/data/metadata")
 }
 
 pub(super) type Opened = Controller<DiskMetadataLog<MemoryDisk>, VirtualTime>;
 
-/// Time that stands still until [`World`] moves it.
+/// A clock that advances only when [`World`] moves it.
 #[derive(Clone, Default)]
 pub(super) struct VirtualTime(Rc<Clock>);
 
@@ -75,7 +75,7 @@ impl Time for VirtualTime {
     }
 }
 
-/// A timer that is dropped wakes nobody.
+/// Cancels a timer on drop.
 struct Forgets<'a>(&'a Clock, (i64, u64));
 
 impl Drop for Forgets<'_> {
@@ -84,15 +84,15 @@ impl Drop for Forgets<'_> {
     }
 }
 
-/// Who reaches whom.
+/// The connectivity between brokers.
 #[derive(Default)]
 struct Network {
     running: RefCell<BTreeMap<BrokerId, ControllerClient>>,
-    /// Brokers that reach nobody and are reached by nobody.
+    /// Brokers that are isolated from all others.
     cut: RefCell<BTreeSet<BrokerId>>,
-    /// The first does not know where the second is, until somebody tells it.
+    /// Pairs in which the first broker has not yet learned the address of the second.
     strangers: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
-    /// Hosts say that nobody has a port.
+    /// Whether hosts report closed ports.
     tells: Cell<bool>,
 }
 
@@ -105,7 +105,7 @@ impl Network {
     }
 }
 
-/// The network as one broker sees it.
+/// One broker's view of the network.
 struct Line {
     from: BrokerId,
     claim: Cell<FoundingClaim>,
@@ -165,10 +165,10 @@ impl PeerTransport for Line {
     }
 }
 
-/// A broker that runs.
+/// A running broker.
 pub(super) struct Node {
     pub(super) client: ControllerClient,
-    /// What its shards were told.
+    /// The images published to its shards.
     pub(super) images: Rc<RefCell<Vec<Published>>>,
     tasks: LocalTasks,
 }
@@ -179,16 +179,16 @@ impl Node {
     }
 }
 
-/// All of it.
+/// The simulated cluster.
 pub(super) struct World {
     pub(super) time: VirtualTime,
     pub(super) disks: BTreeMap<BrokerId, MemoryDisk>,
     pub(super) nodes: BTreeMap<BrokerId, Node>,
     pub(super) random: fastrand::Rng,
     voters: Vec<BrokerId>,
-    /// What brokers are configured with that is other than the first voters.
+    /// Configured voter lists that differ from the initial voters.
     lists: BTreeMap<BrokerId, Vec<BrokerId>>,
-    /// What brokers that are opened from now on have as defaults of topics.
+    /// The topic defaults of brokers that are opened from now on.
     pub(super) topic_defaults: Vec<Override>,
     network: Rc<Network>,
     wire: LocalTasks,
@@ -197,7 +197,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Brokers 1 to `count`, none of which runs.
+    /// Creates brokers 1 to `count` without starting them.
     pub(super) fn new(seed: u64, count: u32) -> Self {
         let voters: Vec<BrokerId> = (1..=count).map(BrokerId).collect();
         let disks = voters.iter().map(|id| (*id, MemoryDisk::new(seed)));
@@ -216,12 +216,12 @@ impl World {
         }
     }
 
-    /// A broker that is no voter.
+    /// Adds a broker that is not a voter.
     pub(super) fn add(&mut self, id: BrokerId) {
         self.disks.insert(id, MemoryDisk::new(u64::from(id.0)));
     }
 
-    /// A broker is configured to be one of a cluster, with these voters.
+    /// Configures a broker as a cluster member with these voters.
     pub(super) fn configure(&mut self, id: BrokerId, voters: &[u32]) {
         let voters = voters.iter().copied().map(BrokerId).collect();
         self.lists.insert(id, voters);
@@ -263,7 +263,7 @@ impl World {
         }
     }
 
-    /// Opens a controller; the disk may stop it.
+    /// Opens a controller. An injected disk fault may interrupt it.
     pub(super) fn open(&mut self, id: BrokerId) -> Option<Result<Opened, ControllerError>> {
         let identity = self.identity(id);
         self.open_as(identity)
@@ -304,7 +304,7 @@ impl World {
         tasks.spawn(async move {
             controller
                 .run(line, async |published: Published| {
-                    // Shards take a moment, in which the controller goes on.
+                    // Shards apply an image with a delay, during which the controller continues.
                     time.sleep(Duration::from_millis(1)).await;
                     told.borrow_mut().push(published);
                 })
@@ -319,7 +319,7 @@ impl World {
         self.nodes.insert(id, node);
     }
 
-    /// The process ends at once; what was not durable may be lost.
+    /// Kills the broker. Data that is not durable may be lost.
     pub(super) fn kill(&mut self, id: BrokerId) {
         self.network.running.borrow_mut().remove(&id);
         if let Some(node) = self.nodes.remove(&id) {
@@ -330,7 +330,7 @@ impl World {
         self.clean.remove(&id);
     }
 
-    /// The broker stops in good order.
+    /// Shuts the broker down cleanly.
     pub(super) fn stop(&mut self, id: BrokerId) {
         let client = self.nodes[&id].client.clone();
         self.ask(async move { client.prepare_to_stop().await });
@@ -340,19 +340,19 @@ impl World {
             .extend(broker_epoch.map(|broker_epoch| (id, broker_epoch)));
     }
 
-    /// From now on hosts say that nobody has a port; without that, a broker that ended is only silent.
+    /// Makes hosts report closed ports. Otherwise a stopped broker is only silent.
     pub(super) fn tell_of_ports(&self) {
         self.network.tells.set(true);
     }
 
-    /// The data directory is lost; the broker begins with an empty one.
+    /// Erases the broker's data directory.
     pub(super) fn wipe(&mut self, id: BrokerId) {
         self.kill(id);
         let seed = self.random.u64(..);
         self.disks.insert(id, MemoryDisk::new(seed));
     }
 
-    /// The broker speaks like one of a version that knows no founding, or no longer.
+    /// Sets whether the broker behaves like a release that predates foundings.
     pub(super) fn set_earlier(&self, id: BrokerId, is_earlier: bool) {
         EARLIER.with_borrow_mut(|earlier| match is_earlier {
             true => earlier.insert(id),
@@ -364,7 +364,7 @@ impl World {
         self.network.cut.borrow_mut().insert(id);
     }
 
-    /// A broker hears the other, and has no address of it.
+    /// Hides one broker's address from another, which still receives its messages.
     pub(super) fn hide_address(&self, from: BrokerId, of: BrokerId) {
         self.network.strangers.borrow_mut().insert((from, of));
     }
@@ -373,14 +373,14 @@ impl World {
         self.network.cut.borrow_mut().clear();
     }
 
-    /// Lets time pass.
+    /// Advances time.
     pub(super) fn pass(&self, ms: i64) {
         let end = self.time.0.now.get() + ms;
         while self.step(end) {}
         self.time.0.now.set(end);
     }
 
-    /// Lets time pass until this holds.
+    /// Advances time until the condition holds.
     pub(super) fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let begun = self.time.0.now.get();
         let end = begun + 30_000;
@@ -393,12 +393,12 @@ impl World {
         }
     }
 
-    /// Milliseconds since the world began.
+    /// Returns the milliseconds since the simulation started.
     pub(super) fn now(&self) -> i64 {
         self.time.0.now.get()
     }
 
-    /// Runs this beside the brokers.
+    /// Spawns a future alongside the brokers.
     pub(super) fn begin<T: 'static>(
         &self,
         asking: impl Future<Output = T> + 'static,
@@ -412,16 +412,16 @@ impl World {
         answer
     }
 
-    /// Runs this beside the brokers until it is done.
+    /// Runs a future to completion alongside the brokers.
     pub(super) fn ask<T: 'static>(&self, asking: impl Future<Output = T> + 'static) -> T {
         let answer = self.begin(asking);
         self.until("an answer", |_| answer.borrow().is_some());
         answer.take().unwrap()
     }
 
-    /// Runs everybody who can go on, then moves the clock to whoever wakes next.
+    /// Runs all ready tasks, then advances the clock to the next timer.
     fn step(&self, end: i64) -> bool {
-        // What one wakes in another, a few times there and back.
+        // Several rounds let brokers wake each other.
         for _ in 0..4 {
             self.wire.run_until_stalled();
             for node in self.nodes.values() {

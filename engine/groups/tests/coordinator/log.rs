@@ -3,7 +3,7 @@
 use millrace_groups::{Coordinator, GroupRecord, GroupSettings, LogBatch, Record};
 use millrace_model::{Timestamp, TransactionResult};
 
-/// A machine that has replayed these batches and serves nobody yet.
+/// Returns a state machine that has replayed these batches and is not yet serving.
 pub(crate) fn replayed<'a>(
     settings: &GroupSettings,
     seed: u64,
@@ -36,7 +36,7 @@ pub(crate) fn replayed<'a>(
     coordinator
 }
 
-/// A checkpoint in batches of at most so many records, as it reaches the log.
+/// Splits a checkpoint into batches of at most `most` records.
 pub(crate) fn parts(checkpoint: Vec<LogBatch>, most: usize) -> Vec<LogBatch> {
     let mut parts = Vec::new();
     for batch in checkpoint {
@@ -63,7 +63,7 @@ pub(crate) fn parts(checkpoint: Vec<LogBatch>, most: usize) -> Vec<LogBatch> {
     parts
 }
 
-/// What kind of batch it is, and its records.
+/// Returns the kind and the records of a batch.
 pub(crate) fn read(batch: &LogBatch) -> (String, Vec<GroupRecord>) {
     let decoded = |records: &[Record]| -> Vec<GroupRecord> {
         assert!(!records.is_empty(), "a batch is never empty");

@@ -40,7 +40,7 @@ fn a_topic_that_is_deleted_in_a_transaction_does_not_keep_it_from_ending() {
                 producer.produce(&mut kafka, &stays, &["a"]),
                 ErrorCode::None
             );
-            // Sequences are those of a partition.
+            // Sequence numbers are per partition.
             producer.sequence = 0;
             assert_eq!(producer.produce(&mut kafka, &goes, &["a"]), ErrorCode::None);
             delete(&mut kafka, &goes);
@@ -52,7 +52,8 @@ fn a_topic_that_is_deleted_in_a_transaction_does_not_keep_it_from_ending() {
             if !is_made_again {
                 kafka.topic(&goes);
             }
-            // Nothing of the old one holds readers of the new one back, but a marker may have come.
+            // The old topic must not block readers of the new one, although a marker may have
+            // arrived.
             kafka.produce(&goes, 0, batch(&["plain"]));
             let end = end_for(&mut kafka, &goes, 0);
             assert_eq!(end_for(&mut kafka, &goes, COMMITTED), end);
@@ -68,7 +69,7 @@ fn set_level(kafka: &mut Kafka, max_version_level: i16) {
         feature_updates: vec![FeatureUpdateKey {
             feature: "transaction.version".to_owned(),
             max_version_level,
-            // Kafka's number of an upgrade, and of a downgrade that loses nothing.
+            // Kafka's codes for an upgrade and a safe downgrade.
             upgrade_type: if max_version_level == 2 { 1 } else { 2 },
             ..Default::default()
         }],
@@ -100,7 +101,7 @@ fn the_level_goes_up_and_down_under_producers_of_both_flows() {
         }
     }
     wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == end_for(&mut kafka, "t", 0));
-    // A client that goes from the one flow to the other asks for an epoch of its own in between.
+    // A client that switches transaction versions first requests a new epoch.
     for mut producer in producers {
         let other = match producer.flow {
             Flow::Tv1 => Flow::Tv2,

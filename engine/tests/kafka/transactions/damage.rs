@@ -10,7 +10,7 @@ use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, seen};
 use crate::client::Kafka;
 use crate::rig::Rig;
 
-/// The log's only segment: no other tells of the id.
+/// Returns the log's only segment, which is the only file that contains the id.
 fn segment(rig: &Rig, id: &str) -> PathBuf {
     let logs = std::fs::read_dir(rig.data_dir().join("logs")).unwrap();
     let mut segments = logs.map(|log| log.unwrap().path().join("00000000000000000000.log"));
@@ -52,7 +52,7 @@ fn a_damaged_record_costs_what_it_said_and_producers_go_on() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     assert_eq!(producer.produce(&mut kafka, "t", &["d"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
-    // The marker of "c" is there twice if the broker was stopped before its coordinator had noted it.
+    // The marker of "c" is duplicated if the broker stopped before the coordinator recorded it.
     wait_until(&mut || {
         let end = end_for(&mut kafka, "t", UNCOMMITTED);
         (8..=9).contains(&end) && end_for(&mut kafka, "t", COMMITTED) == end

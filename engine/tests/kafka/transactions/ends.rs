@@ -13,7 +13,7 @@ use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, init};
 use crate::client::Kafka;
 use crate::rig::Rig;
 
-/// Longer than anything here takes: only a hang reaches it.
+/// The test timeout. Only a hang reaches it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn wait_until(is_true: &mut dyn FnMut() -> bool) {
@@ -79,7 +79,7 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     let code = producer.send(&mut kafka, 12, "t", late);
     assert_eq!(code, ErrorCode::InvalidProducerEpoch);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::ProducerFenced);
-    // Who aborts goes on with the next epoch.
+    // After an abort, the producer continues with the next epoch.
     assert_eq!(producer.end(&mut kafka, false), ErrorCode::None);
     assert_eq!(producer.produce(&mut kafka, "t", &["b"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
@@ -109,7 +109,7 @@ fn a_restart_leaves_open_transactions_open_and_ends_those_that_were_ending() {
     );
     assert_eq!(open.produce(&mut kafka, "t", &["c"]), ErrorCode::None);
     assert_eq!(open.end(&mut kafka, true), ErrorCode::None);
-    // The marker of the one that was ending may be there twice.
+    // The marker of the transaction that was ending may be duplicated.
     wait_until(&mut || {
         let end = end_for(&mut kafka, "t", UNCOMMITTED);
         end >= 5 && end_for(&mut kafka, "t", COMMITTED) == end

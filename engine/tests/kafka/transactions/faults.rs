@@ -41,7 +41,7 @@ fn a_request_names_the_transaction_of_its_batches() {
     let refused = only(kafka.ask(12, unnamed));
     let code = ErrorCode::TransactionalIdAuthorizationFailed as i16;
     assert_eq!(refused.error_code, code);
-    // A plain batch is plain, whatever the request names.
+    // A batch stays non-transactional even if the request has a transactional id.
     let mut plain = produce_request(-1, "t", [(0, Some(crate::client::batch(&["plain"])))]);
     plain.transactional_id = Some("id".to_owned());
     assert_eq!(only(kafka.ask(12, plain)).error_code, 0);

@@ -25,7 +25,7 @@ async fn producer(client: &Client, id: &str) -> TransactionalProducer {
     client.transactional_producer(options).await.unwrap()
 }
 
-/// All committed values of a topic once there are so many: a reader may see a commit later than its producer.
+/// Waits for `count` committed values, because a consumer may see a commit later than its producer.
 async fn committed(client: &Client, topic: &str, count: usize) -> Vec<String> {
     loop {
         let mut values = texts(&consume_all(client, topic).await);
@@ -75,11 +75,11 @@ async fn a_transaction_that_is_dropped_is_aborted() {
     let mut transaction = producer.begin().await.unwrap();
     let lost = transaction.send("t", ProducerRecord::new("lost")).await;
     lost.unwrap().await.unwrap();
-    // Who reads to the end does not wait for the transaction.
+    // Reading to the end does not wait for the open transaction.
     let reading = tokio::time::timeout(Duration::from_secs(30), consume_all(&client, "t"));
     assert!(reading.await.unwrap().is_empty());
     drop(transaction);
-    // An empty one costs nothing, whichever way it ends.
+    // An empty transaction writes nothing, whether it commits or aborts.
     producer.begin().await.unwrap().commit().await.unwrap();
     producer.begin().await.unwrap().abort().await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
@@ -109,7 +109,8 @@ async fn who_reads_uncommitted_sees_open_and_aborted_transactions() {
     let first = member.next().await.unwrap();
     assert_eq!(first.record.value.unwrap(), "aborted");
 
-    // The end is behind the open transaction for one, and before it for the other.
+    // The end offset is after the open transaction at one isolation level, and before it at the
+    // other.
     let from_now = ConsumerOptions::new("t").from(OffsetSpec::Latest);
     let mut follower = eager.consumer(from_now.clone()).await.unwrap();
     let mut careful = client.consumer(from_now).await.unwrap();
@@ -180,8 +181,8 @@ async fn member(client: &Client, commit: CommitMode) -> GroupConsumer {
     client.group_consumer(options).await.unwrap()
 }
 
-/// Reads, writes and commits; every third transaction is aborted. With each round there is another member, and each time another
-/// producer.
+/// Consumes, produces and commits, aborting every third transaction. The member and the producer
+/// are repeatedly replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_record_that_is_read_is_answered_once() {
     let (_rig, client) = start(&[("from", 2), ("to", 2)]).await;

@@ -16,7 +16,7 @@ pub(crate) const TIMEOUT_MS: i64 = 5_000;
 enum Step {
     Init,
     Begin,
-    /// Partitions that are left, the next one last.
+    /// Writes to the remaining partitions, last element first.
     Write {
         left: Vec<u32>,
         is_added: bool,
@@ -31,12 +31,12 @@ pub(crate) struct Client {
     pub(crate) flow: Flow,
     producer: Producer,
     step: Step,
-    /// The transaction, and records of it so far.
+    /// The transaction and its record count so far.
     label: (u64, u32),
-    /// The request that is on its way, by number.
+    /// The number of the request in flight.
     pub(crate) attempt: u64,
     pub(crate) waits: bool,
-    /// Requests go to no earlier coordinator than the last that has answered.
+    /// The last coordinator that responded. Requests never go to an earlier one.
     pub(crate) heard_of: u64,
     pub(crate) is_stopping: bool,
 }
@@ -46,7 +46,7 @@ pub(crate) enum Outgoing {
     Leader(u32, Batch),
 }
 
-/// What came back.
+/// A response to the producer.
 pub(crate) enum Answer {
     Coordinator(Response),
     Leader(Result<(), ErrorCode>),
@@ -72,7 +72,7 @@ impl Client {
         matches!(self.step, Step::Over)
     }
 
-    /// What it wants next, or again.
+    /// Returns the next request or a retry.
     pub(crate) fn act(
         &mut self,
         random: &mut fastrand::Rng,
@@ -93,7 +93,7 @@ impl Client {
                 is_added: false,
             };
         }
-        // It has lost track, and wants a new epoch while its transaction is open.
+        // The producer loses its state and requests a new epoch while its transaction is open.
         if matches!(self.step, Step::Write { .. }) && random.u8(..50) == 0 {
             self.step = Step::Init;
         }
@@ -166,7 +166,7 @@ impl Client {
                 left.pop();
                 *is_added = false;
             }
-            // What was refused is given up with all of its transaction.
+            // A rejected write aborts the whole transaction.
             (Step::Write { .. }, Answer::Leader(Err(_))) => self.step = Step::End(Outcome::Abort),
             (Step::End(outcome), Answer::Coordinator(Response::Ended(next))) => {
                 if *outcome == Outcome::Commit {

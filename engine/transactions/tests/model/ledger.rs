@@ -6,12 +6,12 @@ use millrace_transactions::{Producer, Record, TransactionRecord};
 
 use super::partition::{Partition, RecordId};
 
-/// A transaction, as its producer knows it.
+/// A producer's view of a transaction.
 #[derive(Debug, Default)]
 struct Promise {
-    /// Records whose append was answered.
+    /// The acknowledged records.
     written: BTreeSet<RecordId>,
-    /// Requests to commit that were sent.
+    /// The number of commit requests sent.
     commits: usize,
     is_committed: bool,
     is_refused: bool,
@@ -20,7 +20,7 @@ struct Promise {
 #[derive(Default)]
 pub(crate) struct Ledger {
     promises: BTreeMap<u64, Promise>,
-    /// Who was given which producer id and epoch.
+    /// The client that received each producer id and epoch.
     given: BTreeMap<Producer, usize>,
 }
 
@@ -47,7 +47,7 @@ impl Ledger {
         self.promise(label).is_refused = true;
     }
 
-    /// A repeated request may give the same to the same client.
+    /// Records an assigned id and epoch. A retry may return the same pair to the same client.
     pub(crate) fn given(&mut self, producer: Producer, client: usize) {
         let holder = *self.given.entry(producer).or_insert(client);
         assert_eq!(holder, client, "{producer:?} was given to two");
@@ -63,7 +63,7 @@ impl Ledger {
         self.promises.get_mut(&label).unwrap()
     }
 
-    /// Nothing is on its way any more.
+    /// Checks the outcome once no message is in flight.
     pub(crate) fn check(&self, partitions: &[Partition]) {
         let mut seen: BTreeMap<u64, BTreeSet<RecordId>> = BTreeMap::new();
         for record in partitions.iter().flat_map(Partition::committed) {
@@ -93,7 +93,7 @@ impl Ledger {
     }
 }
 
-/// Epochs of an id in the log never go back, and an id that was given up does not return.
+/// Checks that an id's epochs never decrease in the log and that a retired id is not reused.
 pub(crate) fn check_epochs(log: &[Record]) {
     let mut last: BTreeMap<String, (Producer, BTreeSet<i64>)> = BTreeMap::new();
     for record in log {

@@ -10,12 +10,12 @@ use millrace_transactions::{
 use super::client::Answer;
 use super::world::{Asker, BROKERS, Event, World};
 
-/// One coordinator, from its load until nothing of it is on its way any more.
+/// One coordinator instance, from its load until none of its messages is in flight.
 pub(super) struct Life {
     coordinator: Coordinator,
     epoch: u32,
     in_flight: VecDeque<(WriteId, Vec<Record>)>,
-    /// The last write that became durable before another one took over.
+    /// The last write that became durable before a failover.
     durable: Option<WriteId>,
     last_due: i64,
     waiting: BTreeMap<Ticket, Asker>,
@@ -23,7 +23,7 @@ pub(super) struct Life {
 }
 
 impl World {
-    /// The one that coordinates, or now and then the one before.
+    /// Returns the current coordinator, or occasionally the previous one.
     pub(super) fn some_life(&mut self, heard_of: u64) -> u64 {
         let is_stale = !self.is_calm && self.random.u8(..20) == 0;
         let before = self.current.saturating_sub(1).max(heard_of);
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// A write has reached all replicas, unless another coordinator has taken over.
+    /// Completes a write, unless another coordinator has taken over.
     pub(super) fn written(&mut self, number: u64, write: WriteId) {
         let is_current = number == self.current;
         let Some(life) = self.lives.get_mut(&number).filter(|life| !life.is_dead) else {
@@ -120,7 +120,7 @@ impl World {
         self.give(number, Input::Written(write));
     }
 
-    /// Another broker takes over. Of what was being written some is durable.
+    /// Fails over to another broker. Some writes in flight become durable.
     pub(super) fn fail_over(&mut self) {
         let life = self.lives.get_mut(&self.current).unwrap();
         let kept = self.random.usize(..=life.in_flight.len());
@@ -132,7 +132,7 @@ impl World {
         self.begin_life(epoch);
     }
 
-    /// A write fails, and the same broker begins anew, when nothing of the machine before is on its way any more.
+    /// Fails a write. The same broker reloads once the old instance has nothing in flight.
     pub(super) fn fail_write(&mut self) {
         let number = self.current;
         let life = self.lives.get_mut(&number).unwrap();

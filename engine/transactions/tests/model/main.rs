@@ -84,7 +84,7 @@ fn the_same_seed_is_the_same_run() {
     assert!(run(7).0.trace == run(7).0.trace);
 }
 
-/// The checks are worth something: each way to break the machine on purpose is noticed.
+/// Validates the checks by detecting each planted fault.
 #[test]
 fn planted_faults_are_noticed() {
     for fault in [

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use millrace_model::ErrorCode;
 use millrace_transactions::{Flow, Marker, Outcome, Producer};
 
-/// A record by its transaction and its number in it.
+/// Identifies a record by its transaction and its index in it.
 pub(crate) type RecordId = (u64, u32);
 
-/// What a producer sends: one record.
+/// A produced batch of one record.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     pub(crate) transactional_id: String,
@@ -29,7 +29,7 @@ struct Known {
     epoch: i16,
     coordinator_epoch: u32,
     is_open: bool,
-    /// The attempt that waits for the coordinator, and its epoch. An append needs it to be still there.
+    /// The attempt that awaits verification, and its epoch. An append requires this guard.
     guard: Option<(u64, i16)>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Partition {
 
 pub(crate) enum Begun {
     Answered(Result<(), ErrorCode>),
-    /// The coordinator has to be asked first.
+    /// The coordinator must verify the append first.
     Guarded(u64),
 }
 
@@ -66,7 +66,7 @@ impl Partition {
         Begun::Guarded(self.next_guard)
     }
 
-    /// The coordinator has agreed.
+    /// Appends a batch that the coordinator has verified.
     pub(crate) fn confirm(&mut self, batch: &Batch, guard: u64) -> Result<(), ErrorCode> {
         let known = self.producers.get(&batch.producer.id.0).unwrap();
         let epoch = batch.producer.epoch.0;
@@ -80,7 +80,7 @@ impl Partition {
         self.append(batch)
     }
 
-    /// One that is there already was sent again.
+    /// Appends a batch unless it is a duplicate.
     fn append(&mut self, batch: &Batch) -> Result<(), ErrorCode> {
         let id = batch.producer.id.0;
         let is_there = |entry: &Entry| matches!(entry, Entry::Record(_, it) if *it == batch.record);
@@ -126,7 +126,7 @@ impl Partition {
         self.producers.values().any(|known| known.is_open)
     }
 
-    /// What a reader of committed data sees.
+    /// Returns the records that a `read_committed` consumer sees.
     pub(crate) fn committed(&self) -> Vec<RecordId> {
         let mut open: BTreeMap<i64, Vec<RecordId>> = BTreeMap::new();
         let mut committed = Vec::new();

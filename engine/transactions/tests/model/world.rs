@@ -19,10 +19,10 @@ const IDS: usize = 3;
 const MAX_CLIENTS: usize = 6;
 /// Longer than a request may be held.
 const REQUEST_TIMEOUT_MS: i64 = 400;
-/// After the last fault every transaction ends within this: by its producer, or by its timeout.
+/// After the last fault, every transaction ends or times out within this time.
 const CALM_MS: i64 = 3 * TIMEOUT_MS;
 
-/// Who waits for a coordinator.
+/// A caller that waits for a coordinator.
 #[derive(Clone, Debug)]
 pub(super) enum Asker {
     Client {
@@ -66,7 +66,7 @@ pub(super) enum Event {
     Tick(u64),
 }
 
-/// What happened, so that a test can tell whether it tried anything.
+/// Event counts, which let a test check its coverage.
 #[derive(Debug)]
 pub(crate) struct Seen {
     pub(crate) committed: usize,
@@ -134,7 +134,7 @@ impl World {
         }
     }
 
-    /// The next thing happens, and perhaps a fault.
+    /// Processes the next event and may inject a fault.
     pub(crate) fn step(&mut self) {
         match self.random.u32(..2_000) {
             0..6 => self.start_client(),
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// No more faults: producers finish, and what is left open times out.
+    /// Runs without faults until producers finish and open transactions time out.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
         self.leaderless.clear();
@@ -251,7 +251,7 @@ impl World {
         if client.waits {
             return;
         }
-        // Now and then it pauses for longer than its timeout.
+        // The producer occasionally pauses for longer than its timeout.
         if !self.is_calm && self.random.u32(..400) == 0 {
             return self.later(TIMEOUT_MS..2 * TIMEOUT_MS, Event::Act(at));
         }
@@ -284,7 +284,8 @@ impl World {
         }
     }
 
-    /// In the TV1 flow a late request cannot be told from a new one, which no broker can help: there it is lost.
+    /// In TV1, no broker can distinguish a late request from a new one, so the model drops late
+    /// requests.
     pub(super) fn is_current(&self, at: usize, attempt: u64) -> bool {
         let client = &self.clients[at];
         client.flow == Flow::Tv2 || (client.waits && client.attempt == attempt)
@@ -357,14 +358,14 @@ impl World {
         }
         self.trace
             .push(format!("{} {life}: {marker:?}: {codes:?}", self.now));
-        // The connection breaks after some of it was done.
+        // The connection breaks after partial processing.
         if !self.is_calm && self.random.u8(..30) == 0 {
             codes.truncate(self.random.usize(..=codes.len()));
         }
         self.later(1..20, Event::Marked(life, marker.id, codes));
     }
 
-    /// A partition has no leader for a while.
+    /// Makes a partition leaderless for a while.
     fn lose_leader(&mut self) {
         let partition = self.random.u32(..PARTITIONS);
         self.leaderless.insert(partition);
@@ -374,11 +375,11 @@ impl World {
 
     // The network.
 
-    /// On its way, or lost.
+    /// Sends or drops a message.
     pub(super) fn send(&mut self, event: Event) {
         match self.random.u8(..40) {
             0 if !self.is_calm => {}
-            // It comes when nobody expects it any more.
+            // Deliver it very late.
             1 if !self.is_calm => self.later(500..3_000, event),
             _ => self.later(1..20, event),
         }

@@ -19,15 +19,15 @@ pub(crate) struct Shell {
     pub(crate) coordinator: Coordinator,
     epoch: u32,
     pub(crate) leaders: Led,
-    /// What is durable.
+    /// The durable records.
     pub(crate) log: Vec<Record>,
     pub(crate) in_flight: Vec<(WriteId, Vec<Record>)>,
     /// Writes stay in flight until they are released.
     pub(crate) holds_writes: bool,
     pub(crate) markers: Vec<Marker>,
-    /// Markers wait for an answer, instead of being written at once.
+    /// Whether markers wait for a scripted response instead of being written immediately.
     pub(crate) holds_markers: bool,
-    /// There are producer ids to be had.
+    /// Whether producer ids are available.
     pub(crate) has_ids: bool,
     next_id: i64,
     wake_at: Option<i64>,
@@ -37,7 +37,7 @@ pub(crate) struct Shell {
     pub(crate) trace: Vec<String>,
 }
 
-/// Who leads, where it is not broker 1.
+/// Partition leaders other than broker 1.
 #[derive(Clone, Default)]
 pub(crate) struct Led(pub(crate) BTreeMap<(String, u32), Leader>);
 
@@ -49,7 +49,8 @@ impl Leaders for Led {
 }
 
 impl Shell {
-    /// A coordinator without ids, at this level. Nothing waits for the end of a transaction, as in Kafka.
+    /// Creates an empty coordinator at this transaction version. As in Kafka, no request waits for
+    /// a transaction to end.
     pub(crate) fn new(version: TransactionVersion) -> Self {
         let settings = TransactionSettings {
             version,
@@ -79,7 +80,7 @@ impl Shell {
         shell
     }
 
-    /// With an id whose producer stands at this epoch and has no transaction open.
+    /// Creates a coordinator with an id at this epoch and no open transaction.
     pub(crate) fn with_producer(version: TransactionVersion, id: &str, producer: Producer) -> Self {
         let mut shell = Self::new(version);
         let record = TransactionRecord {
@@ -102,7 +103,7 @@ impl Shell {
         shell
     }
 
-    /// Asks, and gives the answer, which must be there.
+    /// Sends a request and returns its response, which must be immediate.
     pub(crate) fn call(&mut self, request: Request) -> Response {
         let ticket = self.ask(request);
         let answer = self.answers.remove(&ticket);
@@ -127,7 +128,7 @@ impl Shell {
         self.carry_out(effects);
     }
 
-    /// Time passes, and what is due is done when it is.
+    /// Advances time and runs each event when it is due.
     pub(crate) fn pass(&mut self, ms: i64) {
         let end = self.now + ms;
         while let Some(at) = self.wake_at.filter(|at| *at <= end) {
@@ -138,13 +139,13 @@ impl Shell {
         self.now = end;
     }
 
-    /// This write and all before it are durable.
+    /// Marks this write and all earlier ones as durable.
     pub(crate) fn written(&mut self, write: WriteId) {
         self.make_durable(write);
         self.give(Input::Written(write));
     }
 
-    /// The same code for each partition of every marker on its way.
+    /// Responds with `code` for each partition of every marker in flight.
     pub(crate) fn answer_markers(&mut self, code: ErrorCode) {
         for marker in std::mem::take(&mut self.markers) {
             let codes = marker.partitions.iter().map(|_| code).collect();
@@ -157,7 +158,7 @@ impl Shell {
         self.give(Input::MarkerAnswered { marker, codes });
     }
 
-    /// Another broker coordinates, and knows what is durable.
+    /// Fails over to a coordinator that has only the durable log.
     pub(crate) fn fail_over(&mut self) {
         self.epoch += 1;
         self.coordinator = replayed(&self.settings, self.epoch, &self.log);
@@ -167,7 +168,7 @@ impl Shell {
         self.load();
     }
 
-    /// A coordinator that replays the log stands where this one does, but for markers that were written meanwhile.
+    /// Checks that replaying the log gives the same state, except for markers written meanwhile.
     pub(crate) fn check_replay(&self) {
         if self.is_dead {
             return;
@@ -279,7 +280,7 @@ pub(crate) fn init(id: &str, producer: Producer) -> Request {
     })
 }
 
-/// The producer that a known or new id has after InitProducerId.
+/// Sends InitProducerId for a new or known id and returns the producer.
 pub(crate) fn initialized(shell: &mut Shell, id: &str, given: Producer) -> Producer {
     match shell.call(init(id, given)) {
         Response::Initialized(producer) => producer,

@@ -27,7 +27,7 @@ fn spec(topics: &[u32], members: &[(&str, &[usize])]) -> Spec {
     }
 }
 
-/// Assigns, keeps the assignment as the current one, and checks that it is complete and stays.
+/// Computes and stores an assignment, and checks that it is complete and stable.
 fn settle(assignor: AssignorName, spec: &mut Spec) -> Assignment {
     let assignment = assign(assignor, spec);
     check_complete(spec, &assignment);
@@ -100,7 +100,7 @@ fn each_partition_is_given_once_and_nothing_moves_without_a_cause() {
         for assignor in BOTH {
             let mut spec = random(&mut rng, equal);
             let first = settle(assignor, &mut spec);
-            // Topics grow, a member comes or goes, another changes its mind.
+            // Grow topics, add or remove a member, and change another's subscription.
             for count in spec.topics.values_mut() {
                 *count += rng.u32(0..4);
             }
@@ -179,7 +179,7 @@ fn uniform_evens_out_different_subscriptions() {
         assignment.values().map(Partitions::len).collect::<Vec<_>>(),
         [3, 3, 3]
     );
-    // Whoever has everything gives half of it to one who comes.
+    // A member that owns everything gives half to a new member.
     let mut some = spec(&[6, 2], &[("a", &[0, 1])]);
     settle(AssignorName::Uniform, &mut some);
     some.members.extend(spec(&[], &[("b", &[0])]).members);
@@ -216,7 +216,7 @@ fn range_cuts_topics_alike_and_puts_static_members_first() {
     assert_eq!(of("c"), [[0, 1], [0, 1]]);
     assert_eq!(of("a"), [[2, 3], [2, 3]]);
     assert_eq!(of("b"), [[4], [4]]);
-    // The same instance under another id, and more of them than partitions.
+    // The same instance with a new member id, and more members than partitions.
     let restarted = some.members.remove("c").unwrap();
     some.members.insert("z".to_owned(), restarted);
     let again = assign(AssignorName::Range, &some);

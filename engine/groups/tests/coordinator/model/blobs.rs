@@ -25,7 +25,7 @@ pub(crate) fn assignment(partitions: &BTreeSet<Partition>) -> Bytes {
     blob.into()
 }
 
-/// What a subscription says that its member owns.
+/// Returns the owned partitions in a subscription.
 pub(crate) fn owned_of(subscription: &[u8]) -> BTreeSet<Partition> {
     let mut rest = &subscription[2..];
     for _ in 0..number(&mut rest) {
@@ -35,7 +35,7 @@ pub(crate) fn owned_of(subscription: &[u8]) -> BTreeSet<Partition> {
     read_partitions(&mut rest)
 }
 
-/// The partitions of an assignment. One of no bytes assigns nothing.
+/// Returns the partitions of an assignment. Empty bytes assign nothing.
 pub(crate) fn assigned(assignment: &[u8]) -> BTreeSet<Partition> {
     match assignment {
         [] => BTreeSet::new(),

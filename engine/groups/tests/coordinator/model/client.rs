@@ -14,20 +14,20 @@ use super::blobs::{self, Partition};
 
 pub(crate) const SESSION_MS: i32 = 10_000;
 pub(crate) const REBALANCE_MS: i32 = 12_000;
-/// Who was not heard of for this long does not claim anything: others may have been given it. Less than
-/// a session, less than a rebalance together with the time that a client takes to give up; more than a heartbeat may wait
-/// behind the one before it.
+/// A client drops its claims after this long without contact, because its partitions may have been
+/// reassigned. The lease is shorter than a session, and shorter than a rebalance even with the
+/// revocation time added. It is longer than a heartbeat can wait behind the previous one.
 pub(crate) const LEASE_MS: i64 = 8_000;
-/// How long a client needs at most to give up what it is told to.
+/// The maximum time that a client needs to revoke partitions.
 const REVOKE_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Classic: gives all up before it joins again.
+    /// A classic member that revokes everything before it rejoins.
     Eager,
-    /// Classic: keeps what it has while it joins again.
+    /// A classic member that keeps its partitions while it rejoins.
     Cooperative,
-    /// Broker-driven.
+    /// A member that uses the consumer protocol.
     Consumer,
 }
 
@@ -36,7 +36,7 @@ enum Phase {
     Join,
     Sync(BTreeMap<String, BTreeSet<Partition>>),
     Member,
-    /// Fenced for good, or left.
+    /// The member was fenced permanently or has left.
     Over,
 }
 
@@ -46,26 +46,26 @@ pub(crate) struct Client {
     pub(crate) kind: Kind,
     pub(crate) instance: Option<String>,
     pub(crate) pending: Option<(Ticket, i64)>,
-    /// Does nothing before this.
+    /// The earliest time of the next action.
     pub(crate) next_at: i64,
     id: String,
     /// Generation or epoch.
     epoch: i32,
     phase: Phase,
     owned: BTreeSet<Partition>,
-    /// Classic leader: the topics that it dealt out. It watches them, nobody else does.
+    /// The topics that a classic leader assigned. Only the leader watches them for changes.
     dealt: Option<TopicsImage>,
-    /// Broker-driven: what it shall own from a time on.
+    /// The assignment that a consumer protocol member adopts, and when.
     target: Option<(i64, BTreeSet<Partition>)>,
-    /// Broker-driven: what it owns has changed since it said so.
+    /// Whether the owned partitions have changed since the last heartbeat (consumer protocol).
     has_news: bool,
-    /// Broker-driven: an answer was lost, or a failure. It says all anew, so that it is told all anew.
+    /// Whether a response was lost or failed, so that a full heartbeat is due (consumer protocol).
     is_lost: bool,
-    /// When it sent the last request that went well as a member.
+    /// The send time of the last request that succeeded as a member.
     heard_at: i64,
 }
 
-/// What a client wants to send.
+/// A request that a client wants to send.
 pub(crate) struct Outgoing {
     pub(crate) request: Request,
     pub(crate) commits: Option<(Partition, u64)>,
@@ -103,18 +103,18 @@ impl Client {
         self.phase == Phase::Over
     }
 
-    /// What it reads for sure: the coordinator must not have given it to anybody else.
+    /// Returns the partitions that the client reads. No other client may own them.
     pub(crate) fn claims(&self, now: i64) -> impl Iterator<Item = &Partition> {
         let is_heard = now - self.heard_at <= LEASE_MS;
         self.owned.iter().filter(move |_| is_heard)
     }
 
-    /// The generation in which it claims, where that means something.
+    /// Returns the generation of the client's claims, if applicable.
     pub(crate) fn generation(&self) -> i32 {
         self.epoch
     }
 
-    /// Takes its time.
+    /// Applies the pending assignment when it is due.
     pub(crate) fn settle(&mut self, now: i64) {
         if self.target.as_ref().is_some_and(|(at, _)| *at <= now)
             && let Some((_, target)) = self.target.take()
@@ -124,7 +124,7 @@ impl Client {
         }
     }
 
-    /// The next request.
+    /// Returns the next request.
     pub(crate) fn act(
         &mut self,
         now: i64,
@@ -137,7 +137,7 @@ impl Client {
             .iter()
             .nth(random.usize(..8))
             .filter(|_| self.phase == Phase::Member && random.u8(..4) == 0)
-            // A commit is no heartbeat.
+            // A commit does not count as a heartbeat.
             .filter(|_| now - self.heard_at < LEASE_MS / 2);
         if let Some(partition) = commit.cloned() {
             let offset = next_offset();
@@ -182,7 +182,7 @@ impl Client {
         })
     }
 
-    /// Leaves properly: gives all up, then says so. A classic static member says nothing.
+    /// Revokes all partitions and returns the leave request. A classic static member sends none.
     pub(crate) fn leave(&mut self) -> Option<Request> {
         self.owned.clear();
         let was_member = std::mem::replace(&mut self.phase, Phase::Over) == Phase::Member;
@@ -206,7 +206,7 @@ impl Client {
         }
     }
 
-    /// An answer to the request that was sent at `sent`.
+    /// Handles the response to the request that was sent at `sent`.
     pub(crate) fn hear(
         &mut self,
         now: i64,
@@ -245,7 +245,7 @@ impl Client {
                 }
             }
             Response::Failed(failure) => self.failed(failure.code),
-            // A commit that went well says that the member is one.
+            // A successful commit confirms membership.
             Response::Committed(_) => {}
             other => panic!("{other:?} answers no question of this client"),
         }
@@ -261,7 +261,7 @@ impl Client {
         let leads = is_leader && !joined.skip_assignment;
         self.dealt = match leads {
             true => Some(topics.clone()),
-            // It cannot know what the one before it dealt out, and does so again when it is a member.
+            // It does not know its predecessor's assignment, so it reassigns once it is a member.
             false => is_leader.then(TopicsImage::default),
         };
         let members: BTreeMap<String, BTreeSet<Partition>> = joined
@@ -297,9 +297,9 @@ impl Client {
                 self.begin_anew();
                 self.phase = Phase::Over;
             }
-            // A commit that came with the epoch before.
+            // The commit used the previous epoch.
             ErrorCode::StaleMemberEpoch
-            // Once more, as it was.
+            // Retry the request unchanged.
             | ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::UnreleasedInstanceId
@@ -403,15 +403,15 @@ impl Client {
         })
     }
 
-    /// The request is not answered: what it said is to be said again.
+    /// Marks the request as lost, so that its contents are sent again.
     pub(crate) fn unanswered(&mut self) {
         self.pending = None;
         self.is_lost = true;
     }
 }
 
-/// Deals the partitions out in turns, but what another owns still is given to nobody: its owner has to give
-/// it up first, and joins again when it has.
+/// Assigns partitions round-robin. A partition that another member still owns stays unassigned
+/// until that member revokes it and rejoins.
 fn assign(
     members: &BTreeMap<String, BTreeSet<Partition>>,
     topics: &TopicsImage,

@@ -10,7 +10,7 @@ use super::blobs::Partition;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Sent; there was no answer, or there never will be.
+    /// The commit was sent and has no response.
     Unknown,
     Acknowledged,
     Refused,
@@ -19,16 +19,17 @@ enum Fate {
 struct Commit {
     ticket: Ticket,
     offset: u64,
-    /// It holds once its transaction is committed; in the order it stands where it was staged.
+    /// Whether the commit takes effect only with its transaction. It is ordered by its staging
+    /// time.
     is_staged: bool,
     fate: Fate,
 }
 
-/// Commits by group and partition, in the order in which the coordinator was given them.
+/// Commits by group and partition, in the order in which the coordinator received them.
 #[derive(Default)]
 pub(crate) struct Ledger {
     commits: BTreeMap<(String, Partition), Vec<Commit>>,
-    /// No offset is committed twice, so that each can be told from all others.
+    /// Each commit has a unique offset, which identifies it.
     next_offset: u64,
     pub(crate) acknowledged: usize,
 }
@@ -66,14 +67,14 @@ impl Ledger {
                 Fate::Unknown
             }
             Response::Committed(codes) if codes == &[ErrorCode::None] => Fate::Acknowledged,
-            // A failed write says nothing of what is in the log.
+            // A failed write may still be in the log.
             Response::Failed(failure) if failure.code.is_retriable() => Fate::Unknown,
             _ => Fate::Refused,
         };
         self.acknowledged += usize::from(commit.fate == Fate::Acknowledged);
     }
 
-    /// The transaction that this request staged an offset in is over.
+    /// Records the end of the transaction in which this request staged an offset.
     pub(crate) fn ended(&mut self, staged: Ticket, result: TransactionResult) {
         let all = self.commits.values_mut().flatten();
         let commit = all.into_iter().find(|commit| commit.ticket == staged);
@@ -87,7 +88,7 @@ impl Ledger {
         self.acknowledged += usize::from(commit.fate == Fate::Acknowledged);
     }
 
-    /// Checks what the coordinator says is committed, and forgets what came before that.
+    /// Checks the coordinator's committed offsets, and discards earlier commits.
     pub(crate) fn check(&mut self, group: &str, found: &[DescribedOffset]) {
         for ((_, partition), commits) in self.commits.iter_mut().filter(|((g, _), _)| g == group) {
             let said = found

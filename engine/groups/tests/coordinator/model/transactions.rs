@@ -16,9 +16,9 @@ struct Transaction {
     /// The request that staged its offset.
     staged: Ticket,
     result: TransactionResult,
-    /// When it ends, or is to be asked for again.
+    /// The time at which the transaction ends or its end is retried.
     due: i64,
-    /// The end that is under way.
+    /// The end request in flight.
     end: Option<Ticket>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    /// Puts a client's commit into a transaction.
+    /// Makes a client's commit transactional.
     pub(crate) fn stage(
         &mut self,
         commit: CommitOffset,
@@ -59,8 +59,8 @@ impl Transactions {
         self.open.values().any(|open| open.staged == ticket)
     }
 
-    /// A client that hears that its offset is staged commits it, mostly. Gives the staging request and the result of
-    /// a transaction that has ended.
+    /// Handles a response. A client usually commits once its offset is staged. Returns the staging
+    /// request and the result if a transaction has ended.
     pub(crate) fn answered(
         &mut self,
         ticket: Ticket,
@@ -89,7 +89,7 @@ impl Transactions {
         }
     }
 
-    /// The next transaction that is to end.
+    /// Returns the next transaction that is due to end.
     pub(crate) fn next_end(&mut self, now: i64, ticket: Ticket) -> Option<Request> {
         let mut open = self.open.iter_mut();
         let (producer, transaction) =
@@ -105,12 +105,12 @@ impl Transactions {
         Some(Request::EndTransaction { marker, flow })
     }
 
-    /// The groups' coordinator was lost: whatever was not answered is asked for again.
+    /// Retries all pending requests after the group coordinator was lost.
     pub(crate) fn ask_again(&mut self) {
         self.open.values_mut().for_each(|open| open.end = None);
     }
 
-    /// Whether one should have ended a while ago.
+    /// Returns whether a transaction is overdue.
     pub(crate) fn is_late(&self, now: i64) -> bool {
         self.open.values().any(|open| open.due + 1_000 < now)
     }

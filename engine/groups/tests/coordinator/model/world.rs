@@ -15,7 +15,7 @@ use super::ledger::Ledger;
 use super::log::{self, replayed};
 use super::transactions::Transactions;
 
-/// With their classic protocol, if they have one, and whether members of the broker-driven one come too.
+/// The groups and the kinds of members in each.
 const GROUPS: [(&str, &[Kind]); 5] = [
     ("eager", &[Kind::Eager]),
     ("cooperative", &[Kind::Cooperative]),
@@ -24,10 +24,10 @@ const GROUPS: [(&str, &[Kind]); 5] = [
     ("mixed-eager", &[Kind::Eager, Kind::Consumer]),
 ];
 const MAX_CLIENTS: usize = 16;
-/// After the last change all is as it should be within this: sessions end, rebalances time out, those who
-/// were dropped come again.
+/// The time allowed for convergence after the last change. Sessions expire, rebalances time out,
+/// and removed members rejoin.
 const CALM_MS: i64 = 90_000;
-/// Nobody waits longer for an answer: a rebalance, and as long for syncs.
+/// The longest wait for a response: one rebalance timeout for joins and another for syncs.
 const MAX_WAIT_MS: i64 = 2 * REBALANCE_MS as i64 + SESSION_MS as i64;
 
 pub(crate) struct World {
@@ -40,7 +40,7 @@ pub(crate) struct World {
     in_flight: VecDeque<(WriteId, i64, LogBatch)>,
     wake_at: Option<i64>,
     next_ticket: u64,
-    /// Who waits for an answer since when: a client by name, or nobody any more.
+    /// Pending requests, each with its client (if it is still waiting) and start time.
     open: BTreeMap<Ticket, (Option<String>, i64)>,
     clients: Vec<Client>,
     clients_made: usize,
@@ -50,7 +50,7 @@ pub(crate) struct World {
     pub(crate) seen: Seen,
 }
 
-/// What happened, so that a test can tell whether it tried anything.
+/// Event counts, which let a test check its coverage.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) restarts: usize,
@@ -90,7 +90,7 @@ impl World {
         world
     }
 
-    /// Something happens, then time passes.
+    /// Performs one random action and advances time.
     pub(crate) fn step(&mut self) {
         match self.random.u32(..1_000) {
             0..40 => self.start_client(),
@@ -107,7 +107,8 @@ impl World {
         self.pass(20..400);
     }
 
-    /// Nothing changes any more, for long enough; then everything must be read, and be committed.
+    /// Runs without changes until convergence, then checks that every partition is read and
+    /// committed.
     pub(crate) fn calm(&mut self) {
         self.clients
             .iter_mut()
@@ -167,12 +168,12 @@ impl World {
         }
         client.settle(now);
         if let Some((ticket, since)) = client.pending {
-            // Its request timed out, or its connection broke.
+            // The request timed out, or its connection broke.
             if now - since > MAX_WAIT_MS || self.random.u32(..2_000) == 0 {
                 client.unanswered();
                 self.withdraw(ticket);
             } else if self.random.u8(..8) == 0 {
-                // It wants something else of its connection.
+                // The client needs its connection for another request.
                 self.give(Input::Hurry(ticket));
             }
             return;
@@ -206,7 +207,7 @@ impl World {
         self.ask(Some(name), identity, request);
     }
 
-    /// Asks with the next ticket.
+    /// Sends a request with the next ticket.
     fn ask(&mut self, name: Option<String>, client: millrace_groups::Client, request: Request) {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
@@ -220,7 +221,7 @@ impl World {
         });
     }
 
-    /// The client does not listen any more.
+    /// Withdraws a request whose client has stopped waiting.
     fn withdraw(&mut self, ticket: Ticket) {
         if self.open.remove(&ticket).is_some() {
             self.give(Input::Withdrawn(ticket));
@@ -269,7 +270,7 @@ impl World {
         if let Some(client) = client
             && let Some((_, sent)) = client.pending.take_if(|(waits, _)| *waits == ticket)
         {
-            // It is its producer that is refused.
+            // The error applies to the producer, not the member.
             let is_refused = has_staged && matches!(response, Response::Failed(_));
             if is_refused || self.random.u32(..200) == 0 {
                 client.unanswered();
@@ -293,7 +294,7 @@ impl World {
         let (group, kinds) = GROUPS[self.random.usize(..GROUPS.len())];
         let kind = kinds[self.random.usize(..kinds.len())];
         self.clients_made += 1;
-        // Two that run with one name at the same time steal it from each other.
+        // Two running members with the same instance id fence each other.
         let instance = (self.random.u8(..3) == 0).then(|| format!("static{}", self.random.u8(..3)));
         let name = format!("c{}", self.clients_made);
         self.clients.push(Client::new(name, group, kind, instance));
@@ -342,12 +343,12 @@ impl World {
         }
     }
 
-    /// The machine slept: nobody did anything, and all of it was too long ago.
+    /// Jumps the clock as if the host had slept, so that all timeouts expire.
     fn jump(&mut self) {
         self.now += self.random.i64(5_000..60_000);
     }
 
-    /// The coordinator is killed. What was in flight may be in the log or not.
+    /// Kills the coordinator. Writes in flight may or may not reach the log.
     fn crash(&mut self) {
         let survive = self.random.usize(..=self.in_flight.len());
         let written = self.in_flight.drain(..).take(survive);
@@ -366,7 +367,7 @@ impl World {
         self.restart();
     }
 
-    /// A write fails, and all that come after it.
+    /// Fails a write and all later writes.
     fn fail_write(&mut self) {
         if let Some((write, _, _)) = self.in_flight.front() {
             let failed = Input::WriteFailed(*write, ErrorCode::KafkaStorageError);
@@ -377,7 +378,7 @@ impl World {
         }
     }
 
-    /// The state is written to the end of the log, and what was before is let go; or the coordinator is killed before that.
+    /// Appends a checkpoint and trims the earlier log, unless the coordinator is killed first.
     fn checkpoint(&mut self) {
         while !self.in_flight.is_empty() {
             self.complete_write();
@@ -407,7 +408,7 @@ impl World {
         self.carry_out(effects);
     }
 
-    /// No two read the same.
+    /// Checks that no two clients claim the same partition.
     fn check_claims(&self) {
         let mut readers: BTreeMap<(&str, &Partition), &Client> = BTreeMap::new();
         for client in self.clients.iter().filter(|client| self.is_itself(client)) {
@@ -427,8 +428,8 @@ impl World {
         }
     }
 
-    /// Of two processes with one static name each may have been replaced by the other, and go on until it
-    /// hears that: nothing can be said of what they read.
+    /// Returns whether the client's claims can be checked. Two processes with the same instance id
+    /// may each keep reading until they learn that they were replaced.
     fn is_itself(&self, client: &Client) -> bool {
         let is_double =
             |other: &&Client| other.group == client.group && other.instance == client.instance;
@@ -455,7 +456,7 @@ impl World {
         );
     }
 
-    /// For whoever has to find out why.
+    /// Describes a group for debugging.
     fn describe(&mut self, group: &str) -> Vec<Effect> {
         let mut effects = Vec::new();
         let ticket = Ticket(self.next_ticket);
@@ -510,7 +511,7 @@ impl World {
             });
             match found {
                 Some(found) => self.ledger.check(group, &found),
-                // Something that the start itself wrote is in flight.
+                // A write from startup is in flight.
                 None => {
                     self.open.insert(ticket, (None, self.now));
                 }

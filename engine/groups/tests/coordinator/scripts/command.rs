@@ -75,7 +75,7 @@ pub(crate) fn request(verb: &str, words: &[&str], topics: &TopicsImage) -> (Clie
     (client, request)
 }
 
-/// `a=3 b=1`: names with numbers of partitions; `a/2=3`: the topic's second life.
+/// Parses topics with partition counts, such as `a=3 b=1`. `a/2=3` is a recreated topic.
 pub(crate) fn topics(words: &[&str]) -> TopicsImage {
     let mut image = TopicsImage::default();
     for word in words {
@@ -228,7 +228,7 @@ fn end(words: &[&str]) -> Request {
     }
 }
 
-/// `7/0`: id and epoch.
+/// Parses a producer id and epoch, such as `7/0`.
 fn producer(word: &str) -> (ProducerId, ProducerEpoch) {
     let (id, epoch) = word.split_once('/').unwrap();
     (id.parse().unwrap(), epoch.parse().unwrap())
@@ -304,7 +304,7 @@ fn assignment(says: &str) -> (String, Bytes) {
     (member.to_owned(), blob.into())
 }
 
-/// Each under its topic, however often that comes.
+/// Encodes each partition under its own topic entry, even if topics repeat.
 fn put_partitions(blob: &mut Vec<u8>, list: &str) {
     let list = names(list);
     blob.extend(u32::try_from(list.len()).unwrap().to_be_bytes());

@@ -31,7 +31,7 @@ use super::Scripted;
 
 pub(crate) struct Machine {
     group: ConsumerGroup,
-    /// Lives on the records' bytes alone.
+    /// A second group that is built only from the encoded records.
     shadow: ConsumerGroup,
     topics: TopicsImage,
     settings: GroupSettings,
@@ -290,7 +290,7 @@ impl Machine {
         lines
     }
 
-    /// Also gives them, as bytes, to the shadow.
+    /// Formats the records and replays their bytes into the shadow group.
     fn show_records(&mut self, records: &[GroupRecord]) -> Vec<String> {
         for record in records {
             let bytes = record.encode();

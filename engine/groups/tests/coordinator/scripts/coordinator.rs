@@ -23,7 +23,7 @@ pub(crate) struct Machine {
     coordinator: Coordinator,
     topics: Arc<TopicsImage>,
     seed: u64,
-    /// What is durable.
+    /// The durable batches.
     log: Vec<LogBatch>,
     in_flight: Vec<(WriteId, LogBatch)>,
     is_holding: bool,

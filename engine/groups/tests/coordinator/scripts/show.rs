@@ -12,14 +12,14 @@ use millrace_model::ErrorCode;
 
 use super::log;
 
-/// Generated ids by short names.
+/// Short names for generated ids.
 #[derive(Default)]
 pub(crate) struct Names {
     uuids: Vec<String>,
 }
 
 impl Names {
-    /// Puts ids for `#N`. A number that was not given yet stays.
+    /// Replaces `#N` with ids. Unassigned numbers are left unchanged.
     pub(crate) fn resolve(&self, line: &str) -> String {
         let mut line = line.to_owned();
         for (at, uuid) in self.uuids.iter().enumerate().rev() {
@@ -28,7 +28,7 @@ impl Names {
         line
     }
 
-    /// Puts `#N` for ids.
+    /// Replaces ids with `#N`.
     fn shorten(&mut self, text: &str) -> String {
         let mut short = String::new();
         let mut rest = text;
@@ -346,7 +346,7 @@ fn fates(codes: &[ErrorCode]) -> String {
     names.join(" ")
 }
 
-/// Text as it is; other bytes as Rust writes them, with `~` for each run of what is no text.
+/// Formats text unchanged, and other bytes escaped, with `~` for each run of non-text bytes.
 fn blob(blob: &[u8]) -> String {
     let mut text = String::from("'");
     let mut is_gap = false;

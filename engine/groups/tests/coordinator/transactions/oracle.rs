@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Group, topic, partition.
 pub(crate) type Key = (&'static str, &'static str, u32);
 
-/// What a batch of the log does to one offset, or a marker to all of a producer.
+/// The effect of a batch on one offset, or of a marker on all offsets of a producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Commit(Key, i64),
@@ -15,7 +15,7 @@ pub(crate) enum Event {
     End { producer: i64, is_commit: bool },
 }
 
-/// An offset as a client said it.
+/// An offset as sent by a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Said {
     number: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Offsets {
     next: u64,
     pub(crate) committed: BTreeMap<Key, Said>,
     pub(crate) pending: BTreeMap<(Key, i64), Said>,
-    /// Offsets that markers have committed, and those that were too late for it.
+    /// Counts of offsets that markers committed, and of those that were superseded.
     pub(crate) moved: usize,
     pub(crate) overtaken: usize,
 }
@@ -76,13 +76,13 @@ impl Offsets {
         self.pending.keys().any(|(pending, _)| *pending == key)
     }
 
-    /// Whatever is committed or pending.
+    /// Returns the keys of all committed and pending offsets.
     pub(crate) fn keys(&self) -> BTreeSet<Key> {
         let pending = self.pending.keys().map(|(key, _)| *key);
         self.committed.keys().copied().chain(pending).collect()
     }
 
-    /// As clients see it.
+    /// Returns the offsets that clients see.
     pub(crate) fn visible(&self) -> Vec<(Key, i64)> {
         let committed = self.committed.iter();
         committed.map(|(key, said)| (*key, said.offset)).collect()
@@ -100,7 +100,7 @@ impl Offsets {
     }
 }
 
-/// The history: what is durable, and what is on its way there.
+/// The history of durable and in-flight writes.
 #[derive(Default)]
 pub(crate) struct Oracle {
     durable: Offsets,
@@ -119,20 +119,20 @@ impl Oracle {
         self.in_flight.push((write, event, at));
     }
 
-    /// Writes below this number are durable.
+    /// Marks the writes below this number as durable.
     pub(crate) fn written(&mut self, below: u64) {
         self.durable = self.after(below);
         self.in_flight.retain(|(write, ..)| *write >= below);
     }
 
-    /// Nothing of what is in flight will be durable.
+    /// Discards all writes in flight.
     pub(crate) fn crashed(&mut self) {
         self.in_flight.clear();
         self.now = self.durable.clone();
         self.newest.clear();
     }
 
-    /// What holds when the writes below this number are in the log, and no others.
+    /// Returns the state after exactly the writes below this number.
     pub(crate) fn after(&self, below: u64) -> Offsets {
         let mut offsets = self.durable.clone();
         let kept = self.in_flight.iter().filter(|(write, ..)| *write < below);
@@ -140,7 +140,7 @@ impl Oracle {
         offsets
     }
 
-    /// What is told of a group may be told when so many writes are durable.
+    /// Returns the number of writes that must be durable before a response about the group.
     pub(crate) fn writes_of(&self, group: &str) -> u64 {
         self.newest.get(group).map_or(0, |write| write + 1)
     }

@@ -17,7 +17,7 @@ use super::log::{self, replayed};
 use super::oracle::{Event, Key, Oracle};
 
 const GROUPS: [&str; 3] = ["f", "g", "h"];
-/// With their partitions. The second one is deleted and made again.
+/// Topics and their partition counts. The second is deleted and recreated.
 const TOPICS: [(&str, u32); 2] = [("a", 2), ("b", 1)];
 const PRODUCERS: usize = 3;
 const RETENTION_MS: i64 = 1_000;
@@ -30,21 +30,21 @@ pub(crate) struct World {
     topics: Arc<TopicsImage>,
     log: Vec<LogBatch>,
     in_flight: VecDeque<(WriteId, LogBatch)>,
-    /// Writes over all lives of the coordinator.
+    /// The number of durable writes across all coordinator restarts.
     durable: u64,
     wake_at: Option<i64>,
     next_ticket: u64,
-    /// The right answer, and how many writes must be durable before it.
+    /// The expected response, and the number of writes that must be durable before it.
     waiting: BTreeMap<Ticket, (Response, u64)>,
     epochs: [i16; PRODUCERS],
-    /// What was said some time ago, and may be said again.
+    /// An earlier commit that may be repeated.
     before: Option<CommitOffset>,
     oracle: Oracle,
     pub(crate) trace: Vec<String>,
     pub(crate) seen: Seen,
 }
 
-/// What happened, so that a test can tell whether it tried anything.
+/// Event counts, which let a test check its coverage.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) restarts: usize,
@@ -83,7 +83,7 @@ impl World {
         world
     }
 
-    /// Something happens, then time passes, and all is compared.
+    /// Performs one random action, advances time and compares the state with the oracle.
     pub(crate) fn step(&mut self) {
         match self.random.u32(..100) {
             0..25 => self.commit(),
@@ -100,7 +100,7 @@ impl World {
             84..88 => self.crash(),
             _ => {}
         }
-        // Much happens within a millisecond.
+        // Most steps happen within the same millisecond.
         let is_long = self.random.u8(..16) == 0;
         let longest = if is_long { RETENTION_MS } else { 1 };
         self.pass(longest);
@@ -109,7 +109,7 @@ impl World {
         self.check();
     }
 
-    /// When all transactions have ended and all offsets have expired, nothing is left.
+    /// Checks that no state remains after all transactions have ended and all offsets have expired.
     pub(crate) fn end(&mut self) {
         for producer in 0..PRODUCERS {
             self.end_transaction(producer, true);
@@ -146,7 +146,7 @@ impl World {
         self.write(request, Response::Committed(fates), &events);
     }
 
-    /// In either flow; also where nothing is open.
+    /// Ends a transaction in either transaction version, even if none is open.
     fn end_transaction(&mut self, producer: usize, is_commit: bool) {
         let flow = match self.random.bool() {
             true => TransactionFlow::Tv1,
@@ -198,7 +198,7 @@ impl World {
         self.write(Request::Delete { group }, answer, &removed);
     }
 
-    /// Deletes a topic, or makes it again when that is durable.
+    /// Deletes a topic, or recreates it once the deletion is durable.
     fn toggle_topic(&mut self) {
         let is_there = self.topics.by_name.len() == TOPICS.len();
         if is_there {
@@ -211,8 +211,8 @@ impl World {
         self.topics_are_gone(appended);
     }
 
-    /// Writes the state to the end of the log when nothing is on its way, and lets go of what was before. A crash may come
-    /// before all of it is there.
+    /// Appends a checkpoint when no write is in flight, and trims the earlier log. A crash may
+    /// interrupt it.
     fn checkpoint(&mut self) {
         self.complete_writes(self.in_flight.len());
         let most = self.random.usize(1..5);
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// The coordinator is killed. What was in flight may be in the log or not.
+    /// Kills the coordinator. Writes in flight may or may not reach the log.
     fn crash(&mut self) {
         let survive = self.random.usize(..=self.in_flight.len());
         self.make_durable(survive);
@@ -318,7 +318,7 @@ impl World {
         assert_eq!(appended, [], "reading changes nothing");
     }
 
-    /// What is held now, and what a successor would hold wherever a crash cuts the log off.
+    /// Checks the current state, and the state that a successor would have at every crash point.
     fn check(&self) {
         assert_eq!(visible(&self.coordinator), self.oracle.now.visible());
         for kept in 0..=self.in_flight.len() {
@@ -333,7 +333,7 @@ impl World {
         }
     }
 
-    /// Asks for something that changes offsets. Nothing is written where nothing changes.
+    /// Sends a request that changes offsets. A request without effect must write nothing.
     fn write(&mut self, request: Request, answer: Response, events: &[Event]) {
         let write = self.durable + self.in_flight.len() as u64;
         let needs = write + u64::from(!events.is_empty());
@@ -364,7 +364,7 @@ impl World {
         self.carry_out(effects)
     }
 
-    /// Gives the batches that were appended, by their numbers.
+    /// Applies the effects and returns the appended batches with their numbers.
     fn carry_out(&mut self, effects: Vec<Effect>) -> Vec<(u64, LogBatch)> {
         let mut appended = Vec::new();
         for effect in effects {
@@ -401,14 +401,14 @@ impl World {
         self.oracle.written(self.durable);
     }
 
-    /// Offsets of topics that are not there are removed, and no others.
+    /// Checks that exactly the offsets of deleted topics are removed.
     fn topics_are_gone(&mut self, appended: Vec<(u64, LogBatch)>) {
         let topics = Arc::clone(&self.topics);
         let expected = self.keys_of(|(_, topic, _)| !topics.by_name.contains_key(*topic));
         assert_eq!(self.remove(appended), expected);
     }
 
-    /// The machine has removed these by itself.
+    /// Records the offsets that the state machine removed on its own.
     fn remove(&mut self, appended: Vec<(u64, LogBatch)>) -> BTreeSet<Key> {
         let mut removed = BTreeSet::new();
         for (write, batch) in appended {
@@ -431,7 +431,7 @@ impl World {
         removed
     }
 
-    /// Some offsets, new ones or those of before, and what becomes of them.
+    /// Returns new or repeated offsets and their expected error codes.
     fn some_offsets(&mut self) -> (CommitOffset, Vec<ErrorCode>) {
         let before = self.before.take_if(|_| self.random.bool());
         let commit = before.unwrap_or_else(|| self.new_offsets());
@@ -446,7 +446,7 @@ impl World {
         (commit, fates)
     }
 
-    /// One to three.
+    /// Returns one to three new offsets.
     fn new_offsets(&mut self) -> CommitOffset {
         let group = self.any_group();
         let count = self.random.usize(1..4);
@@ -526,7 +526,7 @@ fn failed(code: ErrorCode) -> Response {
     })
 }
 
-/// The first so many of them.
+/// Returns an image of the first `count` topics.
 fn topics(count: usize) -> TopicsImage {
     let mut image = TopicsImage::default();
     for (name, partitions) in TOPICS.into_iter().take(count) {

@@ -10,11 +10,11 @@ use super::world::{Broker, LOG, Outcomes, World, run, until};
 
 const KEYS: u64 = 7;
 
-/// Batches that the follower has before it is lost, and that the leader appends meanwhile.
+/// The numbers of batches that are appended before and while the follower is disconnected.
 const BEFORE: u64 = 500;
 const MEANWHILE: u64 = 2_000;
 
-/// When everything in a log is old enough for whatever is done.
+/// A time at which all records are old enough to compact.
 const LATER: Timestamp = Timestamp(2_000_000);
 
 fn produce(broker: &Broker, fates: &Rc<Outcomes>, places: std::ops::Range<u64>) {
@@ -35,7 +35,7 @@ fn compact_by_key(broker: &Broker) {
     broker.partition.apply_settings(Rc::new(settings));
 }
 
-/// Compacts what can be, and returns the number of records that went.
+/// Compacts the log and returns the number of removed records.
 async fn compact(broker: &Broker) -> u64 {
     let log = broker.partition.log();
     let mut removed = 0;
@@ -45,7 +45,7 @@ async fn compact(broker: &Broker) -> u64 {
     removed
 }
 
-/// The newest record of each key, as a reader finds it who begins at the start.
+/// Reads the log from the start and returns the newest record of each key.
 async fn newest(broker: &Broker) -> BTreeMap<Vec<u8>, Offset> {
     let bytes = broker.bytes().await;
     let (mut rest, mut newest) = (&bytes[..], BTreeMap::new());
@@ -81,7 +81,7 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
         produce(&leader, &fates, BEFORE..all);
         until("all is acknowledged", || fates.len() == all as usize).await;
         assert!(compact(&leader).await > BEFORE * 10);
-        // One frame without records, over the follower's end.
+        // A single empty frame spans the follower's end offset.
         let bytes = leader.bytes().await;
         let first = Frame::check_stored(&bytes, LOG.checksum_seed()).unwrap();
         assert_eq!(first.header().record_count, 0);
@@ -100,7 +100,8 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
         assert!(compact(&follower).await > 0);
         assert_eq!(newest(&follower).await, expected);
 
-        // It leads, and the other one follows a log that was compacted otherwise.
+        // The follower becomes leader, and the old leader follows a log that was compacted
+        // differently.
         world.lose(1);
         until("broker 2 leads", || follower.partition.is_leader()).await;
         produce(&follower, &fates, all..all + 10);

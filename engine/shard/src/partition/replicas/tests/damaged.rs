@@ -8,7 +8,7 @@ use millrace_replication::partition::Acks;
 
 use super::world::{Broker, Outcomes, World, run, until};
 
-/// Batches of ten records before the damage: more than is kept in memory.
+/// The number of ten-record batches before the corruption. It exceeds what is kept in memory.
 const BATCHES: u64 = 3_000;
 
 async fn fill(world: &World, leader: &Broker, fates: &Rc<Outcomes>) {
@@ -25,7 +25,7 @@ async fn fill(world: &World, leader: &Broker, fates: &Rc<Outcomes>) {
     assert_eq!(world.in_sync().len(), 2);
 }
 
-/// Turns a bit in the first segment of a broker, and has a reader find it.
+/// Flips a bit in a broker's first segment, and triggers its detection with a read.
 async fn damage(world: &World, n: usize) {
     world.damage(n);
     let partition = &world.broker(n).partition;
@@ -34,7 +34,7 @@ async fn damage(world: &World, n: usize) {
     assert_eq!(partition.read_failed(&error), ErrorCode::KafkaStorageError);
 }
 
-/// Produces until both are in sync again, and compares them.
+/// Produces until both replicas are in sync again, and compares them.
 async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
     let mut place = BATCHES;
     let is_back = || {
@@ -44,7 +44,7 @@ async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
     while !is_back() {
         place += 1;
         for n in [1, 2] {
-            // Whoever does not lead refuses it.
+            // A broker that is not the leader rejects the batch.
             let broker = world.broker(n);
             let _ = broker.produce((fates, place * 2 + n as u64), Acks::Leader, "one");
         }
@@ -110,7 +110,7 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
     });
 }
 
-/// Broker 1 takes the batches from `first` on by itself, and then leads in a new epoch.
+/// Broker 1 appends the batches from `first` on alone, and then leads in a new epoch.
 async fn leads_again_with_more(world: &World, fates: &Rc<Outcomes>, first: u64) {
     let leader = world.broker(1);
     for place in first..BATCHES {
@@ -119,7 +119,7 @@ async fn leads_again_with_more(world: &World, fates: &Rc<Outcomes>, first: u64) 
             until("it is acknowledged", || fates.of(place).is_some()).await;
         }
     }
-    // To be in sync in a new epoch, the other needs all that came before it.
+    // To be in sync in a new epoch, the follower needs all earlier records.
     let before = leader.partition.leader_epoch();
     world.lose(1);
     world.find_again(1);
@@ -129,7 +129,7 @@ async fn leads_again_with_more(world: &World, fates: &Rc<Outcomes>, first: u64) 
     .await;
 }
 
-/// It asks for what stands behind the damage, in the same block.
+/// The follower requests records after the corruption, in the same block.
 #[test]
 fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_over() {
     run(|| async {

@@ -9,7 +9,7 @@ use millrace_runtime::sleep;
 
 use super::world::{Broker, Outcomes, World, run, until};
 
-/// Produces until it is acknowledged; the place of each attempt is a new one.
+/// Retries a batch until it is acknowledged, with a new `place` for each attempt.
 async fn produce(broker: &Broker, (fates, place): (&Rc<Outcomes>, &mut u64), acks: Acks) {
     loop {
         *place += 1;
@@ -38,7 +38,7 @@ fn it_gives_up_leading_and_another_in_sync_goes_on() {
         let acknowledged = first.end();
         world.fail_disk(1);
         place += 1;
-        // It is admitted, and written nowhere.
+        // The batch is admitted but never written.
         first.produce((&fates, place), Acks::All, "lost").unwrap();
         until("its fate is known", || fates.of(place).is_some()).await;
         assert_ne!(fates.of(place), Some(ErrorCode::None));
@@ -95,7 +95,8 @@ fn what_a_full_disk_takes_back_comes_again_before_what_was_behind_it() {
         drop(full);
         let mut place = 10;
         produce(&broker, (&fates, &mut place), Acks::All).await;
-        // It was on its way when there was no space. A gap in the sequence would end the producer's epoch.
+        // This batch was in flight when the disk filled. A sequence gap would end the producer's
+        // epoch.
         let behind = broker.produce_in_order((&fates, 2), 2);
         assert_eq!(behind, Err(ErrorCode::KafkaStorageError));
         for (place, n) in [(3, 1), (4, 2)] {

@@ -32,7 +32,7 @@ fn bytes(record: &FollowerRecord) -> Bytes {
     out.freeze()
 }
 
-/// What comes behind the message that opens a direction of a stream.
+/// Reads the opening message of a stream direction and returns what follows it.
 async fn opened<M: Message>(from: &flume::Receiver<Bytes>) -> RecordReader {
     let mut reader = MessageReader::default();
     while reader.message::<M>().unwrap().is_none() {
@@ -50,7 +50,7 @@ async fn next<R: Record>(reader: &mut RecordReader, from: &flume::Receiver<Bytes
     }
 }
 
-/// Reads until the leader refuses.
+/// Reads until the leader rejects the stream.
 async fn refused(from: &flume::Receiver<Bytes>) {
     let mut reader = opened::<ReplicaOpened>(from).await;
     loop {
@@ -81,7 +81,7 @@ fn a_stranger_has_no_stream() {
         };
         for open in [elsewhere, open_as(1, 100)] {
             let (_out, from) = world.stream_to(&leader, BrokerId(2), open);
-            // A refusal, and the end.
+            // Expect a rejection and then the end of the stream.
             assert!(from.recv_async().await.is_ok());
             assert!(from.recv_async().await.is_err());
         }
@@ -120,17 +120,17 @@ fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
             subscribe(4, epoch, position(5, Some(later))),
             unknown,
         ];
-        // A broker that holds no replica, in a life that may be.
+        // A broker that has a plausible epoch but no replica.
         for case in cases {
             let (out, from) = world.stream_to(&leader, BrokerId(9), open_as(9, 10_000));
             out.send_async(bytes(&case)).await.unwrap();
             refused(&from).await;
         }
-        // What is no record ends the stream.
+        // An invalid record closes the stream.
         let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, 10_000));
         out.send_async(Bytes::from(vec![0xff; 4096])).await.unwrap();
         while from.recv_async().await.is_ok() {}
-        // Progress beyond what there is.
+        // Report progress beyond the log end.
         let broker_epoch = 10_000;
         let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, broker_epoch));
         let whole = subscribe(9, epoch, position(10, Some(epoch)));
@@ -151,7 +151,7 @@ fn subscriptions_without_end_cost_a_message_each_partition() {
         let world = World::new(2, 1).await;
         let leader = leader(&world).await;
         let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, 10_000));
-        // Nothing is read of what comes back.
+        // The responses are never read.
         for session in 0..20_000 {
             let record = FollowerRecord {
                 log: LOG,
@@ -171,7 +171,7 @@ fn subscriptions_without_end_cost_a_message_each_partition() {
     });
 }
 
-/// What a leader could say that cannot be, with the bytes behind it.
+/// Returns invalid leader messages, each with its payload.
 fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
     let mark = |end| ReplicaMark {
         high_watermark: Offset(end),
@@ -187,13 +187,13 @@ fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
     rotten[frames.len() / 2] ^= 1;
     let most = Offset(u64::MAX);
     vec![
-        // Longer than any run, and than the memory of this shard.
+        // Longer than any run and than the shard's memory.
         (run(u32::MAX as usize, mark(10)), Vec::new()),
         (run(8 << 20, mark(10)), vec![0; 100]),
         (run(0, mark(10)), Vec::new()),
         (run(500, mark(10)), vec![7; 500]),
         (run(frames.len(), mark(10)), rotten),
-        // Whole frames that do not follow.
+        // Valid frames that are not contiguous with the log.
         (run(frames.len(), mark(10)), frames.to_vec()),
         (
             LeaderSaid::Diverging {
@@ -243,8 +243,8 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
             .put(&mut bytes);
             bytes.extend_from_slice(&behind);
             out.send_async(bytes.freeze()).await.unwrap();
-            // It ends the stream, or the session, and then asks again; a leader that goes meanwhile is
-            // a stream that is lost.
+            // The follower ends the stream or session and resubscribes. If the leader leaves
+            // meanwhile, the stream is lost.
             sleep(Duration::from_millis(10)).await;
             drop((out, from));
             assert_eq!(follower.context.budget.used(), 0, "{said:?}");

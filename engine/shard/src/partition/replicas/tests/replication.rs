@@ -7,7 +7,7 @@ use millrace_replication::partition::Acks;
 
 use super::world::{BUDGET, Outcomes, World, run, until};
 
-/// All replicas have the same log and know how far it is committed.
+/// Waits until all replicas have the same log and high watermark.
 async fn same(world: &World, brokers: &[usize], end: u64) {
     for n in brokers.iter().copied() {
         let broker = world.broker(n);
@@ -119,7 +119,8 @@ fn a_follower_removes_nothing_that_its_leader_has() {
 
 #[test]
 fn a_deposed_leader_is_cut_to_its_successors_log() {
-    /// Batches of ten records that it appends when it is alone: its log runs astray by thousands.
+    /// The number of ten-record batches that the isolated leader appends, so that its log diverges
+    /// by thousands of records.
     const ASTRAY: u64 = 300;
     run(|| async {
         let world = World::new(3, 2).await;
@@ -132,7 +133,7 @@ fn a_deposed_leader_is_cut_to_its_successors_log() {
         until("all is acknowledged", || fates.len() == 20).await;
 
         world.lose(1);
-        // It does not know yet that it is alone.
+        // The leader has not yet noticed that it is isolated.
         for place in 1000..1000 + ASTRAY {
             first
                 .produce((&fates, place), Acks::Leader, "lost")
@@ -225,7 +226,7 @@ fn with_too_few_in_sync_nothing_is_promised() {
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || fates.of(0).is_some()).await;
         world.lose(3);
-        // Cut off, but not fenced yet: what is appended now waits for it.
+        // The follower is isolated but not yet fenced, so new appends wait for it.
         world.lose(2);
         let waits = leader.produce((&fates, 1), Acks::All, "one");
         if waits.is_ok() {
@@ -283,7 +284,7 @@ fn a_follower_that_was_away_for_long_starts_anew_or_reads_from_the_device() {
         until("all is acknowledged", || fates.len() == 3000).await;
         world.find_again(2);
         same(&world, &[1, 2], 30_000).await;
-        // In the middle of a batch. A replica that starts anew copies that batch as a whole.
+        // The offset is inside a batch. A replica that resets copies the whole batch.
         let start = leader.partition.delete_before(Some(Offset(25_005))).await;
         assert_eq!(start.unwrap(), Offset(25_005));
         let other = world.broker(2);
@@ -318,7 +319,7 @@ fn who_lacks_much_is_sent_it_all_while_producers_are_asked_after() {
         assert_eq!(world.asked.get(), 0, "nobody catches up yet");
         world.find_again(2);
         same(&world, &[1, 2], 600).await;
-        // Before they are left alone for a moment, and after.
+        // The leader samples the producer load before and after it pauses the catch-up.
         assert!(world.asked.get() >= 2, "{}", world.asked.get());
     });
 }

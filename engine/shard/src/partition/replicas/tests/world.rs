@@ -47,10 +47,10 @@ pub(super) const LOG: LogId = LogId {
 
 const CLUSTER: ClusterId = ClusterId([3; 16]);
 
-/// Memory of each broker for frames on their way.
+/// Each broker's memory budget for frames in flight.
 pub(super) const BUDGET: usize = 4 << 20;
 
-/// Within this, what must happen has happened, on however busy a machine.
+/// The test timeout, which allows for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One half of a stream, in memory.
@@ -74,7 +74,7 @@ impl Outgoing for flume::Sender<Bytes> {
     fn finish(&mut self) {}
 }
 
-/// A stream that breaks when its two ends are cut off from each other.
+/// A stream that breaks when its ends are partitioned.
 pub(super) struct Breakable<T> {
     half: T,
     broken: Rc<Cell<bool>>,
@@ -130,11 +130,11 @@ pub(super) struct World {
     /// Pairs of brokers that cannot reach each other.
     apart: RefCell<Vec<(BrokerId, BrokerId)>>,
     streams: RefCell<Vec<Joined>>,
-    /// How many proposals are still lost on their way to the controller.
+    /// The number of further proposals to the controller that will be dropped.
     pub(super) losing: Cell<u32>,
-    /// How often a leader wanted to know what producers had.
+    /// The number of times that a leader sampled the producer load.
     pub(super) asked: Cell<u32>,
-    /// Who gets the streams that are opened, instead of their brokers.
+    /// If set, receives the opened streams instead of the brokers.
     pub(super) liar: RefCell<Option<flume::Sender<Chunks>>>,
 }
 
@@ -150,7 +150,7 @@ pub(super) fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + S
 }
 
 impl World {
-    /// So many brokers, all of them in sync, the first of which leads.
+    /// Creates in-sync brokers. The first is the leader.
     pub(super) async fn new(brokers: u32, min_in_sync: u32) -> Rc<Self> {
         let world = Rc::new(Self {
             brokers: RefCell::default(),
@@ -230,7 +230,7 @@ impl World {
                 min_backoff_ms: 5,
                 max_backoff_ms: 50,
                 max_lag_ms: 300,
-                // Longer than a test has patience: nobody may need it.
+                // Longer than the test timeout, so that no test can rely on it.
                 subscribe_timeout_ms: 60_000,
                 catch_up_lag: 100,
                 ..ReplicaSettings::default()
@@ -258,7 +258,7 @@ impl World {
             propose: Box::new(move |command| {
                 let world = world.upgrade();
                 Box::pin(async move {
-                    // The controller is elsewhere.
+                    // Simulate the delay of a remote controller.
                     sleep(Duration::from_millis(2)).await;
                     let Some(world) = world else {
                         return Err(Refusal::new(
@@ -294,7 +294,7 @@ impl World {
         Storage::new(ShardDisk::from(FileDisk::buffered()), root, limits)
     }
 
-    /// The replica of a broker goes and comes back with nothing, as when it moves to another broker and back again.
+    /// Replaces a broker's replica with an empty one, as after a reassignment away and back.
     pub(super) async fn empty(&self, n: usize) {
         let before = self.broker(n);
         before.partition.end(ErrorCode::NotLeaderOrFollower);
@@ -329,7 +329,7 @@ impl World {
         let losing = self.losing.get();
         self.losing.set(losing.saturating_sub(1));
         if fenced || losing > 0 {
-            // It does not reach the controller either.
+            // An isolated broker cannot reach the controller either.
             return Err(ErrorCode::RequestTimedOut);
         }
         let answer = self.apply(command);
@@ -337,7 +337,7 @@ impl World {
         answer
     }
 
-    /// Tells the brokers that are not fenced what the metadata is.
+    /// Publishes the metadata to the unfenced brokers.
     pub(super) fn publish(&self) {
         let cluster = self.cluster.borrow().clone();
         let Some(partition) = cluster.partition(LOG) else {
@@ -357,7 +357,7 @@ impl World {
         }
     }
 
-    /// The broker is out of reach of everybody.
+    /// Isolates a broker from all others.
     pub(super) fn lose(&self, n: usize) {
         let lost = self.broker(n);
         for other in self.brokers.borrow().iter() {
@@ -374,7 +374,7 @@ impl World {
         self.publish();
     }
 
-    /// It is back.
+    /// Reconnects an isolated broker.
     pub(super) fn find_again(&self, n: usize) {
         let found = self.broker(n);
         let concerns = |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
@@ -384,7 +384,7 @@ impl World {
         self.publish();
     }
 
-    /// A stream to the replica of a broker, as another broker.
+    /// Opens a stream to a broker's replica on behalf of another broker.
     pub(super) fn stream_to(
         self: &Rc<Self>,
         to: &Broker,
@@ -410,13 +410,12 @@ impl World {
         (to_server, here)
     }
 
-    /// The disk of a broker takes no more writes: each of its open files is put in place of one that
-    /// was opened for reading.
+    /// Makes a broker's writes fail by replacing its open files with read-only descriptors.
     pub(super) fn fail_disk(&self, n: usize) {
         self.replace_files(n, |path| std::fs::File::open(path).unwrap());
     }
 
-    /// Turns a bit in the first batch that a broker has on its disk.
+    /// Flips a bit in the first batch on a broker's disk.
     pub(super) fn damage(&self, n: usize) {
         let logs = self.dir.path().join(n.to_string()).join("logs");
         let segment = logs.join(LOG.to_string()).join("00000000000000000000.log");
@@ -426,20 +425,20 @@ impl World {
         std::os::unix::fs::FileExt::write_all_at(&file, &bytes[200..201], 200).unwrap();
     }
 
-    /// The disk of a broker is full until what is returned is dropped.
+    /// Makes a broker's disk full until the returned guard is dropped.
     pub(super) fn fill_disk(&self, n: usize) -> FullDisk {
         let full = |_: &Path| std::fs::File::options().write(true).open("/dev/full");
         FullDisk(self.replace_files(n, |path| full(path).unwrap()))
     }
 
-    /// Puts others in the place of a broker's open files, and returns what was there.
+    /// Replaces a broker's open files and returns the originals.
     fn replace_files(
         &self,
         n: usize,
         other: impl Fn(&Path) -> std::fs::File,
     ) -> Vec<(RawFd, OwnedFd)> {
         let root = self.dir.path().join(n.to_string());
-        // All of them first: what is put aside is a file of the broker as well.
+        // List the descriptors first, because the saved duplicates would also match.
         let open: Vec<(RawFd, PathBuf)> = std::fs::read_dir("/proc/self/fd")
             .unwrap()
             .filter_map(|entry| {
@@ -463,7 +462,7 @@ impl World {
         replaced
     }
 
-    /// Who leads, as the metadata has it.
+    /// Returns the leader according to the metadata.
     pub(super) fn leader(&self) -> Option<u32> {
         let cluster = self.cluster.borrow();
         cluster
@@ -473,7 +472,7 @@ impl World {
             .map(|leader| leader.0)
     }
 
-    /// The in-sync set, as the metadata has it.
+    /// Returns the ISR according to the metadata.
     pub(super) fn in_sync(&self) -> Vec<u32> {
         let cluster = self.cluster.borrow();
         let partition = cluster.partition(LOG).unwrap();
@@ -483,7 +482,7 @@ impl World {
     }
 }
 
-/// The one partition.
+/// The test's only partition.
 #[derive(Clone)]
 struct Found(Rc<Partition>);
 
@@ -497,7 +496,7 @@ impl FindPartition for Found {
     }
 }
 
-/// How one broker reaches the others.
+/// One broker's routes to the others.
 struct Paths {
     world: std::rc::Weak<World>,
     from: BrokerId,
@@ -555,7 +554,7 @@ impl Link for Paths {
                 half: from_server,
                 broken: breakable,
             };
-            // What `session` does before it hands the stream on.
+            // Do what `session` does before it passes the stream on.
             let mut reader = millrace_wire::MessageReader::default();
             let open = loop {
                 match reader.message::<millrace_wire::ReplicaOpen>() {
@@ -576,7 +575,7 @@ impl Link for Paths {
     }
 }
 
-/// Keeps what became of batches.
+/// Records the outcomes of batches.
 #[derive(Default)]
 pub(super) struct Outcomes(RefCell<BTreeMap<u64, ErrorCode>>);
 
@@ -609,14 +608,14 @@ impl Drop for FullDisk {
 }
 
 fn put_in_place(file: &impl AsRawFd, fd: RawFd) {
-    // SAFETY: both are open descriptors of this process, and nobody relies on the former file but the log
-    // whose writes are to fail.
+    // SAFETY: both are open descriptors of this process, and only the log whose writes must fail
+    // uses the replaced file.
     let replaced = unsafe { libc::dup2(file.as_raw_fd(), fd) };
     assert_eq!(replaced, fd);
 }
 
 impl Broker {
-    /// Appends a batch of ten records, and tells what becomes of it.
+    /// Appends a batch of ten records and records its outcome.
     pub(super) fn produce(
         &self,
         fate: (&Rc<Outcomes>, u64),
@@ -626,7 +625,7 @@ impl Broker {
         self.produce_keyed(fate, acks, (None, value))
     }
 
-    /// The same, all of them with one key.
+    /// Appends a batch whose records all have the same key.
     pub(super) fn produce_keyed(
         &self,
         fate: (&Rc<Outcomes>, u64),
@@ -636,7 +635,7 @@ impl Broker {
         self.produce_of(fate, acks, record, None)
     }
 
-    /// The same, of an idempotent producer: its batch `n`.
+    /// Appends batch `n` of an idempotent producer.
     pub(super) fn produce_in_order(
         &self,
         fate: (&Rc<Outcomes>, u64),
@@ -691,7 +690,7 @@ impl Broker {
         self.partition.log().accepted_end().0
     }
 
-    /// All the frames that its log has.
+    /// Returns all frames in the log.
     pub(super) async fn bytes(&self) -> Vec<u8> {
         let log = self.partition.log();
         let (mut at, mut bytes) = (log.log_start(), BytesMut::new());
@@ -705,7 +704,7 @@ impl Broker {
     }
 }
 
-/// Waits until something holds.
+/// Waits until the condition holds.
 pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
