@@ -15,7 +15,7 @@ use support::{Broker, ClientExecutor};
 const BYTES: usize = 100_000_000;
 const CHUNK: usize = 1 << 20;
 const LONGEST: u16 = millrace_wire::MAX_DATAGRAM_LEN;
-/// The search for the longest packet ends when it is known to so many bytes.
+/// The precision of MTU discovery, in bytes.
 const SEARCH_STEP: u16 = 20;
 
 #[test]

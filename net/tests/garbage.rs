@@ -11,7 +11,7 @@ use support::{Broker, ClientExecutor};
 const SHARDS: u8 = 2;
 const DATAGRAMS: usize = 20_000;
 
-/// Sends empty, random, truncated and oversized datagrams, and initials that are almost right.
+/// Sends empty, random, truncated and oversized datagrams, and almost valid Initial packets.
 fn send_garbage(to: SocketAddr) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     for (nr, mut bytes) in support::chunks(DATAGRAMS * 1400, 1400).enumerate() {

@@ -94,7 +94,7 @@ impl Drop for Server {
     }
 }
 
-/// What the server sends until it closes or resets the connection.
+/// Reads until the server closes or resets the connection.
 fn read_all(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).ok();
@@ -169,7 +169,7 @@ fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
     assert!(post("/metrics", 5, "hello").starts_with("HTTP/1.1 405 "));
     let answer = post("/change/echo", 1 << 20, "");
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    // One that does not say its length beforehand.
+    // A body without a declared length.
     let chunk = format!("{:x}\r\n{}\r\n0\r\n\r\n", 70_000, "x".repeat(70_000));
     let head = "host: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
     let answer = server.ask(&format!("PATCH /change/echo HTTP/1.1\r\n{head}{chunk}"));
@@ -267,7 +267,7 @@ fn a_client_that_does_not_read_is_cut() {
     let mut stream = server.connect();
     let request = "GET /long HTTP/1.1\r\nhost: a\r\n\r\n".repeat(4);
     stream.write_all(request.as_bytes()).unwrap();
-    // Its place is free for the next client, while it still does not read.
+    // The slot is freed for the next client, although this one still does not read.
     support::until(|| {
         let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         answer.contains("200 OK").then_some(())

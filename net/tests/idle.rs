@@ -11,7 +11,7 @@ use support::{Broker, BrokerOptions, ClientExecutor};
 /// How long the endpoints are watched. The asserts are on counts, not on times.
 const WATCH: Duration = Duration::from_secs(2);
 
-/// Until endpoints that were just made have nothing more to do.
+/// The time that new endpoints need to become idle.
 const START: Duration = Duration::from_millis(200);
 
 #[test]
@@ -22,7 +22,7 @@ fn an_endpoint_without_clients_is_never_woken() {
         ..BrokerOptions::default()
     };
     let broker = Broker::with(options);
-    // A socket counts as active when it is made, and is spun on for a moment.
+    // A new socket counts as active and is busy-polled briefly.
     std::thread::sleep(START);
     let before = [broker.counts(0), broker.counts(1)];
     std::thread::sleep(WATCH);

@@ -135,7 +135,7 @@ fn idle_connections_end() {
     support::until(|| (broker.counts(0).connections == 0).then_some(()));
 }
 
-/// The first datagram of a client that never says more.
+/// Records the first datagram of a client that sends nothing else.
 fn record_initial(trust: std::path::PathBuf) -> Vec<u8> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = socket.local_addr().unwrap();

@@ -42,7 +42,7 @@ fn identity(authority: &Authority, name: PeerName) -> PeerIdentity {
     PeerIdentity::from_files(paths(&authority.broker(name)), name).unwrap()
 }
 
-/// A broker that says of each connection whom it proves to be.
+/// A broker that reports the authenticated peer of each connection.
 struct Called {
     addr: SocketAddr,
     callers: flume::Receiver<Option<PeerName>>,
@@ -101,7 +101,7 @@ impl Drop for Called {
     }
 }
 
-/// Calls as this broker, demands that name, and says whom the other proved to be, or why it ended.
+/// Connects as this broker, expecting that name. Returns the peer's verified name or the error.
 fn call(
     caller: &PeerIdentity,
     addr: SocketAddr,
@@ -113,7 +113,7 @@ fn call(
         let endpoint = millrace_net::client_endpoint((Ipv4Addr::LOCALHOST, 0).into(), config);
         let endpoint = endpoint.unwrap();
         let connection = endpoint.connect(addr, &wanted.to_string()).unwrap().await?;
-        // A caller that is refused learns of it only when it says something.
+        // A rejected caller sees the error only when it sends data.
         let (mut send, mut receive) = connection.open_bi().await?;
         let answered = async {
             send.write_all(b"hello").await.ok()?;
@@ -168,10 +168,10 @@ fn a_client_without_a_certificate_is_served_and_is_no_broker() {
 fn another_authoritys_broker_is_refused_by_both() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let called = Called::start(identity(&ours, broker(2)).server().clone());
-    // The caller does not believe the called one.
+    // The caller does not trust the server.
     let outcome = call(&identity(&theirs, broker(1)), called.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
-    // The caller believes both, but is not believed.
+    // The caller trusts both CAs, but the server does not trust the caller.
     let mut files = theirs.broker(broker(1));
     let both = [ours.file(), theirs.file()].map(|file| std::fs::read_to_string(file).unwrap());
     files.authority = files.certificate.with_file_name("both.pem");
@@ -286,7 +286,7 @@ fn an_exchanged_certificate_counts_from_the_next_connection_on() {
         call(&caller, called.addr, broker(2)).is_err(),
         "it trusts the new one alone"
     );
-    // What has the old certificate takes the new one, in all clones.
+    // All clones switch from the old certificate to the new one.
     let clone = caller.clone();
     caller.exchange(&renewed);
     assert_eq!(

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use support::{Broker, BrokerOptions, ClientExecutor};
 
-/// Set in the child process, which is the first broker: its data directory.
+/// The variable that passes the data directory to the child process, which is the first broker.
 const CHILD: &str = "MILLRACE_TEST_DATA_DIR";
 
 #[test]

@@ -26,7 +26,7 @@ const MESSAGE: usize = 1024;
 const ROUND_TRIPS: usize = 20_000;
 const PAUSED_ROUND_TRIPS: usize = 2_000;
 
-/// What is varied between runs.
+/// The parameters of a run.
 #[derive(Clone, Copy)]
 struct Case {
     name: &'static str,
@@ -153,7 +153,7 @@ fn run(case: Case, measure: impl AsyncFnOnce(Case, Connection) + Send + 'static)
     server.join().unwrap();
 }
 
-/// Echoes streams that start with 1, swallows those that start with 0 and says when they end.
+/// Echoes streams that start with 1. Discards those that start with 0 and reports their end.
 async fn serve(connection: Connection) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         let mut kind = [0];

@@ -80,7 +80,7 @@ async fn a_pem_file_and_a_fingerprint_pin_too() {
         matches!(error, ClientError::CertificateUntrusted { .. }),
         "{error}"
     );
-    // As editors and other tools save it.
+    // Some editors and tools save PEM files with CRLF.
     let pem = broker.pem.replace('\n', "\r\n");
     for content in [
         format!("\u{feff}{pem}").into_bytes(),
@@ -127,7 +127,7 @@ async fn another_version_of_the_protocol_is_named() {
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion, "{error}");
 }
 
-/// Cut off, of the wrong kind, empty, or noise: errors, all of them, and none a panic.
+/// Truncated, mistyped, empty and random input returns an error and never panics.
 #[tokio::test]
 async fn garbage_is_an_error() {
     let broker = FakeBroker::start(1);
@@ -171,7 +171,7 @@ async fn garbage_is_an_error() {
     client.metrics().await.unwrap();
 }
 
-/// The broker is gone and comes back at its address: the same client goes on.
+/// The same client continues after the broker restarts at its address.
 #[tokio::test]
 async fn a_broker_that_comes_back_is_found_again() {
     let broker = FakeBroker::start(1);
@@ -194,7 +194,7 @@ async fn a_broker_that_comes_back_is_found_again() {
     client.metrics().await.unwrap();
 }
 
-/// An authority, and what it signs for these names.
+/// A CA for test certificates.
 struct Authority {
     pem: String,
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,
@@ -244,7 +244,7 @@ async fn an_authority_vouches_for_brokers_and_hosts() {
             (connected, _) => panic!("{name}: {connected:?}"),
         }
     }
-    // A host is known by the name by which the client was sent there.
+    // The host is verified against the name that the client connected to.
     let broker = authority.broker("localhost", false);
     let options = trusting(&broker, trust.clone());
     let named = format!("localhost:{}", broker.address.port());
@@ -257,7 +257,7 @@ async fn an_authority_vouches_for_brokers_and_hosts() {
         matches!(error, ClientError::CertificateUntrusted { .. }),
         "{error}"
     );
-    // A broker's key signs nobody else.
+    // A broker's key cannot sign other certificates.
     let broker = authority.broker(peer, false);
     std::fs::write(&file, &broker.pem).unwrap();
     let other = authority.broker(peer, false);

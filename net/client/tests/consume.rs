@@ -58,7 +58,7 @@ async fn all_partitions_are_read_in_order_up_to_their_ends() {
     assert!(consumer.positions().eq(consumer.end_offsets()));
 }
 
-/// What compaction leaves of a log: a batch with gaps between its records, and batches without any, also at the end.
+/// A compacted log has batches with offset gaps and empty batches, including at its end.
 #[tokio::test]
 async fn records_that_compaction_has_taken_are_passed_over() {
     let broker = FakeBroker::start(1);
@@ -172,8 +172,8 @@ async fn a_damaged_frame_is_an_error_with_its_place() {
     );
 }
 
-/// A consumer that does not ask holds what it may hold; the broker is stopped by flow
-/// control, and the rest comes when it is asked for.
+/// An idle consumer buffers up to its limit, and flow control then stops the broker until the
+/// consumer polls again.
 #[tokio::test]
 async fn a_consumer_that_stands_still_reads_nothing() {
     let broker = FakeBroker::start(1);

@@ -22,7 +22,7 @@ use millrace_client::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options() -> GroupOptions {
-    // Committed when partitions go and at the end, not in between.
+    // Offsets are committed only on revocation and on close.
     GroupOptions::new("billing")
         .topic(TOPIC)
         .commit(CommitMode::Every(Duration::from_secs(3_600)))
@@ -67,7 +67,7 @@ async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
     read
 }
 
-/// Asks for records, of which there are none, until this holds.
+/// Polls, without receiving records, until the condition holds.
 async fn run_until(consumer: &mut GroupConsumer, mut holds: impl FnMut(&GroupConsumer) -> bool) {
     let begun = std::time::Instant::now();
     while !holds(consumer) {
@@ -275,7 +275,7 @@ async fn without_a_committed_offset_it_starts_where_the_options_say() {
     fill(&broker, 1, 5).await;
     let mut latest = member(&broker, options().offset_reset(OffsetReset::Latest)).await;
     assert_eq!(drain(&mut latest).await, []);
-    // Where it began is where the next one begins, although nothing was read.
+    // The next consumer starts at the same position, although nothing was read.
     latest.close().await.unwrap();
     assert_eq!(broker.state().group.committed.get(&0), Some(&5));
     broker.state().group.committed.clear();
@@ -370,7 +370,7 @@ async fn an_application_that_never_comes_back_gives_its_partitions_to_the_others
         count += 1;
     }
     assert_eq!(numbers(&other).len(), 2);
-    // Back, it gets its share again. What it still holds of before is not handed out.
+    // The member gets its share after rejoining. Records that it buffered earlier are not returned.
     let come_back = async {
         let mut first = None;
         while first.is_none() {
@@ -423,7 +423,7 @@ async fn a_member_reads_on_where_it_is_sent() {
     assert_eq!(next(&mut consumer).await.record.offset, Offset(15));
     let unknown = consumer.seek(TOPIC, PartitionId(1), to).unwrap_err();
     assert_eq!(unknown.code(), ErrorCode::UnknownTopicOrPartition);
-    // What was got is processed, and nothing more.
+    // Only the returned records count as processed.
     consumer.close().await.unwrap();
     let mut consumer = member(&broker, options()).await;
     assert_eq!(next(&mut consumer).await.record.offset, Offset(16));

@@ -33,7 +33,7 @@ fn options() -> ProducerOptions {
     }
 }
 
-/// Sends all, and gives what became of each.
+/// Sends all records and returns their results.
 async fn send_all(
     broker: &FakeBroker,
     options: ProducerOptions,
@@ -82,8 +82,8 @@ async fn every_compression_arrives() {
     }
 }
 
-/// Acknowledgements and frames are lost with the connection, again and again: what was
-/// stored is recognised, what was not is stored, nothing overtakes.
+/// Acknowledgements and frames are repeatedly lost with the connection. Duplicates are detected,
+/// lost frames are resent, and order is preserved.
 #[tokio::test]
 async fn lost_acknowledgements_and_frames_neither_lose_nor_double() {
     use Fault::{LoseAck, LoseFrame, None};
@@ -106,8 +106,8 @@ async fn lost_acknowledgements_and_frames_neither_lose_nor_double() {
     );
 }
 
-/// A refusal for the moment: all that were in flight behind it are refused too, and go
-/// again in order under the same numbers.
+/// After a retriable error, later frames in flight also fail and are resent in order with the same
+/// sequence numbers.
 #[tokio::test]
 async fn a_refusal_for_the_moment_keeps_order_and_numbers() {
     let broker = FakeBroker::start(1);
@@ -129,7 +129,7 @@ async fn a_refusal_for_the_moment_keeps_order_and_numbers() {
     );
 }
 
-/// A refusal for good fails its records and no others; those behind it go under a new id.
+/// A permanent error fails only its own records. Later records are sent with a new producer id.
 #[tokio::test]
 async fn a_refusal_for_good_fails_its_batch_only() {
     let broker = FakeBroker::start(1);
@@ -191,7 +191,7 @@ async fn without_acknowledgements_the_offset_is_unknown() {
     );
 }
 
-/// Whatever ends first, the producer or the client, and whether it is closed or dropped.
+/// Covers closing and dropping the producer and the client in either order.
 #[tokio::test]
 async fn without_acknowledgements_everything_arrives_before_the_end() {
     for end in [
@@ -209,7 +209,7 @@ async fn without_acknowledgements_everything_arrives_before_the_end() {
         let producer = client.producer(options).await.unwrap();
         let values = values(500);
         for value in &values {
-            // Nobody waits for it.
+            // The delivery is not awaited.
             drop(producer.send(record(value)).await.unwrap());
         }
         match end {
@@ -236,7 +236,7 @@ async fn without_acknowledgements_everything_arrives_before_the_end() {
     }
 }
 
-/// As at the end of `#[tokio::main]`: nobody is left who could wait.
+/// The runtime shuts down as at the end of `#[tokio::main]`, so no task can wait.
 #[test]
 fn what_is_dropped_at_the_end_of_a_program_is_sent() {
     let elsewhere = tokio::runtime::Runtime::new().unwrap();
@@ -273,7 +273,7 @@ async fn what_is_refused_for_now_is_told_while_it_is_tried_again() {
         format!("topic={TOPIC}&partition=0"),
     );
     let trouble = trouble.to_string();
-    // This broker answers with the question.
+    // This broker echoes the request.
     assert!(
         trouble.contains(&name) && trouble.contains(&asked),
         "{trouble}"
@@ -290,7 +290,7 @@ async fn a_batch_that_always_arrives_damaged_is_given_up_with_the_reason() {
         broker.state().faults = [fault(ErrorCode::CorruptMessage); 4].into();
         let delivery = producer.send(record("mended")).await.unwrap();
         delivery.await.unwrap();
-        // One more, for a stream that had brought an acknowledgement counts as good.
+        // One extra fault, because a stream that delivered an acknowledgement counts as healthy.
         broker.state().faults = [fault(ErrorCode::CorruptMessage); 6].into();
         let delivery = producer.send(record("never")).await.unwrap();
         let error = delivery.await.unwrap_err();

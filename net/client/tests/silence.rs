@@ -23,14 +23,15 @@ use tokio::task::JoinSet;
 
 const NEVER: Duration = Duration::from_secs(600);
 
-/// What lies between client and broker.
+/// A proxy between client and broker.
 struct Network {
     address: SocketAddr,
     way: Arc<Way>,
     tasks: JoinSet<()>,
 }
 
-/// Which datagrams arrive: those of clients from this one on, counted as they were seen first.
+/// The filter for datagrams. Clients are numbered as they appear, and those from a given number on
+/// pass.
 #[derive(Default)]
 struct Way {
     open_from: AtomicUsize,
@@ -57,19 +58,19 @@ impl Network {
         }
     }
 
-    /// Nothing of the clients that were seen before, nor to them, arrives any more.
+    /// Drops all further datagrams from and to the clients seen so far.
     fn forget_clients(&self) {
         let seen = self.way.clients.load(Ordering::SeqCst);
         self.way.open_from.store(seen, Ordering::SeqCst);
     }
 
-    /// Nothing arrives, or everything does.
+    /// Drops or forwards all datagrams.
     fn set_silent(&self, is_silent: bool) {
         let open_from = if is_silent { usize::MAX } else { 0 };
         self.way.open_from.store(open_from, Ordering::SeqCst);
     }
 
-    /// Nobody listens at its port any more.
+    /// Closes the port.
     async fn end(mut self) {
         self.tasks.shutdown().await;
     }

@@ -44,7 +44,7 @@ fn fetch_response(records: RecordSet) -> Response {
     })
 }
 
-/// Bytes written down from the protocol's description, one message of each form of header.
+/// Bytes derived from the protocol specification, with one message per header format.
 #[test]
 fn frames_have_the_bytes_that_they_always_had() {
     let metadata = Request::Metadata(MetadataRequest {
@@ -93,7 +93,7 @@ fn frames_have_the_bytes_that_they_always_had() {
     assert_eq!(fetch, expected);
 }
 
-/// Written down from Kafka's schema. Version 2 adds the flow of the transaction, which version 1 leaves out.
+/// Derived from Kafka's schema. Version 2 adds the transaction version.
 #[test]
 fn markers_of_transactions_have_the_bytes_of_their_version() {
     let topic = WritableTxnMarkerTopic {
@@ -129,7 +129,7 @@ fn records_are_neither_copied_when_sent_nor_when_read() {
     for page in &pages {
         assert!(pieces.iter().any(|piece| piece.as_ptr() == page.as_ptr()));
     }
-    // What precedes the records, the two pages, what follows.
+    // The prefix, the two pages and the suffix.
     assert_eq!(pieces.len(), 4);
     let frame: Bytes = pieces.concat().into();
     assert_eq!(frame, encode_response_contiguous(12, 7, &response).unwrap());

@@ -21,7 +21,8 @@ use millrace_testkit::allocator::{Counting, allocated_bytes};
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// What `work` gives. No matter what it is given, it may allocate what a frame of `len` bytes may.
+/// Returns the result of `work`, and checks that it stays within the allocation limit for a frame
+/// of `len` bytes.
 fn bounded<T>(len: usize, work: impl FnOnce() -> T) -> T {
     let before = allocated_bytes();
     let result = work();
@@ -104,7 +105,7 @@ fn librdkafka_asks_for_all_topics_with_three_bytes_too_many() {
     assert_eq!(request.topics, None);
 }
 
-/// What may stand for a count or a length in either form.
+/// Values to substitute for a count or length, in either encoding.
 const LENGTHS: [&[u8]; 9] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xfe],
@@ -133,7 +134,7 @@ fn a_length_anywhere_reserves_no_more_than_the_frame_bears_out() {
     }
 }
 
-/// `bytes` in place of what stands there, and enough after them that a count seems plausible.
+/// Overwrites the frame with `bytes` at `at`, and pads it so that a count seems plausible.
 fn overwritten(frame: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     [&frame[..at], bytes, &frame[at..], &[0; 64]]
         .concat()
@@ -195,7 +196,7 @@ fn tagged_fields_are_bounded_and_unknown_ones_are_passed_over() {
     // No topics, three booleans, then the tagged fields.
     let tagged = |tagged: &[u8]| metadata(9, &[&[1, 1, 0, 0], tagged].concat());
     let plain = decode_request(tagged(&[0])).unwrap();
-    // Two of them, one empty and one of three bytes, of tags that nobody knows.
+    // Two unknown tags, one empty and one of three bytes.
     let unknown = decode_request(tagged(&[2, 5, 0, 0x80, 1, 3, 1, 2, 3])).unwrap();
     assert_eq!(plain, unknown);
     assert_eq!(
@@ -213,7 +214,7 @@ fn tagged_fields_are_bounded_and_unknown_ones_are_passed_over() {
         fault_of(&tagged(&[1, 5, 9, 0])),
         Fault::Truncated { needed: 9, left: 1 }
     );
-    // The most there may be.
+    // The maximum number of tagged fields.
     let most = [vec![0x90, 0x4e], [5, 0].repeat(10_000)].concat();
     assert_eq!(decode_request(tagged(&most)).unwrap(), plain);
 }
@@ -237,11 +238,11 @@ fn a_known_tagged_field_has_the_length_that_it_says() {
 
 #[test]
 fn a_frame_full_of_short_strings_is_refused_before_it_takes_the_memory() {
-    // A million names of no byte: 2 bytes each there, 24 and more each here.
+    // A million empty names take 2 bytes each on the wire, but at least 24 in memory.
     let mut topics = 1_000_000_i32.to_be_bytes().to_vec();
     topics.resize(4 + 2_000_000, 0);
     assert_eq!(fault_of(&metadata(0, &topics)), Fault::Memory);
-    // As many as a busy client asks for are no matter.
+    // The number of topics that a busy client requests is accepted.
     let mut topics = 10_000_i32.to_be_bytes().to_vec();
     topics.resize(4 + 20_000, 0);
     decode_request(metadata(0, &topics)).unwrap();

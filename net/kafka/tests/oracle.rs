@@ -24,7 +24,8 @@ use millrace_kafka::{
 /// Messages of each API in each version.
 const SAMPLES: usize = 40;
 
-/// Fields of later versions than those served, which only they know, and one that only this codec knows.
+/// Fields of unsupported later versions that only the other codec has, and one that only this codec
+/// has.
 const LATER: [&str; 5] = [
     "enable_2_pc",
     "keep_prepared_txn",
@@ -33,8 +34,8 @@ const LATER: [&str; 5] = [
     "transaction_version",
 ];
 
-/// How they name and surround the one transaction of an AddPartitionsToTxn up to version 3, beside the many of later
-/// versions.
+/// The other codec's names for the single transaction of AddPartitionsToTxn up to version 3, and
+/// for the list in later versions.
 const OF_LATER_TRANSACTIONS: [&str; 4] = [
     "transactions: [], ",
     "error_code: 0, results_by_transaction: [], ",
@@ -42,7 +43,7 @@ const OF_LATER_TRANSACTIONS: [&str; 4] = [
     "_v3_and_below",
 ];
 
-/// Fields that have no text here.
+/// Fields that this codec hides in `Debug` output.
 const HIDDEN: [&str; 2] = ["auth_bytes", "salted_password"];
 
 fn theirs(api: ApiKey) -> kafka_protocol::messages::ApiKey {
@@ -53,12 +54,12 @@ fn each_version(mut check: impl FnMut(ApiKey, i16, &[u8])) {
     let mut random = fastrand::Rng::with_seed(11);
     for &api in ApiKey::ALL {
         for version in api.min_version()..=api.max_version() {
-            // They do not have it yet; its bytes are in `frames.rs`.
+            // The other codec lacks this version. `frames.rs` tests its bytes.
             if (api, version) == (ApiKey::WriteTxnMarkers, 2) {
                 continue;
             }
             for sample in 0..SAMPLES {
-                // The first has no choice: all is empty or default.
+                // The first sample has only empty or default values.
                 let mut choices = vec![0; sample * 20];
                 random.fill(&mut choices);
                 check(api, version, &choices);
@@ -207,9 +208,9 @@ fn without_later_transactions(text: &str) -> String {
     OF_LATER_TRANSACTIONS.iter().fold(text.to_owned(), remove)
 }
 
-/// The text of `Debug` without what differs between the two by design: names of structures, the
-/// dashes of a UUID, tagged fields that nobody knows, records and secrets (whose bytes are compared), and what
-/// belongs to later versions: topic ids that are zero, and [`LATER`].
+/// Removes the intended differences from `Debug` output: structure names, UUID dashes, unknown
+/// tagged fields, records and secrets (whose bytes are compared), and fields of later versions
+/// (zero topic ids and [`LATER`]).
 fn plain(text: &str) -> String {
     let mut plain = String::new();
     let mut left = text;

@@ -55,7 +55,7 @@ where
     millrace_runtime::start(&Start { name, core, kind }, shard).unwrap()
 }
 
-/// How a test's broker differs from the default one.
+/// The options of a test broker.
 #[derive(Clone, Copy)]
 pub struct BrokerOptions {
     pub shards: u8,
@@ -77,7 +77,7 @@ impl Default for BrokerOptions {
     }
 }
 
-/// What a shard's counters say.
+/// A shard's counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     pub received: u64,
@@ -187,7 +187,7 @@ fn thread_of(shard: Running<()>) -> JoinHandle<()> {
     std::thread::spawn(move || shard.join().unwrap())
 }
 
-/// Echoes and answers counts until nobody can ask any more.
+/// Echoes streams and reports counters until the request channel closes.
 async fn serve(endpoint: ShardEndpoint, asked: flume::Receiver<flume::Sender<Counts>>) {
     let accepting = endpoint.clone();
     let _accepting = spawn(Class::Foreground, async move {
@@ -287,7 +287,7 @@ pub fn client_config(trust: &Path) -> ClientConfig {
     config
 }
 
-/// The same, opening connections at `shard`.
+/// Returns a client configuration that connects to `shard`.
 pub fn client_config_for(trust: &Path, shard: u8, count: u8) -> ClientConfig {
     let mut config = client_config(trust);
     config.initial_dst_cid_provider(Arc::new(move || {
@@ -349,7 +349,7 @@ pub fn chunks(total: usize, chunk: usize) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Asks until there is an answer.
+/// Retries `ask` until it returns a value.
 pub fn until<T>(mut ask: impl FnMut() -> Option<T>) -> T {
     loop {
         if let Some(answer) = ask() {
@@ -363,7 +363,7 @@ pub fn until<T>(mut ask: impl FnMut() -> Option<T>) -> T {
 pub fn resident() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = pages.split(' ').nth(1).unwrap().parse().unwrap();
-    // SAFETY: a question without arguments in memory.
+    // SAFETY: the call takes no pointers.
     let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     pages * u64::try_from(page).unwrap()
 }

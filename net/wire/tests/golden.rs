@@ -34,7 +34,7 @@ fn every_message_has_the_bytes_that_it_always_had() {
     assert!(now == GOLDEN, "the layout has changed; it is now:\n{now}");
 }
 
-/// The hand-written layout of [`Ack::to_bytes`] is the one that rkyv gives it.
+/// The hand-written layout of [`Ack::to_bytes`] matches rkyv's.
 #[test]
 fn an_ack_is_its_archive() {
     let mut ack = Ack::appended(Offset(u64::MAX - 1), Timestamp(-2), Offset(3));

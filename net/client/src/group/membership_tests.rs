@@ -52,7 +52,7 @@ fn released(partitions: &[u32]) -> Input {
     Input::Released(partitions.iter().map(|&partition| log(partition)).collect())
 }
 
-/// A membership with a clock, whose effects are words.
+/// A membership with a clock, whose effects are formatted as strings.
 struct Life {
     membership: Membership,
     begun: Instant,
@@ -75,14 +75,14 @@ impl Life {
         effects.iter().map(words).collect()
     }
 
-    /// Lets time pass until something is due, and says when that was.
+    /// Advances to the next deadline and returns its time and effects.
     fn wake(&mut self) -> (u128, Vec<String>) {
         self.now = self.membership.wake_at().expect("something is due");
         let effects = self.give(Input::Tick);
         (self.now.duration_since(self.begun).as_millis(), effects)
     }
 
-    /// A member that reads these partitions and has told the coordinator so.
+    /// Returns a member that reads these partitions and has reported them to the coordinator.
     fn reading(options: &GroupOptions, partitions: &[u32]) -> Self {
         let mut life = Self::begin(options);
         life.give(Input::Tick);
@@ -156,7 +156,7 @@ fn a_partition_counts_as_owned_until_it_is_released() {
         ["heartbeat 1 owns [0 1 2]"],
         "it is not released yet"
     );
-    // Not twice, although the coordinator says it again.
+    // The release is not repeated when the coordinator repeats the assignment.
     assert!(life.give(assignment(1, &[0])).is_empty());
     assert_eq!(life.give(released(&[1, 2])), ["heartbeat 1 owns [0]"]);
     assert!(life.give(as_before(2)).is_empty());
@@ -227,7 +227,7 @@ fn what_a_retry_may_mend_is_tried_again_ever_more_slowly_and_keeps_the_partition
         );
         last = at;
     }
-    // A release does not break through the wait, and one success ends it.
+    // A release does not shorten the backoff, and one success resets it.
     assert!(life.give(assignment(1, &[])) == ["release 0"]);
     life.wake();
     life.give(error(ErrorCode::CoordinatorNotAvailable));
@@ -239,7 +239,7 @@ fn what_a_retry_may_mend_is_tried_again_ever_more_slowly_and_keeps_the_partition
 fn an_answer_that_is_lost_is_made_up_for() {
     let mut life = Life::reading(&options(), &[0, 1]);
     life.wake();
-    // The coordinator has moved the member to epoch 2 with [0]; the answer does not arrive.
+    // The coordinator has moved the member to epoch 2 with [0], but the response is lost.
     let broken = ClientError::Disconnected {
         broker: "127.0.0.1:1".parse().unwrap(),
         reason: "gone".into(),
@@ -293,7 +293,7 @@ fn leaving_says_goodbye_once_the_answer_under_way_is_there() {
     life.wake();
     assert!(life.give(Input::Leave).is_empty());
     assert_eq!(life.give(assignment(2, &[0])), ["heartbeat -1 owns []"]);
-    // Even when nobody answers.
+    // The same holds if no response arrives.
     assert_eq!(
         life.give(error(ErrorCode::CoordinatorNotAvailable)),
         ["left"]
@@ -319,13 +319,13 @@ fn an_application_that_stalls_gives_everything_to_the_others_and_may_come_back()
         ["start 0", "joined", "heartbeat 9 owns [0]"]
     );
 
-    // Back before the goodbye is answered.
+    // The consumer resumes before the response to its leave arrives.
     life.give(as_before(9));
     life.give(Input::Stalled);
     assert!(life.give(Input::Resumed).is_empty());
     assert_eq!(life.give(as_before(-1)), ["heartbeat 0 owns []"]);
 
-    // Or never.
+    // The consumer never resumes.
     let mut life = Life::reading(&options(), &[0]);
     life.give(Input::Stalled);
     life.give(as_before(-1));

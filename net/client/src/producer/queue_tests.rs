@@ -72,7 +72,7 @@ fn result(fate: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
     }
 }
 
-/// What a broker knows, with five batches a producer to recognise.
+/// A broker's state, with five batches per producer for duplicate detection.
 #[derive(Default)]
 struct Broker {
     stored: Vec<u32>,
@@ -122,13 +122,13 @@ impl Broker {
     }
 }
 
-/// One history: random faults first, then none until everything is decided.
+/// One history: random faults, then none until every batch has a result.
 struct History {
     random: fastrand::Rng,
     now: Instant,
     queue: Queue,
     broker: Broker,
-    /// Frames that the broker has not looked at.
+    /// Frames that the broker has not processed.
     on_the_way: VecDeque<Bytes>,
     /// Acknowledgements that the client has not seen.
     on_the_way_back: VecDeque<Ack>,
@@ -166,7 +166,7 @@ impl History {
         };
         let ack = match self.random.u32(0..10) {
             0 if faults => Ack::refused(ErrorCode::KafkaStorageError, Offset(0)),
-            // A broker that stored a batch does not find fault with it later.
+            // A broker never rejects a batch that it has already stored.
             1 if faults && !self.broker.knows(&frame) => {
                 Ack::refused(ErrorCode::InvalidRecord, Offset(0))
             }
@@ -204,8 +204,7 @@ impl History {
     }
 }
 
-/// Nothing acknowledged is missing, nothing refused is there, nothing is there twice, and
-/// all is in order.
+/// Acknowledged records are stored once and in order, and rejected records are not stored.
 #[test]
 fn random_faults_neither_lose_nor_double_nor_reorder() {
     for seed in 0..HISTORIES {
@@ -235,9 +234,9 @@ fn check(seed: u64, history: &History, fates: Vec<BatchResult>) {
     for (value, fate) in (0..).zip(fates) {
         match result(fate).unwrap_or_else(|| panic!("seed {seed}: {value} is undecided")) {
             Ok(_) => assert!(stored.contains(&value), "seed {seed}: {value} is lost"),
-            // It may be stored: the broker did not say.
+            // The outcome is unknown, so the batch may be stored.
             Err(ClientError::TimedOut { .. }) => {}
-            // Refused for good, or for the moment until its time ran out.
+            // A permanent error, or a retriable one that outlasted the timeout.
             Err(error) => {
                 assert!(error.code() == ErrorCode::InvalidRecord || error.is_retriable());
                 assert!(!stored.contains(&value), "seed {seed}: {value} was refused");

@@ -11,7 +11,7 @@ use millrace_wire::{
 
 use super::{TOPIC, log};
 
-/// Short, so that tests are.
+/// A short interval keeps the tests fast.
 const HEARTBEAT_INTERVAL_MS: u32 = 20;
 
 #[derive(Default)]
@@ -19,19 +19,19 @@ pub(crate) struct FakeGroup {
     pub(crate) members: BTreeMap<String, FakeMember>,
     epoch: i32,
     pub(crate) committed: HashMap<u32, u64>,
-    /// Who committed what, in order: member, partition, offset.
+    /// The commits in order, as member, partition and offset.
     pub(crate) commits: Vec<(String, u32, u64)>,
-    /// Errors that answer the next heartbeats.
+    /// Errors to return for the next heartbeats.
     pub(crate) heartbeat_errors: VecDeque<ErrorCode>,
-    /// Errors that answer the next commits.
+    /// Errors to return for the next commits.
     pub(crate) commit_errors: VecDeque<ErrorCode>,
-    /// Epochs with which members have come.
+    /// The epochs that members have sent.
     pub(crate) epochs_seen: Vec<i32>,
 }
 
 pub(crate) struct FakeMember {
     epoch: i32,
-    /// What it was given or says that it has.
+    /// The partitions that the member was assigned or reports as owned.
     pub(crate) owned: BTreeSet<u32>,
     pub(crate) last: GroupHeartbeat,
 }
@@ -63,7 +63,7 @@ impl FakeGroup {
         }
     }
 
-    /// Throws a member out, as when its session has ended.
+    /// Removes a member as if its session had expired.
     pub(crate) fn fence(&mut self, member: &str) {
         self.members.remove(member);
         self.epoch += 1;

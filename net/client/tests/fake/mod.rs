@@ -30,16 +30,16 @@ use self::group::FakeGroup;
 pub(crate) const TOPIC: &str = "orders";
 pub(crate) const MAX_MESSAGE_BYTES: u32 = 1 << 20;
 
-/// Who leads every partition.
+/// The leader of every partition.
 const LEADER: PartitionLeader = PartitionLeader {
     broker: Some(BrokerId(1)),
     epoch: LeaderEpoch(1),
 };
 
-/// What happens to the next frame that arrives.
+/// The fault to apply to the next frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing special.
+    /// No fault.
     None,
     /// The frame is stored, its acknowledgement is lost with the connection.
     LoseAck,
@@ -49,7 +49,7 @@ pub(crate) enum Fault {
     Refuse(ErrorCode),
     /// The stream is reset.
     Reset(ErrorCode),
-    /// Nothing is ever answered on this stream again.
+    /// The stream never responds again.
     Hang,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct State {
     pub(crate) faults: VecDeque<Fault>,
     /// Stamps in the order in which frames arrived, also of frames that were refused.
     pub(crate) stamps: Vec<Option<ProducerStamp>>,
-    /// Answers every stream with this instead.
+    /// If set, the response to every stream.
     pub(crate) garbage: Option<Vec<u8>>,
     /// Consume streams are cut after this many frames, once each.
     pub(crate) cut_consumers_after: Option<usize>,
@@ -76,7 +76,7 @@ pub(crate) struct FakeBroker {
     pub(crate) address: SocketAddr,
     pub(crate) fingerprint: [u8; 32],
     pub(crate) pem: String,
-    /// The same in DER.
+    /// The certificate in DER.
     pub(crate) certificate: Vec<u8>,
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
@@ -99,7 +99,7 @@ impl FakeBroker {
         Self::start_with(address, partitions, &key.cert, &key.signing_key)
     }
 
-    /// A broker that shows this certificate.
+    /// Starts a broker with this certificate.
     pub(crate) fn start_with(
         address: SocketAddr,
         partitions: u32,
@@ -207,7 +207,7 @@ impl Serving {
         }
     }
 
-    /// `None` when the peer went away.
+    /// Returns `None` if the peer disconnected.
     async fn stream(
         self,
         connection: Connection,
@@ -381,7 +381,7 @@ impl Serving {
             .push(frame.batch().producer());
     }
 
-    /// As a broker does, with a memory of one sequence number a producer.
+    /// Appends a frame as a broker does, remembering one sequence number per producer.
     fn append(&self, log: LogId, mut frame: Vec<u8>) -> Ack {
         let mut state = self.state.lock().unwrap();
         let limits = ProduceLimits {
