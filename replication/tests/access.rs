@@ -21,7 +21,7 @@ fn cluster(level: u16) -> Cluster {
     cluster
 }
 
-/// Plans, sends, carries out, and stores: the ways that each change takes.
+/// Takes a change through every step: planning, encoding, applying and storing.
 fn change(cluster: &mut Cluster, request: ClusterRequest) -> Result<Applied, ErrorCode> {
     let before = cluster.clone();
     let command = cluster.plan(request).map_err(|refusal| refusal.code)?;
@@ -105,7 +105,7 @@ fn rules_are_exchanged_in_one_step() {
     assert_eq!(applied.answer, removed);
     assert_eq!(rules(&cluster), [kept, new]);
     assert!(cluster.acls_version() > before);
-    // The same again changes nothing, and nobody has to look anew.
+    // Repeating the change leaves the version unchanged, so no reload is needed.
     let version = cluster.acls_version();
     assert_eq!(change(&mut cluster, exchange).unwrap().changes, []);
     assert_eq!(cluster.acls_version(), version);
@@ -146,7 +146,7 @@ fn there_are_so_many_rules_and_not_more() {
         cluster.rehearse(alter_acls(vec![gone], vec![named(MAX_ACLS)])),
         Ok(())
     );
-    // The answer names what goes, and could not name all of these.
+    // The response lists the deleted ACLs and cannot hold this many.
     let refused = cluster.rehearse(alter_acls(vec![AclFilter::ALL], Vec::new()));
     assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidRequest);
     let wide = AclFilter {
@@ -236,7 +236,7 @@ fn quotas_come_and_go_by_key() {
     }
 }
 
-/// Brokers of earlier versions take part until somebody asks for what they do not know.
+/// Brokers of earlier releases can participate until a feature that they lack is requested.
 #[test]
 fn earlier_versions_read_a_cluster_without_users() {
     let open = cluster(FOUNDING_LEVEL);

@@ -186,7 +186,8 @@ fn other_messages_are_refused() {
     ));
 }
 
-/// A node that is asked everything by strangers: it answers or refuses, and never panics.
+/// A node that receives arbitrary messages from unknown senders responds or rejects them, and never
+/// panics.
 #[test]
 fn hostile_messages_never_panic() {
     let mut random = fastrand::Rng::with_seed(5);
@@ -442,7 +443,7 @@ fn command(name: &str) -> Command {
     command
 }
 
-/// A cluster of one broker that was alone before, with another that has just come.
+/// A formerly standalone broker, and another that has just joined.
 fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let unfence = Command::Unfence {
         broker: BrokerId(3),
@@ -582,7 +583,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// With a user, a rule and a quota.
+/// Returns a cluster with a user, an ACL and a quota.
 fn guarded() -> Cluster {
     let mut cluster = cluster();
     for (index, name) in (100..).zip(["alter-acls", "alter-user", "alter-quotas"]) {

@@ -16,7 +16,7 @@ const SETTINGS: LeaseSettings = LeaseSettings {
     session_timeout_ms: 1_000,
 };
 
-/// A leader's leases and the state that it has applied; proposals are carried out at once.
+/// A leader's leases and applied state. Proposals are applied immediately.
 struct Pair {
     leases: Leases,
     cluster: Cluster,
@@ -27,7 +27,7 @@ impl Pair {
         Self::at(1)
     }
 
-    /// Of a cluster at this feature level.
+    /// Creates a cluster at this feature level.
     fn at(level: u16) -> Self {
         let mut pair = Self {
             leases: Leases::new(SETTINGS),
@@ -76,7 +76,7 @@ impl Pair {
         self.cluster.broker(BrokerId(broker)).unwrap().state
     }
 
-    /// Applies what is proposed.
+    /// Applies the proposals.
     fn carry_out(&mut self, effects: &[LeaseEffect]) -> usize {
         let mut proposed = 0;
         for effect in effects {
@@ -127,15 +127,15 @@ fn what_is_proposed_for_a_fenced_broker_is_not_proposed_at_every_look() {
         let proposed = |effect: &&LeaseEffect| matches!(effect, LeaseEffect::Propose(_));
         effects.iter().filter(proposed).count()
     };
-    // The proposal is on its way, and looks go on meanwhile.
+    // Ticks and heartbeats do not repeat a proposal that is in flight.
     assert_eq!(asked(&pair.beat(10, 1, false)), 1);
     for now in 11..400 {
         assert_eq!(asked(&pair.handle(now, LeaseInput::Tick)), 0);
         assert_eq!(asked(&pair.beat(now, 1, false)), 0);
     }
-    // It got lost: half a session later it is made again.
+    // The proposal was lost and is repeated after half a session.
     assert_eq!(asked(&pair.beat(600, 1, false)), 1);
-    // Who falls silent before it serves is not fenced once more.
+    // A broker that goes silent before it is unfenced is not fenced again.
     assert_eq!(asked(&pair.handle(5_000, LeaseInput::Tick)), 0);
 }
 
@@ -173,11 +173,11 @@ fn who_is_gone_is_fenced_at_once_and_who_beats_on_is_believed_after_that() {
     assert_eq!(pair.carry_out(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
     assert_eq!(pair.handle(101, gone), [], "it is fenced already");
-    // What it said before it ended comes late.
+    // A heartbeat from before the broker's exit arrives late.
     let effects = pair.beat(102, 1, false);
     assert_eq!(pair.carry_out(&effects), 0);
 
-    // It says so again and again: the network was wrong.
+    // Heartbeats keep arriving, so the reported exit was false.
     let effects = pair.beat(700, 1, false);
     assert_eq!(pair.carry_out(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);

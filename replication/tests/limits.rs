@@ -69,7 +69,7 @@ fn create(number: u32, partitions: u32) -> ClusterRequest {
     }
 }
 
-/// Sets a list of so many entries, four bytes each.
+/// Sets a list with this many four-byte entries.
 fn throttle(number: u32, entries: usize) -> ClusterRequest {
     ClusterRequest::AlterTopicConfigs {
         name: format!("t.{number}"),

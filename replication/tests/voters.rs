@@ -15,7 +15,7 @@ use millrace_replication::quorum::{
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
-/// A leader, what it has applied and what it hears. Changes are carried out at once.
+/// A leader with its applied state and member progress. Changes are applied immediately.
 struct Leader {
     voters: Voters,
     cluster: Cluster,
@@ -24,7 +24,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// Broker 1 leads these voters and learners, all of which serve and have caught up.
+    /// Creates broker 1 as leader of these voters and learners, all unfenced and caught up.
     fn new(voters: &[u32], learners: &[u32]) -> Self {
         let mut leader = Self {
             voters: Voters::new(VoterSettings::default()),
@@ -59,7 +59,7 @@ impl Leader {
         self.cluster.apply(index, command).unwrap();
     }
 
-    /// A broker registers and serves.
+    /// Registers and unfences a broker.
     fn register(&mut self, id: u32, rack: Option<&str>) {
         let broker = BrokerId(id);
         self.apply(&Command::Register(Registration {
@@ -93,7 +93,7 @@ impl Leader {
         self.apply(&Command::Unregister { broker });
     }
 
-    /// A member has all that the leader has, and says so now.
+    /// Reports that a member has caught up.
     fn hear(&mut self, id: u32) {
         self.status.peers.retain(|peer| peer.id != BrokerId(id));
         self.status.peers.push(PeerStatus {
@@ -104,7 +104,7 @@ impl Leader {
         });
     }
 
-    /// Time passes in which all but these are heard.
+    /// Advances time while all members except `silent` respond.
     fn pass(&mut self, ms: u64, silent: &[u32]) {
         self.now.0 += i64::try_from(ms).unwrap();
         let members: Vec<BrokerId> = self.status.membership.members().collect();
@@ -140,7 +140,7 @@ impl Leader {
         }
     }
 
-    /// Does what is to be done until nothing is, or the lead is given up. Returns the steps.
+    /// Applies steps until none remains or the leader resigns, and returns them.
     fn settle(&mut self) -> Vec<VoterStep> {
         let mut steps = Vec::new();
         while let Some(step) = self.next() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::log::{Record, SimLog};
 
-/// The first thing that must not have happened.
+/// The first violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation(pub(crate) String);
 
@@ -23,7 +23,7 @@ macro_rules! ensure {
 pub(crate) struct Checker {
     /// The record at each offset below the highest high watermark of any leader ever.
     committed: Vec<Option<Record>>,
-    /// Who has led in each epoch.
+    /// The leader of each epoch.
     leaders: BTreeMap<u32, u32>,
     /// The record that became durable at each offset in each epoch.
     durable: BTreeMap<(u32, u64), Record>,
@@ -31,7 +31,7 @@ pub(crate) struct Checker {
     watermarks: BTreeMap<u32, u64>,
     /// The last high watermark of each broker.
     known: BTreeMap<u32, u64>,
-    /// By leader epoch: the lowest end that consumers were told.
+    /// By leader epoch: the lowest end offset reported to consumers.
     shown: BTreeMap<u32, u64>,
     /// How far each broker's log has been compared with what is committed.
     compared: BTreeMap<u32, u64>,
@@ -44,7 +44,7 @@ impl Checker {
         self.committed.len() as u64
     }
 
-    /// A broker begins to lead.
+    /// Records that a broker has become leader.
     pub(crate) fn leads(&mut self, broker: u32, epoch: u32) -> Checked {
         let leader = *self.leaders.entry(epoch).or_insert(broker);
         ensure!(
@@ -54,7 +54,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A leader has this high watermark.
+    /// Checks a leader's high watermark.
     pub(crate) fn leader_watermark(
         &mut self,
         broker: u32,
@@ -62,7 +62,7 @@ impl Checker {
         watermark: u64,
         log: &SimLog,
     ) -> Checked {
-        // It begins with what it knew before.
+        // A new leader starts with its previous high watermark.
         let known = self.known.insert(broker, watermark).unwrap_or(0);
         let before = self.watermarks.insert(epoch, watermark).unwrap_or(known);
         ensure!(
@@ -81,7 +81,7 @@ impl Checker {
         self.agrees(broker, watermark, log)
     }
 
-    /// A follower believes this to be committed.
+    /// Checks a follower's high watermark.
     pub(crate) fn follower_watermark(
         &mut self,
         broker: u32,
@@ -97,7 +97,7 @@ impl Checker {
         self.agrees(broker, watermark, log)
     }
 
-    /// A log was cut, or with 0 its broker starts anew: what is above has to be compared again.
+    /// Records a truncation, or a restart if `end` is 0. Later offsets must be compared again.
     pub(crate) fn cut(&mut self, broker: u32, end: u64) {
         let known = self.known.entry(broker).or_default();
         *known = end.min(*known);
@@ -115,7 +115,7 @@ impl Checker {
         Ok(())
     }
 
-    /// There is one record at an offset, for ever.
+    /// Checks that the record at an offset never changes.
     fn one_record(&self, broker: u32, offset: u64, found: Option<Record>) -> Checked {
         let at = usize::try_from(offset).unwrap();
         let committed = self.committed.get(at).copied().flatten();
@@ -126,7 +126,7 @@ impl Checker {
         Ok(())
     }
 
-    /// These records became durable in a log.
+    /// Checks records that became durable in a log.
     pub(crate) fn became_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> Checked {
         for offset in from.max(log.start())..log.durable() {
             let record = log.record(offset).expect("what is durable is there");
@@ -139,7 +139,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A producer with `acks=all` was told that its batch is kept.
+    /// Checks a batch that was acknowledged with `acks=all`.
     pub(crate) fn acknowledged(&mut self, base: u64, records: &[Record]) -> Checked {
         self.acknowledged += 1;
         for (record, offset) in records.iter().zip(base..) {
@@ -152,7 +152,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A consumer was handed these records.
+    /// Checks records that were delivered to a consumer.
     pub(crate) fn consumed(&mut self, broker: u32, from: u64, records: &[Record]) -> Checked {
         for (record, offset) in records.iter().zip(from..) {
             self.read += 1;
@@ -161,7 +161,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A consumer was told by the leader of this epoch that records end here.
+    /// Checks an end offset that the leader of this epoch reported to a consumer.
     pub(crate) fn told_end(&mut self, epoch: u32, end: u64) -> Checked {
         let lowest = self.shown.entry(epoch).or_insert(end);
         *lowest = end.min(*lowest);
@@ -174,7 +174,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Who may be elected has everything that is committed, durably.
+    /// Checks that an electable replica has all committed records on disk.
     pub(crate) fn candidate(&self, broker: u32, log: &SimLog) -> Checked {
         let end = self.committed_end();
         ensure!(

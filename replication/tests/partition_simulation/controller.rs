@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch};
 use millrace_replication::partition::{AlterAnswer, Assignment, InSyncState, Proposal, Standing};
 
-/// A broker that has not been heard of for longer is fenced.
+/// The session timeout, after which a silent broker is fenced.
 pub(crate) const SESSION_MS: i64 = 400;
 
 #[derive(Clone, Debug, Default)]
 struct Broker {
-    /// Which start of its process registered.
+    /// The process incarnation that registered.
     boot: u64,
     broker_epoch: u64,
     registered_at: u64,
@@ -20,7 +20,7 @@ struct Broker {
     last_seen: i64,
 }
 
-/// What a broker is told of everything.
+/// The metadata that is sent to brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
     pub(crate) version: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// A partition on all brokers, all of them in sync, of which none is there yet.
+    /// Creates a partition with all brokers in the ISR and none registered yet.
     pub(crate) fn new(brokers: u32, min_in_sync: u32) -> Self {
         let broker = Broker {
             fenced: true,
@@ -87,12 +87,12 @@ impl Controller {
         }
     }
 
-    /// Registers a start of a broker and returns its uptime's number. A registration of an
-    /// earlier start that comes late is ignored.
+    /// Registers a broker incarnation and returns its broker epoch. Late registrations of earlier
+    /// incarnations are ignored.
     pub(crate) fn register(&mut self, id: u32, boot: u64, clean: bool, now: i64) -> Option<u64> {
         let known = self.brokers[id as usize].boot;
         if boot > known {
-            // The first start ever has nothing that could have been lost.
+            // The first start cannot have lost data.
             let first = self.brokers[id as usize].boot == 0;
             self.fence(id);
             if !clean && !first {
@@ -112,7 +112,7 @@ impl Controller {
         (boot >= known).then(|| self.brokers[id as usize].broker_epoch)
     }
 
-    /// A broker says that it lives and how much it has heard.
+    /// Handles a heartbeat, which reports the broker's metadata progress.
     pub(crate) fn heartbeat(&mut self, id: u32, broker_epoch: u64, heard: u64, now: i64) {
         let broker = &mut self.brokers[id as usize];
         if broker.broker_epoch != broker_epoch {
@@ -128,7 +128,7 @@ impl Controller {
         }
     }
 
-    /// Fences who has been silent.
+    /// Fences silent brokers.
     pub(crate) fn tick(&mut self, now: i64) {
         for id in 0..u32::try_from(self.brokers.len()).unwrap() {
             let broker = &self.brokers[id as usize];
@@ -138,7 +138,7 @@ impl Controller {
         }
     }
 
-    /// Makes another member lead, if there is one.
+    /// Moves the leadership to another member, if there is one.
     pub(crate) fn move_leader(&mut self) -> bool {
         let others = self.in_sync.iter().copied();
         let next = others
@@ -203,7 +203,7 @@ impl Controller {
         self.leave(id);
     }
 
-    /// Takes a broker out of the in-sync set, and from the lead.
+    /// Removes a broker from the ISR and from the leadership.
     fn leave(&mut self, id: u32) {
         if self.in_sync.contains(&id) {
             let mut rest = self.in_sync.clone();

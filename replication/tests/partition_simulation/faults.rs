@@ -24,7 +24,7 @@ pub(crate) enum Fault {
     LostStream,
 }
 
-/// Those that the run chooses from.
+/// The faults that a run chooses from.
 pub(crate) const CHOICES: [Fault; 12] = [
     Fault::Crash,
     Fault::TornCrash,
@@ -40,7 +40,7 @@ pub(crate) const CHOICES: [Fault; 12] = [
     Fault::Deletion,
 ];
 
-/// How often each happened.
+/// The count of each fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts(BTreeMap<Fault, u64>);
 

@@ -3,7 +3,7 @@
 use millrace_model::{EpochStart, LeaderEpoch, LeaderEpochs, Offset};
 use millrace_replication::partition::{LogEnds, LogView};
 
-/// A record. Its value is drawn once, so that no two appends have the same.
+/// A record with a unique value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) epoch: u32,
@@ -16,7 +16,7 @@ pub(crate) struct Record {
 pub(crate) struct SimLog {
     start: u64,
     durable: u64,
-    /// End of a write that is under way and cannot lack space.
+    /// The end of an in-flight write that cannot run out of space.
     sure: u64,
     records: Vec<Record>,
 }
@@ -75,22 +75,22 @@ impl SimLog {
         self.records.extend_from_slice(records);
     }
 
-    /// A write of all there is begins where it cannot lack space.
+    /// Starts a write of all records that cannot run out of space.
     pub(crate) fn writes_surely(&mut self) {
         self.sure = self.end();
     }
 
-    /// Whether the write that ends here is such a one.
+    /// Returns whether the write that ends here cannot run out of space.
     pub(crate) fn is_sure_of(&self, end: u64) -> bool {
         self.sure == end
     }
 
-    /// A write up to here is done.
+    /// Completes a write up to `end`.
     pub(crate) fn written(&mut self, end: u64) {
         self.durable = self.durable.max(end.min(self.end()));
     }
 
-    /// Takes away every batch that reaches above `to`; what is left is durable.
+    /// Removes every batch that extends beyond `to`. The rest is durable.
     pub(crate) fn truncate(&mut self, to: u64) {
         let to = self.record(to).map_or(to, |record| record.batch);
         self.keep(to);
@@ -102,7 +102,7 @@ impl SimLog {
         self.records.clear();
     }
 
-    /// A write failed and is cut away.
+    /// Removes the records of a failed write.
     pub(crate) fn cut_unwritten(&mut self) {
         self.keep(self.durable);
     }
@@ -116,7 +116,7 @@ impl SimLog {
         }
     }
 
-    /// A crash: of what was being written, `survives` batches are there.
+    /// Simulates a crash that keeps `survives` of the batches in flight.
     pub(crate) fn crash(&mut self, survives: usize) {
         let mut end = self.durable;
         for _ in 0..survives {

@@ -27,10 +27,10 @@ use world::{Report, World};
 /// Histories of an ordinary test run.
 const HISTORIES: u64 = 60;
 
-/// Lines of the trace that are shown of a history that fails.
+/// The number of trace lines shown for a failed history.
 const TAIL_LINES: usize = 120;
 
-/// Runs the history of a seed. A panic of a machine is a violation, too.
+/// Runs the history of a seed. A panic in a state machine counts as a violation.
 fn run(seed: u64) -> Result<Report, Violation> {
     catch_unwind(AssertUnwindSafe(|| World::new(seed, false).run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -39,7 +39,7 @@ fn run(seed: u64) -> Result<Report, Violation> {
     })
 }
 
-/// The trace of a seed, as far as it comes.
+/// Returns the trace of a seed, up to any failure.
 fn trace(seed: u64) -> Vec<String> {
     let mut world = World::new(seed, true);
     let _ = catch_unwind(AssertUnwindSafe(|| world.run()));

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who sends and receives: a broker's number, or [`CONTROLLER`].
+/// A broker's number, or [`CONTROLLER`].
 pub(crate) type Address = u32;
 
 /// The controller's address.
 pub(crate) const CONTROLLER: Address = u32::MAX;
 
-/// What the network does to messages at present.
+/// The current network conditions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Weather {
     pub(crate) max_delay_ms: i64,
-    /// In a thousand.
+    /// The loss rate per thousand messages.
     pub(crate) loss: u32,
     pub(crate) double: u32,
     pub(crate) reorder: u32,
@@ -30,9 +30,9 @@ pub(crate) const CALM: Weather = Weather {
 pub(crate) struct Network {
     random: fastrand::Rng,
     pub(crate) weather: Weather,
-    /// Directions in which nothing passes.
+    /// The blocked directions.
     pub(crate) cut: BTreeSet<(Address, Address)>,
-    /// When the last message of a direction arrives.
+    /// The arrival time of the last message in each direction.
     last: BTreeMap<(Address, Address), i64>,
     pub(crate) lost: u64,
     pub(crate) doubled: u64,
@@ -52,7 +52,7 @@ impl Network {
         }
     }
 
-    /// When a message that is sent now arrives: never, once or twice.
+    /// Returns zero, one or two arrival times for a message that is sent now.
     pub(crate) fn arrivals(&mut self, from: Address, to: Address, now: i64) -> Vec<i64> {
         let weather = self.weather;
         if self.cut.contains(&(from, to)) || self.roll(weather.loss) {

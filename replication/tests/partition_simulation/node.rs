@@ -5,7 +5,7 @@ use millrace_replication::partition::{Acks, Replica, ReplicaSettings, SessionId}
 
 use super::log::{Record, SimLog};
 
-/// A producer's batch whose fate is open.
+/// A produced batch that has no result yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
     pub(crate) base: u64,
@@ -17,30 +17,30 @@ pub(crate) struct Waiting {
 pub(crate) struct Node {
     pub(crate) id: u32,
     pub(crate) log: SimLog,
-    /// Counts starts of the process. What belongs to an earlier one is dropped.
+    /// The process incarnation. Events of earlier incarnations are dropped.
     pub(crate) boot: u64,
     pub(crate) up: bool,
-    /// Whether it was shut down in order.
+    /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
     pub(crate) paused_until: i64,
-    /// Its clock differs from the world's by this.
+    /// The offset of the broker's clock from simulated time.
     pub(crate) skew_ms: i64,
-    /// Its uptime, once registered.
+    /// The broker epoch, once registered.
     pub(crate) broker_epoch: Option<u64>,
     pub(crate) heard: u64,
     pub(crate) replica: Option<Replica>,
     pub(crate) waiting: Vec<Waiting>,
-    /// End of the write that is under way, and its number.
+    /// The end offset and number of the write in flight.
     pub(crate) writing: Option<(u64, u64)>,
     pub(crate) disk_ms: i64,
     pub(crate) disk_full_until: i64,
-    /// When it is to be woken.
+    /// The time of the next tick.
     pub(crate) tick_at: Option<i64>,
     /// As a follower: its last session.
     pub(crate) session: Option<SessionId>,
     /// As a leader: the last session seen of each broker.
     pub(crate) sessions: Vec<Option<SessionId>>,
-    /// The epoch in which it was last seen leading in this start.
+    /// The last epoch in which this incarnation was leader.
     pub(crate) led: Option<u32>,
 }
 
@@ -68,12 +68,12 @@ impl Node {
         }
     }
 
-    /// Its clock.
+    /// Returns the broker's local time.
     pub(crate) fn clock(&self, now: i64) -> Timestamp {
         Timestamp(now + self.skew_ms)
     }
 
-    /// The process is gone; of what it knew, the durable part of the log is left.
+    /// Stops the process. Only the durable part of the log remains.
     pub(crate) fn stop(&mut self, clean: bool, torn: usize) {
         if clean {
             self.log.written(u64::MAX);
@@ -94,7 +94,7 @@ impl Node {
         self.led = None;
     }
 
-    /// It is registered.
+    /// Starts the replica after registration.
     pub(crate) fn begin(&mut self, broker_epoch: u64, heard: u64, settings: ReplicaSettings) {
         self.broker_epoch = Some(broker_epoch);
         self.heard = heard;

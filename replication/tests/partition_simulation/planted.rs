@@ -4,10 +4,10 @@ use millrace_replication::partition::planted::{Planted, plant};
 
 use super::{Violation, run};
 
-/// A planted fault shows within this many histories.
+/// A planted fault must be detected within this many histories.
 const UNTIL_CAUGHT: u64 = 1_500;
 
-/// What was noticed first with this fault planted.
+/// Returns the first violation with this fault planted.
 fn caught(fault: Planted) -> String {
     plant(Some(fault));
     let found = (0..UNTIL_CAUGHT).find_map(|seed| Some((seed, run(seed).err()?)));

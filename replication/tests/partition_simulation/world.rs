@@ -17,20 +17,20 @@ use super::log::{Record, runs};
 use super::network::{Address, CALM, CONTROLLER, Network, Weather};
 use super::node::{Node, Waiting};
 
-/// How long things go wrong.
+/// The duration of the fault phase.
 const CHAOS_MS: i64 = 5_000;
 
-/// Within this of the last fault, all is well again.
+/// The time allowed for recovery after the last fault.
 const HEAL_MS: i64 = 4_000;
 
-/// Producing ends so long before, and what was produced is everywhere.
+/// Producing stops this long before the end, so that all records are replicated.
 const QUIET_MS: i64 = 500;
 
 const HEARTBEAT_MS: i64 = 60;
 const ALTER_TIMEOUT_MS: i64 = 150;
 const CONTROLLER_TICK_MS: i64 = 50;
 
-/// Frames of one push hold about so many records.
+/// The approximate number of records per push.
 const READ_RECORDS: u64 = 8;
 
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ enum Event {
     Heal,
 }
 
-/// What a run that went well has to say.
+/// The report of a successful run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) virtual_ms: i64,
@@ -144,7 +144,7 @@ pub(crate) struct World {
     healed: Option<(i64, u64)>,
     faults: Counts,
     steps: u64,
-    /// What happened, if it is to be kept.
+    /// The trace, if tracing is enabled.
     pub(crate) trace: Option<Vec<String>>,
 }
 
@@ -288,7 +288,7 @@ impl World {
             }
             Event::Calm => self.network.weather = CALM,
             Event::Heal => self.heal(),
-            // Of an earlier start of the process.
+            // Events of an earlier incarnation.
             Event::Written { .. }
             | Event::Cut { .. }
             | Event::Read { .. }
@@ -300,7 +300,7 @@ impl World {
 
     // Brokers.
 
-    /// Hands an input to a replica and carries out what it says, and what follows.
+    /// Passes an input to a replica and applies all resulting effects.
     fn input(&mut self, id: u32, input: Input) -> Checked {
         self.input_with(id, input, &[])
     }
@@ -446,7 +446,7 @@ impl World {
         );
     }
 
-    /// What a broker does after each input: tells producers, and sets its alarm.
+    /// Acknowledges batches and sets the broker's timer after each input.
     fn settle(&mut self, id: u32) -> Checked {
         let node = &mut self.nodes[id as usize];
         let Some(replica) = &node.replica else {
@@ -599,7 +599,7 @@ impl World {
         }
     }
 
-    /// A stream between two brokers is lost with a message, which both learn later.
+    /// A lost message breaks the stream between two brokers, which both notice later.
     fn lose_stream(&mut self, from: Address, to: Address) {
         let (one, other) = (from.min(to), from.max(to));
         if other != CONTROLLER && self.lost_streams.insert((one, other)) {
@@ -728,7 +728,7 @@ impl World {
         }
     }
 
-    /// Tells everyone what the controller has changed.
+    /// Broadcasts the controller's changes.
     fn announce(&mut self) {
         if self.controller.version > self.announced {
             self.announced = self.controller.version;
@@ -742,7 +742,7 @@ impl World {
 
     // Clients.
 
-    /// One of the brokers that believe to lead.
+    /// Returns one of the brokers that consider themselves leader.
     fn a_leader(&mut self) -> Option<u32> {
         let now = self.now;
         let leads = |node: &&Node| {
@@ -944,7 +944,7 @@ impl World {
         self.healed = Some((self.now, self.checker.acknowledged));
     }
 
-    // Checks of the whole.
+    // Global checks.
 
     fn check_candidates(&mut self) -> Checked {
         self.steps += 1;
@@ -1004,7 +1004,7 @@ impl World {
         self.events.insert((at.max(self.now), self.sequence), event);
     }
 
-    /// Until when the broker that an event concerns is stopped.
+    /// Returns the time until which the event's broker is paused.
     fn pause_of(&self, event: &Event) -> Option<i64> {
         let paused = |id: u32| {
             let until = self.nodes.get(id as usize)?.paused_until;

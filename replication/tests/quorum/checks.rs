@@ -12,7 +12,7 @@ use millrace_replication::quorum::{Entry, Index, ProposalId, Refused, Term};
 #[derive(Default)]
 pub(crate) struct Checks {
     leaders: BTreeMap<Term, BrokerId>,
-    /// What is at each place of the log, with what applying it came to.
+    /// The entry at each log index and the outcome of applying it.
     history: BTreeMap<Index, (Entry, String)>,
     acknowledged: BTreeMap<ProposalId, Index>,
     refused_for_good: BTreeSet<ProposalId>,
@@ -28,7 +28,7 @@ impl Checks {
         }
     }
 
-    /// A node has applied an entry and come to `outcome`.
+    /// Checks the `outcome` of an entry that a node has applied.
     pub(crate) fn applied(
         &mut self,
         node: BrokerId,
@@ -79,7 +79,7 @@ impl Checks {
         }
     }
 
-    /// What was acknowledged is there; what was refused is not.
+    /// Checks that acknowledged commands were applied and rejected ones were not.
     pub(crate) fn at_the_end(&self) -> Result<(), String> {
         for (id, index) in &self.acknowledged {
             if !self.history.contains_key(index) {
@@ -96,7 +96,7 @@ impl Checks {
         self.acknowledged.len() as u64
     }
 
-    /// A command took the cluster from one state to another.
+    /// Checks the state transition that a command caused.
     pub(crate) fn step(
         &mut self,
         before: &Cluster,
@@ -166,12 +166,12 @@ fn changed(log: LogId, was: &Partition, now: &Partition) -> Result<(), String> {
     Ok(())
 }
 
-/// A new leader was in sync or eligible, or it was the last one.
+/// Checks that a new leader was in sync, eligible or the previous leader.
 fn clean(log: LogId, was: &Partition, now: &Partition, command: &Command) -> Result<(), String> {
     let Some(leader) = now.leader else {
         return Ok(());
     };
-    // The change that ends a reassignment may make a leader of who has just come in.
+    // The change that completes a reassignment may elect a replica that has just joined.
     let proposed = matches!(command, Command::AlterPartitions { partitions, .. }
     if partitions.iter().any(|alter| {
         alter.log == log && alter.in_sync.iter().any(|member| member.broker == leader)
@@ -186,7 +186,7 @@ fn clean(log: LogId, was: &Partition, now: &Partition, command: &Command) -> Res
     }
 }
 
-/// Nobody who is fenced leads or is in sync.
+/// Checks that no fenced broker is leader or in the ISR.
 fn serving(log: LogId, cluster: &Cluster, now: &Partition) -> Result<(), String> {
     let is_fenced = |broker: &&BrokerId| {
         cluster

@@ -22,7 +22,7 @@ impl Disk {
     }
 
     pub(crate) fn submit(&mut self, write: Write) {
-        // What is written is what is read back.
+        // Entries must survive an encoding round trip.
         for entry in &write.entries {
             assert_eq!(Entry::from_bytes(&entry.to_bytes()).as_ref(), Ok(entry));
         }
@@ -36,7 +36,7 @@ impl Disk {
         self.pending.push_back(write);
     }
 
-    /// The oldest write under way is durable.
+    /// Makes the oldest write in flight durable.
     pub(crate) fn complete(&mut self) -> Option<WriteId> {
         let write = self.pending.pop_front()?;
         let id = write.id;
@@ -44,11 +44,11 @@ impl Disk {
         Some(id)
     }
 
-    /// What is there after a crash.
+    /// Returns the state after a crash.
     pub(crate) fn crash(&mut self, random: &mut fastrand::Rng) -> Recovered {
         while let Some(mut write) = self.pending.pop_front() {
             if random.bool() {
-                // Cut off: the parts become durable in their order.
+                // A torn write keeps a prefix of its parts.
                 let parts = 2 + write.entries.len();
                 let kept = random.usize(0..=parts);
                 write.entries.truncate(kept.saturating_sub(2));

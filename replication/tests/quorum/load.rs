@@ -11,7 +11,7 @@ use millrace_replication::cluster::{
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) const BROKERS: u32 = 5;
 
-/// The next command, by what this image shows.
+/// Generates the next command from this image.
 pub(crate) fn command(image: &Cluster, random: &mut fastrand::Rng) -> Command {
     if image.id().is_none() {
         return Command::Found {
@@ -66,7 +66,7 @@ pub(crate) fn command(image: &Cluster, random: &mut fastrand::Rng) -> Command {
     }
 }
 
-/// A broker is to be decommissioned, or no longer.
+/// Generates a command that starts or cancels a decommission.
 pub(crate) fn cordon(random: &mut fastrand::Rng) -> Command {
     Command::Cordon {
         broker: BrokerId(random.u32(1..=BROKERS)),
@@ -104,7 +104,7 @@ fn create(image: &Cluster, random: &mut fastrand::Rng) -> Command {
     image.plan(request).unwrap_or(Command::DeleteTopic { id })
 }
 
-/// What a leader would propose, sometimes with members that should not be.
+/// Generates a leader's proposal, sometimes with invalid members.
 fn alter(image: &Cluster, log: LogId, random: &mut fastrand::Rng) -> Command {
     let partition = image.partition(log).expect("it was listed");
     let broker = partition.leader.unwrap_or(BrokerId(1));

@@ -17,21 +17,21 @@ use crate::checks::Checks;
 use crate::disk::Disk;
 use crate::load;
 
-/// A shell that does not do as it is told.
+/// A planted fault in the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// A vote is gone after a crash.
+    /// A vote is lost in a crash.
     ForgetsVote,
-    /// A write is said to be durable before it is.
+    /// A write is reported as durable too early.
     PersistsLater,
 }
 
-/// What a history is to be.
+/// The parameters of a history.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     voters: u32,
     spares: u32,
-    /// Members change by the leader's judgement, and brokers are decommissioned.
+    /// Whether the leader changes the membership automatically and brokers are decommissioned.
     judged: bool,
     broken: Option<Broken>,
 }
@@ -64,7 +64,7 @@ impl Plan {
     }
 }
 
-/// What happened in a history.
+/// The summary of a history.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) commands: u64,
@@ -87,7 +87,7 @@ enum Event {
 
 struct Node {
     disk: Disk,
-    /// None while it is down.
+    /// `None` while the node is down.
     quorum: Option<Quorum>,
     life: u64,
     image: Cluster,
@@ -102,7 +102,7 @@ pub(crate) struct World {
     settings: QuorumSettings,
     nodes: BTreeMap<BrokerId, Node>,
     events: BinaryHeap<Reverse<(i64, u64, Event)>>,
-    /// What is to be said to a node once the effects in hand are carried out.
+    /// Inputs to deliver after the current effects are applied.
     inbox: VecDeque<(BrokerId, Input)>,
     count: u64,
     cut: BTreeSet<(BrokerId, BrokerId)>,
@@ -114,7 +114,7 @@ pub(crate) struct World {
     next_proposal: u64,
 }
 
-/// How long faults go on, and how long the cluster has to heal.
+/// The durations of the fault phase and the recovery phase.
 const FAULTY_MS: i64 = 5_000;
 const HEALING_MS: i64 = 4_000;
 
@@ -142,7 +142,7 @@ impl World {
 
     fn new(seed: u64, plan: Plan) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        // Impatient nodes hold many elections.
+        // Short timeouts cause many elections.
         let election_timeout_ms = random.u64(20..300);
         let settings = QuorumSettings {
             election_timeout_ms,
@@ -306,7 +306,7 @@ impl World {
                 let node = self.node(id);
                 let number = write.id;
                 node.disk.submit(write);
-                // In order, whatever each of them takes.
+                // Writes complete in order, regardless of their delays.
                 node.written_at = node.written_at.max(now + delay);
                 let (at, life) = (node.written_at, node.life);
                 self.after(at - now, Event::Written(id, life));
@@ -319,7 +319,7 @@ impl World {
                 self.send(&message);
                 let voted = matches!(message.body, Body::VoteAnswer { granted: true });
                 if voted && self.is_faulty && self.random.u32(..4) == 0 {
-                    // Just after a vote is the best time to forget it.
+                    // A crash just after a vote is most likely to expose a lost vote.
                     self.crash_soon = Some(id);
                 }
                 Ok(())
@@ -451,7 +451,7 @@ impl World {
         let id = self.pick();
         match self.random.u32(..10) {
             0..=3 => {
-                // The leader is the most interesting one to lose.
+                // Prefer to crash the leader.
                 let id = self.leader().filter(|_| self.random.bool()).unwrap_or(id);
                 let down_for = self.random.i64(1..800);
                 self.crash(id, down_for);
@@ -496,7 +496,7 @@ impl World {
         self.input(leader, Input::ChangeMembership { id, change })
     }
 
-    /// What a leader does by itself, by what it has applied and hears.
+    /// Runs the leader's automatic membership changes.
     fn judge_members(&mut self, leader: BrokerId) -> Result<(), String> {
         let node = &self.nodes[&leader];
         let status = node.quorum.as_ref().expect("it leads").status();
@@ -511,7 +511,7 @@ impl World {
         }
     }
 
-    /// In the end nobody votes who is being decommissioned, unless nobody else could.
+    /// Checks that no decommissioned broker remains a voter, unless no other broker can vote.
     fn settle_voters(&mut self) -> Result<(), String> {
         for _ in 0..40 {
             if let Some(leader) = self.leader() {
@@ -552,7 +552,7 @@ impl World {
         let Some(to) = to else {
             return Ok(());
         };
-        // From an image that may be old.
+        // Use a possibly stale image.
         let seen = self.pick();
         let image = self.node(seen).image.clone();
         let command = match self.plan.judged && self.random.u32(..12) == 0 {
@@ -583,7 +583,7 @@ impl World {
         self.nodes.iter().map(line).collect()
     }
 
-    /// One more command, for what is behind to come after.
+    /// Proposes one more command so that lagging nodes catch up.
     fn settle(&mut self) -> Result<(), String> {
         if self.leader().is_none() {
             return Err(format!(
@@ -593,7 +593,7 @@ impl World {
         }
         let before = self.checks.last();
         for _ in 0..3 {
-            // Not to anybody, who may refuse it: to the leader.
+            // Propose to the leader, because another node may reject it.
             self.propose_to(self.leader())?;
             self.run_until(self.now + 500)?;
         }
@@ -606,7 +606,7 @@ impl World {
         }
     }
 
-    /// Every member has the same state, and all that was ever applied.
+    /// Checks that all members have the same state, including every applied entry.
     fn healthy(&mut self) -> Result<(Vec<u8>, Term), String> {
         let leader = self.leader().ok_or("nobody leads")?;
         let status = self.nodes[&leader]

@@ -1,14 +1,17 @@
 //! Drives the cluster's state machine.
 //!
-//! Commands: `found`, `register BROKER [run=N] [clean=EPOCH] [rack=R] [shards=N]`, `unfence BROKER`,
-//! `fence BROKER`, `stop BROKER`, `cordon BROKER`, `uncordon BROKER`, `unregister BROKER`,
-//! `create NAME 1,2,3 [2,3,1...] [KEY=VALUE...]`, `place NAME PARTITIONS REPLICAS`, `grow NAME TOTAL`,
-//! `delete NAME`, `set NAME KEY=VALUE`, `reset NAME KEY`, `alter NAME-PARTITION isr=1,2 [by=BROKER]
-//! [leader-epoch=N] [epoch=N] [life=BROKER:EPOCH] [recovering]`, `reassign NAME-PARTITION 4,5,6`,
-//! `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
-//! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `spreads MOST`,
-//! `widenings MOST` (to three replicas), `empty BROKER`. What is not said is as the state
-//! has it. Commands and snapshots are round-tripped through their encodings.
+//! Commands: `found`, `register BROKER [run=N] [clean=EPOCH] [rack=R] [shards=N]`, `unfence
+//! BROKER`, `fence BROKER`, `stop BROKER`, `cordon BROKER`, `uncordon BROKER`, `unregister BROKER`,
+//! `create NAME 1,2,3 [2,3,1...] [KEY=VALUE...]`, `place NAME PARTITIONS REPLICAS`, `grow NAME
+//! TOTAL`, `delete NAME`, `set NAME KEY=VALUE`, `reset NAME KEY`, `alter NAME-PARTITION isr=1,2
+//! [by=BROKER] [leader-epoch=N] [epoch=N] [life=BROKER:EPOCH] [recovering]`, `reassign
+//! NAME-PARTITION 4,5,6`, `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER
+//! [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
+//! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `spreads MOST`, `widenings MOST`
+//! (to three replicas), `empty BROKER`.
+//!
+//! Omitted arguments default to the current state. Every command and snapshot is round-tripped
+//! through its encoding.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LeaderEpoch, LogId, PartitionEpoch,

@@ -1,12 +1,14 @@
-//! Drives the leader machine. The leader is broker 1, in epoch 5; its log has records of epoch 4
-//! below.
+//! Drives the leader state machine. The leader is broker 1 in epoch 5, and its earlier records have
+//! epoch 4.
 //!
-//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local END`,
-//! `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]` (subscribes at first, when
-//! told `anew` and in another life; else reports progress), `stand BROKER broker_epoch=N [fenced] [disk-fault]`,
-//! `tick TIME`, `committed ISR version=N`, `answer ID refused|unknown|outdated at=TIME`,
-//! `answer ID ISR version=N`, `delete START`, `compacted END`, `lost BROKER`, `min N`. Frames that are to be sent
-//! are sent at once.
+//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
+//! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]`, `stand BROKER
+//! broker_epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
+//! refused|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
+//! `lost BROKER`, `min N`.
+//!
+//! `fetch` subscribes the first time, with `anew`, and after a broker epoch change. Otherwise it
+//! reports progress. Pending frames are sent immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 

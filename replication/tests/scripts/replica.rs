@@ -1,11 +1,11 @@
-//! Drives a whole replica: broker 2 in its life 7, mostly as a follower.
+//! Drives a replica on broker 2 with broker epoch 7, mostly as a follower.
 //!
-//! Commands: `open start=0 end=50 epochs=1@0,2@30`,
-//! `assign leader=1 epoch=3 version=4 replicas=1,2 isr=1,2 [at=TIME]` (`leader=none` for nobody),
-//! `log durable=N accepted=N [start=N]`, `frames BASE..END epochs=3@50 hw=N end=N [start=N]
-//! [session=N]`, `mark hw=N end=N [start=N]`, `diverging EPOCH END`, `out_of_range START`,
-//! `refused`, `lost`, `cut END [start=N]`, `append_failed`, `log_failed`, `tick TIME`,
-//! `subscribe BROKER END epoch=N`. Messages are of the last session unless told otherwise.
+//! Commands: `open start=0 end=50 epochs=1@0,2@30`, `assign leader=1 epoch=3 version=4 replicas=1,2
+//! isr=1,2 [at=TIME]` (`leader=none` for no leader), `log durable=N accepted=N [start=N]`, `frames
+//! BASE..END epochs=3@50 hw=N end=N [start=N] [session=N]`, `mark hw=N end=N [start=N]`, `diverging
+//! EPOCH END`, `out_of_range START`, `refused`, `lost`, `cut END [start=N]`, `append_failed`,
+//! `log_failed`, `tick TIME`, `subscribe BROKER END epoch=N`. Messages belong to the latest session
+//! by default.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, EpochStart, ErrorCode, LeaderEpoch, LeaderEpochs, Offset,
