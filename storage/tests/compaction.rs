@@ -25,7 +25,7 @@ fn compacted() -> TopicSettings {
     }
 }
 
-/// A key, and a value or the mark of its deletion.
+/// A key and a value or tombstone.
 type Written = (u64, Option<u64>);
 
 fn frame(records: &[Written], compression: Compression, producer: Option<ProducerStamp>) -> Bytes {
@@ -98,7 +98,7 @@ fn records_in(bytes: &[u8]) -> BTreeMap<u64, Written> {
     records
 }
 
-/// How often each key stands in the sealed part, whose end the caller knows.
+/// Returns the highest count of any key in the sealed segments, which end at `end`.
 fn most_of_a_key(records: &BTreeMap<u64, Written>, end: u64) -> usize {
     let mut counts = BTreeMap::new();
     let below = records.range(..end).map(|(_, (key, _))| key);
@@ -299,7 +299,7 @@ fn power_goes_at_any_io_point_of_a_compaction() {
     }
 }
 
-/// The newest record of each key: where it stands, and its value.
+/// Returns the offset and value of the newest record of each key.
 fn newest_values(records: &BTreeMap<u64, Written>) -> BTreeMap<u64, (u64, Option<u64>)> {
     let newest = records
         .iter()
@@ -342,7 +342,7 @@ fn a_follower_goes_on_wherever_it_ends_and_knows_the_producers() {
     }
 }
 
-/// What the leader sends to a replica that ends at `from`, a run for each frame.
+/// Returns what the leader sends to a replica that ends at `from`, as one run per frame.
 fn copy(machine: &Machine, log: &Log<MemoryDisk>, from: u64, below: u64) -> Vec<ReplicaRun> {
     let log = log.clone();
     machine.run(async move {
@@ -411,8 +411,8 @@ fn a_truncation_breaks_a_pass_off_and_cuts_where_a_frame_begins() {
     }
 }
 
-/// Turns one bit in every third byte of every file of a compacted log. Whatever is served is right, and what is missing
-/// is reported.
+/// Flips one bit in every third byte of every file of a compacted log. Returned data must be
+/// correct, and missing data must be reported.
 #[test]
 fn any_rotten_byte_of_a_compacted_log_is_noticed() {
     let machine = Machine::new(9, compacted());

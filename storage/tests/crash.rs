@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use support::{ID, Machine, append, expected, frame, now, small, stamp};
 
-/// A life with all that a log does; notes what was acknowledged and where the log starts.
+/// Records the acknowledged offsets and the log start during a workload that uses every operation.
 #[derive(Default)]
 struct Witness {
     acked: Cell<u64>,
@@ -63,7 +63,7 @@ fn live(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
     machine.tasks.run_until_stalled();
 }
 
-/// Opens the log after a crash, compares it with what the witness saw, and goes on.
+/// Opens the log after a crash, compares it with the witness, and continues to use it.
 fn check(machine: &mut Machine, witness: &Rc<Witness>, point: u64) {
     let (log, report) = machine.open();
     let context = format!("crash at point {point}: {report:?}");
@@ -273,9 +273,9 @@ fn a_failed_write_latches_until_restart() {
     }
 }
 
-/// Turns one bit in every byte of every file, one at a time. Whatever is served is right;
-/// what is missing is reported, except in the very last write, whose loss cannot be told
-/// from a write that never was.
+/// Flips one bit in every byte of every file, one at a time. Returned data must be correct. Missing
+/// data must be reported, except in the last write, whose loss is indistinguishable from a write
+/// that never happened.
 #[test]
 fn any_rotten_byte_is_noticed() {
     let settings = TopicSettings {

@@ -23,7 +23,7 @@ fn segments(machine: &Machine) -> Vec<(PathBuf, u64)> {
     files
 }
 
-/// Where something stands in a file that begins with this magic, from the `nth` on.
+/// Returns the position of the `nth` occurrence of this magic in a file.
 fn place(machine: &Machine, path: &Path, magic: &[u8], nth: usize) -> u64 {
     let bytes = machine.disk.content(path).unwrap();
     let mut places = (0..bytes.len())
@@ -37,7 +37,7 @@ fn skip(machine: &Machine, log: &MemoryLog) -> Result<Vec<Lost>, ChangeError> {
     machine.run(async move { log.skip_damage(&[]).await })
 }
 
-/// Reads all of it, passing over what is lost.
+/// Reads the whole log, skipping lost ranges.
 fn check(machine: &Machine, log: &MemoryLog, lost: &[Lost], end: u64) {
     let mut left = expected(0..end);
     left.retain(|(offset, _)| {
@@ -51,7 +51,7 @@ fn check(machine: &Machine, log: &MemoryLog, lost: &[Lost], end: u64) {
 fn the_last_segment_loses_one_batch_and_goes_on() {
     for (magic, nth, lost_records) in [
         (b"MRF1", 3, FRAME),
-        // The header of a write: the frame behind it is whole.
+        // Corrupt a write header. The frame after it is intact.
         (b"MRW1", 3, 0),
         (b"MRF1", 0, FRAME),
         (b"MRW1", 0, 0),
@@ -115,7 +115,7 @@ fn a_reader_finds_damage_in_a_sealed_segment_and_what_is_behind_it_stays() {
     assert_eq!(lost.len(), 1);
     assert_eq!(lost[0].to.0 - lost[0].from.0, FRAME);
     check(&machine, &log, &lost, 1010);
-    // Who comes to it is told, and begins there with a frame of its own.
+    // A read stops before the lost range, and the log reports the loss at that offset.
     let (reader, from) = (log.clone(), lost[0].from);
     let runs = machine.run(async move {
         reader
@@ -260,7 +260,7 @@ fn records_deleted_from_the_middle_of_a_segment_are_there_for_replicas_only() {
     assert!(read.is_err());
 }
 
-/// A frame in a file: where it stands, and its first offset.
+/// The file position and first offset of a frame.
 struct Stored {
     path: PathBuf,
     bytes: std::ops::Range<u64>,
@@ -285,7 +285,7 @@ fn frames(machine: &Machine) -> Vec<Stored> {
     frames
 }
 
-/// Whatever bits turn, only batches that they are in are lost, and no record is ever another than it was.
+/// Bit flips lose only the batches that contain them, and never alter a returned record.
 #[test]
 fn random_damage_costs_the_batches_that_it_hits() {
     for seed in 0..150 {
@@ -298,7 +298,7 @@ fn random_damage_costs_the_batches_that_it_hits() {
         let (log, _) = machine.open();
         machine.fill(&log, 20 + rng.u64(..80));
         let (end, closing) = (log.accepted_end().0, log.clone());
-        // Or damage to the last write would be taken for a crash.
+        // Otherwise corruption of the last write would look like a crash.
         machine.run(async move { closing.vouch().await }).unwrap();
         drop(log);
         let (stored, files) = (frames(&machine), segments(&machine));

@@ -25,8 +25,8 @@ mod on_files {
 
     use super::*;
 
-    /// A directory on the file system of the build, which is a disk more often than the
-    /// system's place for temporary files.
+    /// Creates a directory on the build's file system, which is more likely to be a real disk than
+    /// the temporary directory.
     fn directory() -> tempfile::TempDir {
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
     }
@@ -52,7 +52,7 @@ mod on_files {
     }
 }
 
-/// Everything that callers count on, on the directory `root`, which may be missing.
+/// Checks the whole contract under `root`, which may not exist yet.
 async fn contract<D: Disk>(disk: &D, root: &Path) {
     buffers(disk);
     directories(disk, root).await;

@@ -13,7 +13,7 @@ use support::{Machine, append, limits, records_in, small};
 /// Frames of ten records each: some blocks of log in each of several segments.
 const FRAMES: u64 = 12_000;
 
-/// A log that is much longer than what may stay in memory, opened anew.
+/// Returns a reopened log that is much larger than the cache.
 fn long_log() -> (Machine, Log<MemoryDisk>) {
     let mut settings = small();
     settings.segment_bytes = 1 << 20;
@@ -31,7 +31,7 @@ fn long_log() -> (Machine, Log<MemoryDisk>) {
     (machine, log)
 }
 
-/// Reads so many bytes at a time, and tells the most that was cached meanwhile.
+/// Reads `step` bytes at a time and returns the peak cache size.
 fn scan(machine: &Machine, log: &Log<MemoryDisk>, step: usize) -> (Vec<u8>, u64) {
     let (log, storage) = (log.clone(), machine.storage.clone());
     machine.run(async move {
@@ -95,7 +95,7 @@ fn damage_is_met_where_it_is_and_not_before() {
     let is_first = |path: &PathBuf| path.ends_with(format!("{:020}.log", 0));
     let first = files.iter().find(|(path, _)| is_first(path));
     let (path, _) = first.expect("the first segment");
-    // In the fifth block, which a reader of the first would like to read along.
+    // Corrupt the fifth block, which read-ahead from the first would include.
     machine.disk.flip(path, 600_000, 3).unwrap();
     let reading = log.clone();
     let (got, error) = machine.run(async move {

@@ -48,7 +48,7 @@ fn write_journal(machine: &Machine) {
     machine.run(async move { storage.write_journal(now()).await });
 }
 
-/// The next life of the broker, after the power went.
+/// Restarts the machine after a power loss.
 fn after_crash(machine: &Machine, seed: u64) -> Machine {
     machine.tasks.kill_all();
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(seed));
@@ -56,7 +56,7 @@ fn after_crash(machine: &Machine, seed: u64) -> Machine {
     Machine::on(disk, seed, settings, machine.epoch + 1)
 }
 
-/// The same with its journal and its log open.
+/// Restarts after a power loss and opens the journal and the log.
 fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
     let machine = after_crash(machine, seed);
     open_journal(&machine);
@@ -81,7 +81,7 @@ fn what_only_the_journal_holds_is_read_and_comes_back() {
     let (log, report) = machine.open();
     assert_eq!((report.scanned, log.written_end()), (0, Offset(0)));
     assert_eq!(machine.records(&log, Offset(0)), expected(0..50));
-    // It goes on in its own files, and needs no journal afterwards.
+    // The log continues in its own files and no longer needs the journal.
     machine.fill(&log, 1);
     assert_eq!(log.written_end(), Offset(60));
     let mut machine = after_crash(&machine, 3);
@@ -101,7 +101,7 @@ fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
         "each run is a part of a block"
     );
     assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK_LEN);
-    // Each run that comes back is read with its own blocks.
+    // Each recovered run is read with its own blocks.
     let (machine, log) = recovered(&machine, 2);
     assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK_LEN);
     // Logs that share a block count it once.
@@ -131,7 +131,7 @@ fn a_full_journal_leaves_the_logs_to_themselves() {
     assert!((5..1_000).contains(&journaled), "{journaled} writes");
     machine.write(&log);
     assert_eq!(log.written_end(), log.accepted_end());
-    // What it held is in the log, so there is room again, lap after lap.
+    // The journal's contents are in the log, so its space is reused on every lap.
     for _ in 0..100 {
         journal(&machine, &log);
         machine.write(&log);
@@ -166,7 +166,7 @@ fn the_journal_of_another_broker_adds_nothing_to_a_replica_of_the_same_partition
     let (log, _) = machine.open();
     assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
     assert_eq!(log.accepted_end(), Offset(10));
-    // The file serves this broker from now on.
+    // This broker uses the file from now on.
     journal(&machine, &log);
     let (machine, log) = recovered(&machine, 34);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
@@ -200,7 +200,7 @@ fn a_write_that_failed_takes_no_place_of_a_later_one() {
         write_journal(&machine);
         assert_eq!(log.durable_end(), Offset(10));
         assert!(!log.join_journal(), "the journal is not used any more");
-        // Opened again in the same process, the log gives the offsets to other records.
+        // After reopening in the same process, the log assigns the offsets to other records.
         drop(log);
         let (log, _) = machine.open();
         assert_eq!(log.accepted_end(), Offset(10));
@@ -232,7 +232,7 @@ fn close_journal(machine: &Machine) -> bool {
     closed.unwrap()
 }
 
-/// How many runs a journal holds.
+/// Returns the number of runs in a journal.
 fn runs(machine: &Machine) -> usize {
     let storage = machine.storage.clone();
     let opened = machine.run(async move { storage.open_journal(0, &PLAN).await });
@@ -439,7 +439,7 @@ fn a_log_that_had_a_journal_before_joins_one_that_is_made_later() {
     );
 }
 
-/// Opens the journal and the log, uses both, and brings all into the log.
+/// Opens and uses the journal and the log, then flushes everything to the log.
 async fn recover(storage: Storage<MemoryDisk>, settings: Rc<TopicSettings>, epoch: u32) {
     storage.open_journal(0, &PLAN).await.unwrap();
     let opened = storage
@@ -471,7 +471,7 @@ fn a_crash_at_each_point_of_a_recovery_changes_nothing() {
     assert!(points > 30, "{points} points");
     for point in 0..points {
         let mut crashed = after_crash(&machine, 22);
-        // Twice at the same point, by the power or the end of the process.
+        // Crash twice at the same point, by power loss or process exit.
         for seed in [point, point + 1] {
             crashed.disk.crash_after(point);
             let ended = crashed.tasks.block_on(recovering(&crashed));
@@ -509,7 +509,8 @@ fn other(machine: &Machine) -> Log<MemoryDisk> {
     machine.run(opening)
 }
 
-/// Appends a batch to [`OTHER`] by way of the journal and brings it into the log. Whether the journal took it.
+/// Appends a batch to [`OTHER`] through the journal and flushes it to the log. Returns whether the
+/// journal accepted it.
 fn pass_through(machine: &Machine, log: &Log<MemoryDisk>) -> bool {
     log.append_batch(now(), &[support::batch(0, None)]).unwrap();
     let joined = log.join_journal();
@@ -534,7 +535,7 @@ fn a_broken_log_keeps_no_chunk_from_the_others() {
     assert!(passed > 150, "{passed} of 200 went by the journal");
     let stats = machine.storage.journal_stats().unwrap();
     assert!(stats.carried_bytes > 5 * 4096, "{stats:?}");
-    // What it holds of the broken log is as good as before.
+    // The journal's records of the failed log are still valid.
     let (machine, log) = recovered(&machine, 24);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
 }
@@ -597,7 +598,7 @@ fn replicas_get_what_is_on_its_way_into_the_journal() {
         if fails {
             machine.disk.fail(Operation::Write, 0);
         }
-        // Whoever waits for a change is woken by the submission.
+        // The submission wakes tasks that wait for a change.
         machine
             .tasks
             .spawn(async move { storage.write_journal(now()).await });
@@ -631,7 +632,7 @@ fn records_that_are_missing_before_those_in_the_journal_can_be_skipped() {
         journal(&machine, &log);
     }
     let machine = after_crash(&machine, 30);
-    // The second of these writes rots, in its frames.
+    // Corrupt the frames of the second write.
     let journal_file = PathBuf::from("/data/journal/0");
     machine.disk.flip(&journal_file, 3 * 4096 + 300, 1).unwrap();
     let storage = machine.storage.clone();
@@ -652,7 +653,7 @@ fn records_that_are_missing_before_those_in_the_journal_can_be_skipped() {
     let mut left = expected(0..40);
     left.retain(|(offset, _)| !(20..30).contains(offset));
     assert_eq!(machine.records(&log, Offset(0)), left);
-    // It is as any other log again, also without that journal.
+    // The log works normally again, even without that journal.
     journal(&machine, &log);
     machine.fill(&log, 1);
     left.extend(expected(40..60));
@@ -694,8 +695,8 @@ fn a_drained_journal_leaves_a_hole_in_the_log_where_it_had_one() {
     }
 }
 
-/// A broker is killed while it writes to the journal, the next one tells of what it finds, and the power goes. Whether there was
-/// something to tell, and whether it is there afterwards.
+/// Kills a broker during a journal write, recovers, and then cuts the power. Returns whether the
+/// write was recovered and whether it survived the power loss.
 fn killed_and_powered_off(seed: u64) -> (bool, bool) {
     let machine = Machine::new(seed, small());
     let log = journaled(&machine);

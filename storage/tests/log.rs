@@ -198,7 +198,7 @@ fn blocks_lead_back_to_the_start_without_a_gap() {
         let block = machine.run(async move { reader.block_before(end).await });
         let Some(block) = block.unwrap() else { break };
         assert!(block.base < end && block.base >= Offset(555), "{block:?}");
-        // Of the first, records before the log start stand in the same frame.
+        // The first frame also contains records before the log start.
         let records = machine.records(&log, block.base);
         assert!(records.ends_with(&expected(block.base.0..2_000)));
         assert!(block.max_timestamp >= Timestamp(900_000 + end.0 as i64 - 10));
@@ -404,7 +404,7 @@ fn a_log_is_removed_whatever_is_being_done_to_it() {
             .run(async move { storage.remove_log(ID).await })
             .unwrap();
         assert!(log.latched().is_some());
-        // Whoever still holds the former one does nothing to the next.
+        // A handle to the old log cannot affect the new one.
         let (next, _) = machine.open();
         machine.fill(&next, 5);
         machine.tasks.run_until_stalled();

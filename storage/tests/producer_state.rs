@@ -42,7 +42,7 @@ fn fill(log: &MemoryLog) -> i64 {
     (0..10_000).find(is_refused).unwrap()
 }
 
-/// Gives a machine new storage with room for so many producers.
+/// Gives a machine new storage with this limit on producers.
 fn bound(machine: &mut Machine, producers: usize) {
     let limits = StorageLimits {
         producer_bytes: producers * 288,

@@ -33,8 +33,8 @@ fn with_caching() -> TopicSettings {
     }
 }
 
-/// The process ends inside of a truncation; the next one goes on; then the power goes, or a
-/// copy of log-start rots. The truncation must not happen again.
+/// A truncation is interrupted by a process exit and completed after the restart. A later power
+/// loss or a corrupt copy of log-start must not repeat it.
 #[test]
 fn a_truncation_that_was_taken_back_stays_taken_back() {
     for point in 0..90 {
@@ -65,8 +65,8 @@ fn a_truncation_that_was_taken_back_stays_taken_back() {
     }
 }
 
-/// Rot below the place of a truncation, in the last write too: it refuses, or nothing is
-/// missing.
+/// With corruption below a truncation point, including in the last write, the log either fails or
+/// loses nothing.
 #[test]
 fn a_truncation_hides_no_damage_below_its_place() {
     let segment = path("00000000000000000000.log");
@@ -128,7 +128,7 @@ fn a_write_vouches_for_what_was_synced_before_it() {
     assert_eq!(report.damaged_at, Some(Offset(0)), "{report:?}");
     drop(log);
     machine.disk.flip(&segment, 200, 0).unwrap();
-    // Inside of the second write, which the third was synced before.
+    // Corrupt the second write, which was synced before the third.
     let second = machine.disk.content(&segment).unwrap();
     let header = |at: &usize| second[*at..].starts_with(b"MRW1");
     let second = (16..second.len()).step_by(16).find(header).unwrap();
@@ -137,8 +137,8 @@ fn a_write_vouches_for_what_was_synced_before_it() {
     assert_eq!(report.damaged_at, Some(Offset(10)), "{report:?}");
 }
 
-/// The power goes at each point of moving the log start over whole segments. Then a
-/// truncation takes all that is left, and a repeated batch must still be known.
+/// Cuts the power at each point of moving the log start across segments. After a truncation removes
+/// the rest, a duplicate batch must still be detected.
 #[test]
 fn producers_below_the_log_start_stay_known() {
     for point in 0..70 {
@@ -177,7 +177,7 @@ fn end_of_first_segment(machine: &Machine) -> u64 {
     name.parse().unwrap()
 }
 
-/// The log start moves into a segment while a reader meets damage below it.
+/// The log start moves into a segment while a reader finds corruption below it.
 #[test]
 fn a_read_of_damage_below_the_log_start_ends() {
     for seed in 0..20 {
@@ -199,8 +199,8 @@ fn a_read_of_damage_below_the_log_start_ends() {
     }
 }
 
-/// Rot in the last write of a log that was closed in good order: it refuses, for the header
-/// behind that write vouches for it. Appends go on behind the header.
+/// Corruption in the last write of a cleanly closed log is an error, because the following header
+/// vouches for that write. Appends continue after the header.
 #[test]
 fn a_closed_log_tells_damage_to_its_last_write_from_a_torn_one() {
     let machine = Machine::new(3, small());
@@ -251,7 +251,7 @@ fn appends_go_on_behind_a_close() {
     assert_eq!(machine.records(&log, Offset(0)), expected(0..end));
 }
 
-/// Two who keep a log in order find the same segments expired; the second finds them gone.
+/// Two maintenance tasks find the same expired segments, and the second finds them already deleted.
 #[test]
 fn segments_that_expire_are_removed_once_whoever_looks() {
     for seed in 0..20 {
@@ -277,7 +277,8 @@ fn segments_that_expire_are_removed_once_whoever_looks() {
     }
 }
 
-/// Retention wants all that is written, the disk is full, and the next segment has a frame and no file yet.
+/// Retention deletes all written data while the disk is full and the next segment has a frame but
+/// no file.
 #[test]
 fn retention_on_a_full_disk_leaves_a_file_that_tells_the_end() {
     let settings = TopicSettings {
@@ -304,8 +305,8 @@ fn retention_on_a_full_disk_leaves_a_file_that_tells_the_end() {
     assert_eq!(log.accepted_end(), Offset(1000));
 }
 
-/// The clock is set back while the disk is full: appends go on when there is room again, not when the clock has caught
-/// up.
+/// The clock is set back while the disk is full. Appends resume when space is available, not when
+/// the clock catches up.
 #[test]
 fn a_clock_that_is_set_back_keeps_no_full_log_shut() {
     let machine = Machine::new(3, small());
@@ -327,8 +328,8 @@ fn a_clock_that_is_set_back_keeps_no_full_log_shut() {
     assert_eq!(machine.records(&log, Offset(0)), expected(0..end + 10));
 }
 
-/// The clock is set back: what was acknowledged from memory is flushed when that is due, not when the clock has caught
-/// up.
+/// The clock is set back. Data acknowledged from memory is flushed on schedule, not when the clock
+/// catches up.
 #[test]
 fn a_clock_that_is_set_back_delays_no_flush() {
     let machine = Machine::new(4, with_caching());
@@ -345,7 +346,7 @@ fn a_clock_that_is_set_back_delays_no_flush() {
     assert_eq!(log.durable_end(), Offset(20));
 }
 
-/// A reader below the place of a truncation reads a block whose end is taken away meanwhile.
+/// A reader below a truncation point reads a block whose end is truncated concurrently.
 #[test]
 fn a_reader_takes_no_truncation_for_damage() {
     for delay in 0..200 {

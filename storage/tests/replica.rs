@@ -15,7 +15,7 @@ use support::{ID, Machine, append, expected, frame, now, small, stamp};
 
 type MemoryLog = Log<MemoryDisk>;
 
-/// What a leader sends from `from` on, in chunks of random lengths.
+/// Returns what a leader sends starting at `from`, in chunks of random length.
 fn sent(machine: &Machine, log: &MemoryLog, from: u64, random: &mut fastrand::Rng) -> ReplicaRun {
     let bytes = Bytes::from(machine.read_all(log, Offset(from)));
     run_of(bytes, random).unwrap()
@@ -72,7 +72,7 @@ fn a_follower_has_the_leaders_bytes_epochs_and_producers() {
         let run = sent(&machine, &led, log.accepted_end().0, &mut random);
         assert!(run.end() >= Offset(to));
         let whole: Vec<u8> = machine.read_all(&led, run.base());
-        // A part of it, then what is left.
+        // Copy a part, and then the rest.
         let part = whole_frames(&whole, to - run.base().0);
         let run = run_of(part, &mut random).unwrap();
         log.append_replica(now(), &run).unwrap();
@@ -88,7 +88,7 @@ fn a_follower_has_the_leaders_bytes_epochs_and_producers() {
     assert_same((&machine, &led), (&other, &log));
 }
 
-/// The frames at the start of these with so many records.
+/// Returns the leading frames that contain this many records.
 fn whole_frames(bytes: &[u8], mut records: u64) -> Bytes {
     let mut at = 0;
     while records > 0 {
@@ -111,7 +111,7 @@ fn what_does_not_follow_is_refused_and_leaves_no_trace() {
     assert!(matches!(refused, ReplicaError::Gap { .. }), "{refused}");
     assert_eq!(log.ends().accepted, Offset(0));
 
-    // A batch that is damaged in the second frame: the first one stays.
+    // The second frame is corrupt, and the first is kept.
     let mut bytes = machine.read_all(&led, Offset(0));
     let first = whole_frames(&bytes, 10).len();
     bytes[first + 200] ^= 1;
@@ -121,7 +121,7 @@ fn what_does_not_follow_is_refused_and_leaves_no_trace() {
     assert_eq!(log.ends().accepted, Offset(10));
     other.write(&log);
 
-    // An epoch that falls.
+    // A decreasing epoch.
     log.begin_epoch(LeaderEpoch(5)).unwrap();
     append(&log, 10);
     other.write(&log);
@@ -148,7 +148,7 @@ fn hostile_runs_are_refused() {
         let cut = Bytes::copy_from_slice(&bytes[..len]);
         assert!(run_of(cut, &mut random).is_err(), "{len} bytes");
     }
-    // Two frames that do not follow each other.
+    // Two frames that are not contiguous.
     let one = whole_frames(&bytes, 10);
     assert!(ReplicaRun::check(ID, vec![one.clone(), one]).is_err());
     for _ in 0..2_000 {
@@ -181,8 +181,8 @@ fn an_epoch_begins_where_the_log_ends_and_none_comes_back() {
     assert_eq!(epochs(&log), [(2, 0), (3, 120), (7, 240)]);
 }
 
-/// A deposed leader of a later epoch is cut, and follows one whose next frames are of an earlier
-/// epoch: it led without anybody knowing its records.
+/// A deposed leader of a later epoch, whose records were never replicated, truncates and follows a
+/// leader whose next frames have an earlier epoch.
 #[test]
 fn after_a_truncation_epochs_and_producers_are_those_of_what_is_left() {
     let mut random = fastrand::Rng::with_seed(4);
@@ -199,7 +199,7 @@ fn after_a_truncation_epochs_and_producers_are_those_of_what_is_left() {
         let own = frame(sequence, Some(stamp(0, sequence as i32)));
         log.append(now(), &[own]).unwrap();
     }
-    // They are on their way to the device while the truncation begins.
+    // These writes are in flight when the truncation starts.
     other.tasks.spawn({
         let log = log.clone();
         async move { log.write_pending().await }
@@ -301,7 +301,7 @@ fn a_log_starts_anew_above_its_end_and_below_its_start() {
         assert_eq!(epochs(&log), []);
         assert_eq!(log.producers(), []);
         assert_eq!(log.stats().disk_bytes, 0);
-        // An earlier epoch than any that it had.
+        // An epoch earlier than any that the log had.
         log.begin_epoch(LeaderEpoch(1)).unwrap();
         machine.fill(&log, 30);
         for _ in 0..2 {
@@ -410,7 +410,7 @@ fn retention_keeps_what_is_not_committed() {
     assert!(maintain(&log) > 0);
 }
 
-/// Begins to write what waits, on a disk that stops with the first operation.
+/// Starts the pending write on a disk that stalls at the first operation.
 fn begin_to_write(machine: &Machine, log: &MemoryLog) {
     machine.disk.crash_after(0);
     let log = log.clone();
@@ -454,7 +454,7 @@ fn what_may_lack_space_is_kept_from_other_replicas() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     log.stream_writes(true);
-    // A second write is behind all blocks that the file has.
+    // A second write lies beyond the file's existing blocks.
     machine.fill(&log, 1);
     append_blocks(&log, 10);
     begin_to_write(&machine, &log);
@@ -463,7 +463,8 @@ fn what_may_lack_space_is_kept_from_other_replicas() {
     assert_eq!(ends, [Offset(10), Offset(10), Offset(110)]);
 }
 
-/// Whether a log that writes to a crowded disk ever takes back what other replicas may have been sent.
+/// Returns whether a log on a nearly full disk ever rolls back records that replicas may have
+/// received.
 fn takes_back_what_was_sent(seed: u64) -> bool {
     let machine = Machine::new(seed, TopicSettings::default());
     let (log, _) = machine.open();
@@ -548,7 +549,7 @@ fn a_full_disk_leaves_nothing_written_in_bulk_without_a_sync() {
     let one_block = machine.disk.allocated() + 4096;
     machine.disk.set_capacity(Some(one_block));
     let (writes, appends) = (log.clone(), log.clone());
-    // More waits when the first write is done, so that no sync follows it.
+    // More data is pending when the first write completes, so no sync follows it.
     machine.tasks.spawn(async move {
         while appends.wants_writer() {
             yield_now().await;

@@ -12,7 +12,7 @@ use millrace_model::{
 };
 use support::{LOG, NOW, Owned, frame_of, random_records, random_spec, read_all};
 
-/// The frame as the log holds it from offset `base` on.
+/// Returns the frame as stored at offset `base`.
 fn stored(records: &[Owned], spec: &BatchSpec, base: u64) -> Vec<u8> {
     let mut bytes = frame_of(records, spec);
     let limits = TopicSettings::default().produce_limits();
@@ -21,7 +21,7 @@ fn stored(records: &[Owned], spec: &BatchSpec, base: u64) -> Vec<u8> {
     bytes
 }
 
-/// Keeps the records whose offsets are such.
+/// Keeps the records whose offsets match the predicate.
 fn filter(by: &mut FrameFilter, frame: &Frame<'_>, stays: impl Fn(u64) -> bool) -> Filtered {
     let judged = by.filter(frame, |records, judged| {
         judged.extend(records.map(|record| stays(record.unwrap().offset.0)));

@@ -11,7 +11,7 @@ use millrace_model::{
 };
 use support::{batch_of, fill, random_records, random_spec};
 
-/// Mutations a body is tried on, unless `MILLRACE_FUZZ_ROUNDS` asks for more.
+/// The default number of mutations per target. `MILLRACE_FUZZ_ROUNDS` overrides it.
 const ROUNDS: usize = 30_000;
 
 fn rounds() -> usize {
@@ -53,7 +53,7 @@ fn run(body: fn(&[u8]), seeds: &[Vec<u8>]) {
     }
 }
 
-/// Small batches, so that a mutation often meets what matters.
+/// Small batches make a mutation more likely to hit a significant field.
 fn batches() -> Vec<Vec<u8>> {
     let mut rng = Rng::with_seed(11);
     let specs = Compression::ALL.into_iter().cycle().take(20);

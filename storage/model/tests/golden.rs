@@ -182,8 +182,7 @@ fn the_uncompressed_batch() {
     assert_eq!(hex(&batch(Compression::None)), map.concat());
 }
 
-/// What compressors write may change with their versions; that yesterday's bytes are read
-/// may not.
+/// Compressor output may change between versions, but old bytes must remain readable.
 #[test]
 fn batches_of_every_compression() {
     let records = read_all(RecordBatch::check(&batch(Compression::None)).unwrap());

@@ -115,7 +115,7 @@ fn millrace_reads_what_they_write() {
 fn both_write_the_same_bytes_uncompressed() {
     for seed in 0..ROUNDS {
         let mut records = random_records(&mut fastrand::Rng::with_seed(seed), false);
-        // They count timestamps from the smallest, Millrace from the first.
+        // The other codec uses the smallest timestamp as the base, and Millrace uses the first.
         records
             .iter_mut()
             .for_each(|record| record.timestamp += 200_000 * record.offset as i64);

@@ -11,7 +11,7 @@ use millrace_model::{
 };
 use support::{LOG, NOW, batch_of, frame_of, random_records};
 
-/// Where the fields of a batch lie.
+/// The positions of the batch fields.
 const ATTRIBUTES: usize = 21;
 const LAST_OFFSET_DELTA: usize = 23;
 const MAX_TIMESTAMP: usize = 35;
@@ -24,7 +24,7 @@ fn limits() -> ProduceLimits {
     TopicSettings::default().produce_limits()
 }
 
-/// A good batch with `value` written at `at`, and its CRC right again.
+/// Returns a valid batch with `value` written at `at` and its CRC recomputed.
 fn batch_with(at: usize, value: &[u8]) -> Vec<u8> {
     let records = random_records(&mut fastrand::Rng::with_seed(21), true);
     let mut batch = batch_of(&records, &BatchSpec::default());
@@ -43,7 +43,7 @@ fn refusal(at: usize, value: &[u8]) -> ProduceError {
     produce(&batch_with(at, value), &limits()).unwrap_err()
 }
 
-/// As [`refusal`], for what is refused before there is a frame: patched into a good one.
+/// Like [`refusal`], but patches a valid frame, for batches that are rejected before framing.
 fn frame_refusal(at: usize, value: &[u8]) -> ProduceError {
     let records = random_records(&mut fastrand::Rng::with_seed(21), true);
     let mut frame = frame_of(&records, &BatchSpec::default());
@@ -149,7 +149,7 @@ fn batch_at(timestamps: &[i64]) -> Vec<u8> {
     builder.build(&BatchSpec::default()).unwrap()
 }
 
-/// The same with `value` written at `at`, and its CRC right again.
+/// Writes `value` at `at` and recomputes the CRC.
 fn patched(mut batch: Vec<u8>, at: usize, value: &[u8]) -> Vec<u8> {
     batch[at..at + value.len()].copy_from_slice(value);
     let crc = crc32c::crc32c(&batch[ATTRIBUTES..]);
@@ -283,7 +283,7 @@ fn a_wrong_crc_is_refused() {
     assert_eq!(error.code(), ErrorCode::CorruptMessage);
 }
 
-/// Room for the frame of `batch`, full of rubbish but for the batch.
+/// Returns a frame buffer that contains `batch` and is otherwise filled with garbage.
 fn room_for(batch: &[u8]) -> Vec<u8> {
     let mut room = vec![0xEE; frame_len_for(batch.len()).unwrap()];
     room[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch.len()].copy_from_slice(batch);

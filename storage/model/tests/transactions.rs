@@ -21,7 +21,7 @@ fn marker(result: TransactionResult) -> TransactionMarker {
     }
 }
 
-/// As Kafka's schemas have it.
+/// The bytes follow Kafka's schemas.
 #[test]
 fn the_marker_of_a_commit() {
     let seed = LOG.checksum_seed();
@@ -89,7 +89,7 @@ fn transactional(producer: Option<ProducerStamp>) -> Vec<u8> {
     builder.build(&spec).unwrap()
 }
 
-/// What becomes of a batch that comes in a frame, which is what becomes of one that comes without.
+/// Validates a batch with and without a frame. The results must match.
 fn judge(batch: &[u8], transactions: Transactions) -> Result<(), ProduceError> {
     let (seed, limits) = (
         LOG.checksum_seed(),

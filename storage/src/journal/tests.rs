@@ -7,16 +7,16 @@ use super::{fuzz, read_counting, read_image};
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
 use millrace_model::{LogId, Offset, PartitionId, Timestamp, TopicId};
 
-/// A journal whose writes are needed or not as chance has it.
+/// A journal model that randomly decides which writes are still needed.
 struct Model {
     rng: fastrand::Rng,
     label: Label,
     file: Vec<u8>,
     ring: Ring,
     epoch: u32,
-    /// What is durable and needed, oldest first.
+    /// The durable writes that are still needed, oldest first.
     needed: Vec<FoundWrite>,
-    /// Laps, by the writes that began in the first chunk behind others.
+    /// The number of wrap-arounds, counted by later writes that start in the first chunk.
     laps: u32,
 }
 
@@ -68,7 +68,8 @@ impl Model {
         bytes
     }
 
-    /// Puts a write into the file. `torn` leaves some of its sectors as they were, mostly of another lap.
+    /// Writes to the file. `torn` leaves some sectors unchanged, usually with data of an earlier
+    /// lap.
     fn put(&mut self, at: usize, bytes: &[u8], torn: bool) {
         for (n, sector) in bytes.chunks(SECTOR_LEN).enumerate() {
             if !torn || self.rng.bool() {
@@ -78,7 +79,7 @@ impl Model {
         }
     }
 
-    /// Closes the journal, of which nothing is needed.
+    /// Closes the journal when no write is needed any more.
     fn close(&mut self, torn: bool) {
         let serial = self.ring.serial();
         let (block, closes) = match self.ring.closing_place() {
@@ -103,13 +104,13 @@ impl Model {
         }
     }
 
-    /// Another life of the broker.
+    /// Restarts the broker.
     fn start(&mut self) {
         self.ring = Ring::new(self.label.shape, &self.found());
         self.epoch += 1;
     }
 
-    /// One write. `torn` leaves any of its sectors, after which the journal is found anew.
+    /// Performs one write. `torn` skips random sectors and then recovers the journal.
     fn step(&mut self, torn: bool) {
         let serial = self.ring.serial();
         let done = match self.rng.u8(..3) {
@@ -138,7 +139,7 @@ impl Model {
         self.laps += u32::from(block == LABEL_BLOCKS && serial > 1);
         let at = block as usize * BLOCK_LEN;
         self.put(at, &bytes, torn);
-        // What the last block was filled up with does not matter.
+        // The padding of the last block is irrelevant.
         let is_whole = self.file[at..at + len] == bytes[..len];
         if is_whole {
             let (_, found) = read_image(&self.file).expect("the label holds");
@@ -157,7 +158,7 @@ impl Model {
         }
     }
 
-    /// What is found, which must be all that is needed.
+    /// Recovers the journal and checks that it has all needed writes.
     fn found(&self) -> RecoveredJournal {
         let (label, found) = read_image(&self.file).expect("the label holds");
         assert_eq!(label, self.label);

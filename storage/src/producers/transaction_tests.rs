@@ -32,7 +32,7 @@ fn marker(id: i64, epoch: i16, result: TransactionResult, coordinator: i32) -> T
     }
 }
 
-/// Producers of a leader, and where its log ends.
+/// A leader's producer state and log end offset.
 #[derive(Default)]
 struct Leader {
     producers: Producers,
@@ -56,7 +56,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Asks the coordinator, which agrees, and appends.
+    /// Verifies a batch with the coordinator, which accepts it, and appends it.
     fn produce(&mut self, batch: &ProducerBatch, version: TransactionFlow) {
         let guard = self.ask(batch, version);
         assert_eq!(self.append(batch, guard), Ok(()));
@@ -120,7 +120,7 @@ fn a_marker_between_question_and_append_makes_the_guard_void() {
 fn the_guard_of_the_next_transaction_outlives_the_marker_of_the_last() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv2);
-    // The coordinator has told the producer its next epoch, and its marker is on its way.
+    // The producer has its next epoch, and the marker is still in flight.
     let next = batch(7, 1, 0);
     let guard = leader.ask(&next, Tv2);
     assert_eq!(leader.mark(&marker(7, 1, Commit, 1), Tv2), Ok(None));
@@ -170,7 +170,7 @@ fn fenced_producers_are_told_so_before_anything_else() {
     assert_eq!(refused, Err(ErrorCode::InvalidProducerEpoch));
 }
 
-/// Section by section: the epoch that the producer has here, whether it is in a transaction, and the marker's epoch.
+/// Covers each combination of the producer's epoch, its transaction state and the marker's epoch.
 #[test]
 fn which_markers_are_taken() {
     let fenced = Err(ErrorCode::InvalidProducerEpoch);

@@ -19,7 +19,7 @@ pub const ID: LogId = LogId {
     partition: PartitionId(3),
 };
 
-/// A machine: a disk, an executor, and the storage of its present life.
+/// A disk, an executor and the storage of the current process.
 pub struct Machine {
     pub disk: MemoryDisk,
     pub tasks: LocalTasks,
@@ -59,7 +59,7 @@ impl Machine {
         .expect("the log opens")
     }
 
-    /// The next life on the same disk.
+    /// Restarts on the same disk.
     pub fn restart(&mut self) -> (Log<MemoryDisk>, RecoveryReport) {
         self.tasks.kill_all();
         self.epoch += 1;
@@ -185,7 +185,7 @@ pub fn records_in(mut bytes: &[u8]) -> Vec<(u64, Vec<u8>)> {
     records
 }
 
-/// What the log holds when offsets `range` were appended by [`append`].
+/// Returns the expected records after [`append`] has written the offsets in `range`.
 pub fn expected(range: std::ops::Range<u64>) -> Vec<(u64, Vec<u8>)> {
     range.map(|offset| (offset, value(offset))).collect()
 }

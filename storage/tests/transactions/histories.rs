@@ -68,7 +68,7 @@ fn step(world: &mut World, random: &mut Rng) {
     }
 }
 
-/// What holds whatever happened: the last stable offset, and what is told of aborted transactions.
+/// Checks the last stable offset and the reported aborted transactions.
 fn check(world: &World, random: &mut Rng, context: &str) {
     let (entries, start) = (&world.entries, world.start);
     let stable = model::last_stable(entries, start, world.high_watermark);
@@ -77,7 +77,7 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     let to = random.u64(from..=stable);
     let (told, expected) = (world.aborted(from, to), model::aborted(entries, from, to));
     match world.machine.settings.cleanup_policy.compacts() {
-        // Compaction may have left nothing of one.
+        // Compaction may have removed a transaction entirely.
         true => assert!(told.iter().all(|one| expected.contains(one)), "{context}"),
         false => assert_eq!(told, expected, "{context}, {from} to {to}"),
     }
@@ -118,7 +118,7 @@ fn history(seed: u64, cleanup_policy: CleanupPolicy) {
     }
 }
 
-/// A replica tells the same of the same offsets.
+/// Checks that a replica reports the same results for the same offsets.
 fn check_follower(world: &World, context: &str) {
     let (machine, copy) = world.follower();
     let end = Offset(world.high_watermark);
@@ -148,7 +148,7 @@ fn a_reader_sees_the_newest_of_what_was_committed_in_a_compacted_log() {
     }
 }
 
-/// A build that is broken on purpose is noticed.
+/// Planted faults are detected.
 #[test]
 fn planted_faults_are_caught() {
     let quiet = std::panic::take_hook();

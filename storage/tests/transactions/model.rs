@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) base: u64,
-    /// One for each record; a marker has one that means nothing.
+    /// One key per record. A marker has a dummy key.
     pub(crate) keys: Vec<u64>,
     /// Id, epoch, and the sequence of the first record.
     pub(crate) producer: Option<(i64, i16, i32)>,
@@ -37,12 +37,12 @@ impl Entry {
 pub(crate) struct Transaction {
     pub(crate) producer: i64,
     pub(crate) first: u64,
-    /// Where it ended, and how.
+    /// The offset and kind of the marker.
     pub(crate) end: Option<(u64, Kind)>,
 }
 
 impl Transaction {
-    /// As a log tells of it, if it was aborted.
+    /// Returns the transaction as a log reports it, if it was aborted.
     pub(crate) fn aborted(&self) -> Option<(i64, u64, u64)> {
         let (marker, kind) = self.end?;
         (kind == Kind::Abort).then_some((self.producer, self.first, marker))
@@ -68,7 +68,7 @@ pub(crate) fn transactions(entries: &[Entry]) -> Vec<Transaction> {
     found
 }
 
-/// By the definition.
+/// Computes the last stable offset from its definition.
 pub(crate) fn last_stable(entries: &[Entry], start: u64, high_watermark: u64) -> u64 {
     let undecided = |one: &Transaction| one.end.is_none_or(|(marker, _)| marker >= high_watermark);
     let all = transactions(entries);
@@ -78,7 +78,7 @@ pub(crate) fn last_stable(entries: &[Entry], start: u64, high_watermark: u64) ->
         .map_or(high_watermark, |first| first.max(start).min(high_watermark))
 }
 
-/// The aborted transactions for a range, as a log tells of them.
+/// Returns the aborted transactions in a range, as a log reports them.
 pub(crate) fn aborted(entries: &[Entry], from: u64, to: u64) -> Vec<(i64, u64, u64)> {
     let all = transactions(entries);
     let aborted = all.iter().filter_map(Transaction::aborted);
@@ -87,7 +87,7 @@ pub(crate) fn aborted(entries: &[Entry], from: u64, to: u64) -> Vec<(i64, u64, u
         .collect()
 }
 
-/// Records that count, by offset with their keys, below the last stable offset.
+/// Returns the offsets and keys of the committed records below the last stable offset.
 pub(crate) fn committed(entries: &[Entry], from: u64, stable: u64) -> BTreeMap<u64, u64> {
     let aborted = aborted(entries, 0, u64::MAX);
     let is_aborted = |entry: &Entry| {

@@ -6,7 +6,8 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::{AbortedTransaction, Log};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Everything from `from` up to the last stable offset, by offset with the keys. Each response is read anew.
+/// Reads offsets and keys from `from` up to the last stable offset. Each response is processed
+/// independently.
 pub(crate) fn read_committed(
     machine: &Machine,
     log: &Log<MemoryDisk>,
@@ -40,7 +41,7 @@ pub(crate) fn read_committed(
     })
 }
 
-/// What a client makes of one response.
+/// Processes one response as a client does.
 fn take_in(
     mut bytes: &[u8],
     aborted: Vec<AbortedTransaction>,

@@ -40,7 +40,7 @@ fn a_marker_above_the_high_watermark_does_not_move_the_last_stable_offset() {
         1,
         "the leader may fall, and the marker with it"
     );
-    // It does, and the coordinator sends it again.
+    // The marker is truncated, and the coordinator resends it.
     world.truncate(3);
     assert_eq!(world.last_stable(), 1);
     world.end_transaction(2, Kind::Commit);
@@ -72,7 +72,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
         .append_transactional(now, std::slice::from_ref(&frame), Some(guard));
     assert_eq!(late.unwrap_err().code(), ErrorCode::InvalidTxnState);
     assert_eq!(world.log.last_stable_offset(Offset(1)), Offset(1));
-    // A delayed one that nobody asks for, after the abort.
+    // A delayed, unverified batch arrives after the abort.
     let delayed = world.log.append_transactional(now, &[frame], None);
     assert_eq!(delayed.unwrap_err().code(), ErrorCode::InvalidTxnState);
     assert_eq!(
@@ -154,7 +154,7 @@ fn compaction_drops_what_was_aborted_and_matches_no_marker_by_key() {
     assert_eq!(world.last_stable(), open_from, "what is open stays whole");
     let markers = |world: &World| world.aborted(0, open_from).len();
     assert_eq!(markers(&world), 1);
-    // Nothing is left of it but the marker, which has its time.
+    // Only the marker remains, until its own retention expires.
     world.clock += 1_001;
     world.end_transaction(6, Kind::Commit);
     fill(&mut world);
@@ -179,7 +179,7 @@ fn a_marker_that_was_flushed_outlives_a_power_cut_where_writes_are_cached() {
     let mut world = World::new(1, settings);
     world.produce_in_transaction(2, &[1]);
     world.end_transaction(2, Kind::Commit);
-    // So does a leader before it tells the coordinator, which forgets the transaction then.
+    // A leader does this before it responds to the coordinator, which then forgets the transaction.
     let log = world.log.clone();
     world.machine.run(async move { log.flush().await }).unwrap();
     world.crash(0);
@@ -230,7 +230,7 @@ fn damaged_footers_cost_no_aborted_transaction() {
     world.write_and_commit();
     let files = world.machine.disk.files("/data".as_ref());
     for (path, len) in &files[1..files.len() - 1] {
-        // Before the trailer, behind the footer's head.
+        // A byte between the footer's head and the trailer.
         let byte = len - 2 * 4096 + 60;
         world.machine.disk.flip(path, byte, 1).unwrap();
     }
@@ -274,7 +274,7 @@ fn twenty_thousand_open_transactions_survive_a_crash() {
     assert_eq!(world.log.last_stable_offset(Offset(20_000)), Offset(0));
 }
 
-/// The former release reads a log without transactions: not a byte tells of them.
+/// A log without transactions contains no transaction data, so the previous release can read it.
 #[test]
 fn a_log_without_transactions_is_as_it_always_was() {
     let mut world = world(2 << 10);

@@ -36,7 +36,7 @@ pub(crate) fn frame(keys: &[u64], producer: Option<ProducerStamp>, in_transactio
     let mut builder = BatchBuilder::new();
     builder.set_in_transaction(in_transaction);
     for key in keys {
-        // As markers have theirs: 0 is the key of those that abort, 1 of those that commit.
+        // Use the same keys as markers: 0 for abort and 1 for commit.
         let key = u32::try_from(*key).unwrap().to_be_bytes();
         let value = [b'v'; 70];
         builder
@@ -75,14 +75,14 @@ impl World {
         Timestamp(self.clock)
     }
 
-    /// A batch of nobody.
+    /// Appends a batch without a producer id.
     pub(crate) fn produce(&mut self, keys: &[u64]) {
         let frame = frame(keys, None, false);
         self.log.append(self.now(), &[frame]).unwrap();
         self.note(keys, None, Kind::Plain);
     }
 
-    /// A batch in a producer's transaction, for which the coordinator is asked if need be, and agrees.
+    /// Appends a transactional batch. The coordinator accepts any verification.
     pub(crate) fn produce_in_transaction(&mut self, id: i64, keys: &[u64]) {
         let (epoch, sequence) = model::next_stamp(&self.entries, id);
         let stamp = ProducerStamp {
@@ -103,7 +103,7 @@ impl World {
         self.note(keys, Some((id, epoch, sequence)), Kind::InTransaction);
     }
 
-    /// The marker of a producer's transaction, whether it has one here or not.
+    /// Appends a marker, even if the producer has no open transaction here.
     pub(crate) fn end_transaction(&mut self, id: i64, kind: Kind) {
         let (mut epoch, _) = model::next_stamp(&self.entries, id);
         let transactions = model::transactions(&self.entries);
@@ -140,7 +140,7 @@ impl World {
         self.machine.write(&self.log);
     }
 
-    /// All up to here is committed.
+    /// Advances the high watermark.
     pub(crate) fn commit(&mut self, high_watermark: u64) {
         assert!(high_watermark <= self.log.durable_end().0);
         self.high_watermark = self.high_watermark.max(high_watermark);
@@ -153,7 +153,7 @@ impl World {
         self.commit(self.end());
     }
 
-    /// The log is as long as it is: what was lost was lost.
+    /// Truncates the model to the length of the log.
     fn follow_log(&mut self) {
         let end = self.log.accepted_end().0;
         assert!(
@@ -166,7 +166,7 @@ impl World {
         self.commit(self.high_watermark);
     }
 
-    /// The next life after the power has gone at some point of the writes that wait.
+    /// Restarts after a power loss at some point of the pending writes.
     pub(crate) fn crash(&mut self, after: u64) {
         let log = self.log.clone();
         self.machine.disk.crash_after(after);
@@ -187,7 +187,7 @@ impl World {
         self.follow_log();
     }
 
-    /// A clean end, and the next life.
+    /// Shuts down cleanly and restarts.
     pub(crate) fn restart(&mut self) {
         self.write();
         let (log, report) = self.machine.restart();
@@ -226,18 +226,18 @@ impl World {
         self.log.last_stable_offset(Offset(self.high_watermark)).0
     }
 
-    /// As the log tells of them.
+    /// Returns the aborted transactions that the log reports.
     pub(crate) fn aborted(&self, from: u64, to: u64) -> Vec<(i64, u64, u64)> {
         aborted_of(&self.machine, &self.log, from, to)
     }
 
-    /// What a reader of committed records sees.
+    /// Returns the records that a `read_committed` consumer sees.
     pub(crate) fn read(&self, from: u64, max_bytes: usize) -> BTreeMap<u64, u64> {
         let bounds = (from, self.high_watermark);
         read_committed(&self.machine, &self.log, bounds, max_bytes)
     }
 
-    /// What it is to see.
+    /// Returns the records that the consumer should see.
     pub(crate) fn expected(&self, from: u64) -> BTreeMap<u64, u64> {
         model::committed(&self.entries, from, self.last_stable())
     }

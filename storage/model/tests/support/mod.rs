@@ -59,7 +59,7 @@ fn random_record(rng: &mut Rng, offset: u64, duplicate_headers: bool) -> Owned {
 }
 
 fn random_bytes(rng: &mut Rng, longest: usize) -> Option<Vec<u8>> {
-    // Few different bytes, so that there is something to compress.
+    // A small alphabet makes the data compressible.
     (rng.u8(..5) > 0).then(|| {
         let len = rng.usize(..=longest);
         (0..len).map(|_| rng.u8(b'a'..b'e')).collect()

@@ -10,7 +10,7 @@ use super::*;
 
 /// Runs a test on both runtimes.
 fn run(body: impl AsyncFn(&Path)) {
-    // The build's own directory is on a disk more often than that for temporary files.
+    // The build directory is more likely to be on a real disk than the temporary directory.
     let place = std::env::current_exe().unwrap();
     for kind in [Kind::Uring, Kind::Portable] {
         let dir = tempfile::tempdir_in(place.parent().unwrap()).unwrap();
@@ -177,7 +177,7 @@ fn a_lock_waits_until_the_file_is_closed_elsewhere() {
         let mode = OpenMode::CreateNew(Durability::OnSync);
         let first = disk.open(&path, mode).await.unwrap();
         first.lock().await.unwrap();
-        // As a write keeps it that is still on its way.
+        // Hold the handle as a write in flight would.
         let kept = first.handle.clone();
         drop(first);
         let second = disk.open(&path, OpenMode::Write(Durability::OnSync));
