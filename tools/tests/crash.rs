@@ -25,7 +25,7 @@ fn options(dir: PathBuf, cycles: u64) -> Options {
     }
 }
 
-/// The totals; after a failure, keeps the directory and says where it is.
+/// Returns the totals. On failure, keeps the directory and prints its path.
 fn passed(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
     outcome.unwrap_or_else(|failed| {
         let kept = dir.keep();
@@ -79,8 +79,8 @@ async fn a_topic_is_whole_or_gone() {
     assert!(totals.acknowledged > 0, "{totals}");
 }
 
-/// A broker that forgets: before each start, a log of a single segment loses all but its
-/// first 8 KiB, as if the rest had never been durable.
+/// Returns a broker that loses data: before each start, a single-segment log is cut to its first 8
+/// KiB, as if the rest had never been durable.
 fn forgetful_broker(dir: &Path) -> PathBuf {
     let script = r#"#!/bin/sh
 for log in "$3"/logs/*/; do

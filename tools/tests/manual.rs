@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A path in backticks is one of the tree if it begins with one of these.
+/// The prefixes that identify a path in backticks as a repository path.
 const FOLDERS: [&str; 8] = [
     ".ci/",
     "bench/",
@@ -17,7 +17,7 @@ const FOLDERS: [&str; 8] = [
     "tools/",
 ];
 
-/// The pages beside those in `docs`.
+/// The pages outside `docs`.
 const PAGES: [&str; 6] = [
     "README.md",
     "CONTRIBUTING.md",
@@ -31,7 +31,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// What a page in `folder` names and is not there: paths in backticks, from the root, and targets of links, from the page.
+/// Returns the missing paths and link targets of a page in `folder`. Paths are relative to the
+/// root, and links to the page.
 fn missing<'a>(folder: &Path, text: &'a str) -> Vec<&'a str> {
     let is_plain = |path: &&str| {
         path.chars()

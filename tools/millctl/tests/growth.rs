@@ -17,20 +17,21 @@ use millctl::broker::{BrokerCommand, BrokerProcess};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Within this, what must happen has happened, on however busy a machine.
+/// The test timeout, which allows for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The brokers, by number, and what they share.
+/// The brokers by number, and their shared state.
 struct Growing {
     dir: TempDir,
     commands: Vec<BrokerCommand>,
     processes: Vec<Option<BrokerProcess>>,
-    /// Certificates that `millctl` has seen. A broker that joins a cluster shows another.
+    /// The certificates that `millctl` has seen. A broker presents a different one after joining a
+    /// cluster.
     known: PathBuf,
 }
 
 impl Growing {
-    /// Broker 0, alone.
+    /// Starts broker 0 standalone.
     fn alone() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let known = dir.path().join("known_alone");
@@ -78,7 +79,7 @@ impl Growing {
         self.processes[id].take().unwrap().kill().unwrap();
     }
 
-    /// The settings of a broker of the cluster that knows one other by its number.
+    /// Returns the settings of a cluster member that knows only broker `known`.
     fn member(&self, id: usize, known: usize, cluster: &str) -> Vec<String> {
         let certs = self.dir.path().join("certs");
         let file = |name: &str| certs.join(name).display().to_string();
@@ -109,7 +110,7 @@ impl Growing {
         self.start(self.commands.len() - 1);
     }
 
-    /// Runs `millctl` with a broker. What it printed, or said.
+    /// Runs `millctl` against a broker and returns its output or error.
     fn millctl(&self, broker: usize, args: &[&str], stdin: &[u8]) -> Result<Vec<u8>, String> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_millctl"))
             .args(args)
@@ -174,7 +175,7 @@ impl Growing {
         printed.lines().map(|line| line.parse().unwrap()).collect()
     }
 
-    /// The ends of the brokers' logs.
+    /// Returns the last lines of the brokers' logs.
     fn logs(&self) -> String {
         let tail = |command: &BrokerCommand| {
             let text = std::fs::read_to_string(&command.log_file).unwrap_or_default();
@@ -255,7 +256,7 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
     });
     brokers.produce(1, 100);
 
-    // Those that come know one that is not the first.
+    // Later brokers join through a broker other than the first.
     brokers.join(1, &cluster);
     brokers.join(2, &cluster);
     for id in ["0", "1"] {
@@ -286,14 +287,14 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
     );
 }
 
-/// An address that is free now.
+/// Returns a currently free address.
 fn free_address() -> SocketAddr {
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.local_addr().unwrap()
 }
 
-/// Brokers that are to join one with data, and name each other among the first voters, found a cluster of their own while that
-/// one is away.
+/// Brokers that should join an existing broker, but list each other as initial voters, form a
+/// separate cluster while it is down.
 #[test]
 fn two_clusters_under_one_id_stay_apart_and_say_so() {
     let mut brokers = Growing::alone();
@@ -323,7 +324,7 @@ fn two_clusters_under_one_id_stay_apart_and_say_so() {
     brokers.until_they_vote(1, &[1, 2]);
     (1..=2).for_each(|id| brokers.stop(id));
 
-    // As every broker should have been configured.
+    // Use the configuration that every broker should have had.
     for (id, args) in lone.into_iter().enumerate() {
         let settings = brokers.member(id, 0, &cluster);
         brokers.commands[id].args = args;
@@ -346,7 +347,7 @@ fn two_clusters_under_one_id_stay_apart_and_say_so() {
     }
     assert_eq!(brokers.consume(0, 100), (0..100).collect::<Vec<_>>());
 
-    // What the log says to do: the others come with empty directories.
+    // Follow the advice in the log: the others restart with empty directories.
     for id in 1..=2 {
         brokers.stop(id);
         std::fs::remove_dir_all(&brokers.commands[id].data_dir).unwrap();

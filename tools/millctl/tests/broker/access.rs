@@ -38,7 +38,7 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     fs::write(&alice, format!("alice:{password}\n")).unwrap();
     let as_alice = ["--credentials", &alice];
     let produce = [&["produce", "orders"], &as_alice[..]].concat();
-    // Others may have read the password by now.
+    // Other users may have read the password.
     fs::set_permissions(&alice, fs::Permissions::from_mode(0o644)).unwrap();
     let refused = broker.fails(2, &produce, b"x\n");
     assert!(
@@ -71,7 +71,7 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     );
     as_admin(&["acl", "remove", "alice", "write", "topic:orders"]);
     broker.fails(3, &produce, b"x\n");
-    // A list has what its reader may see, and says so.
+    // A list contains only what the user may see, and notes this.
     let listed = broker.run(&[&["topic", "list"], &as_alice[..]].concat(), b"");
     let told = text(listed.stderr);
     assert!(

@@ -107,7 +107,8 @@ fn the_last_line_needs_no_newline_and_every_compression_works() {
     assert_eq!(text(all), "one\n\nlast\n".repeat(5));
 }
 
-/// What an editor on Windows or a shell there adds to text does not reach the topic, unless it is wanted.
+/// Bytes that Windows editors and shells add to text are stripped unless the user asks to keep
+/// them.
 #[test]
 fn text_is_sent_as_it_is_meant() {
     let broker = TestBroker::start();
@@ -127,7 +128,7 @@ fn text_is_sent_as_it_is_meant() {
     let expected = "[k=Gr\u{f6}\u{df}e][k=2]".repeat(3);
     assert_eq!(text(broker.ok(&format, b"")), expected);
 
-    // Blank lines at the end are the editor's; before it, one lacks its key.
+    // Trailing blank lines are ignored. An earlier blank line is a record without a key.
     broker.ok(&keyed, b"k:a\n\n \r\n");
     let error = broker.fails(1, &keyed, b"k:b\n\nk:c\n");
     assert!(
@@ -174,7 +175,7 @@ fn what_is_not_acknowledged_is_sent_all_the_same() {
     );
 }
 
-/// What everybody does in the first hour.
+/// The commands that a new user runs first.
 #[test]
 fn a_broker_of_ones_own_may_be_set_up_anew() {
     let mut broker = TestBroker::start();
@@ -345,7 +346,8 @@ fn following_prints_what_comes_and_ends_when_interrupted() {
     assert_eq!(following.wait().unwrap().code(), Some(130));
 }
 
-/// As a service manager stops it: the partitions of a member that vanished would stay with it for 45 s.
+/// Stops the member as a service manager would. Without a leave, it would keep its partitions for
+/// 45 s.
 #[test]
 fn a_member_that_is_terminated_leaves_its_group() {
     let broker = TestBroker::start();
@@ -408,7 +410,8 @@ fn a_line_that_is_too_long_is_named_and_those_before_it_are_kept() {
     let error = broker.fails(5, &["produce", "t"], &input);
     assert!(error.contains("line 2"), "{error}");
     assert_eq!(text(broker.ok(&["consume", "t"], b"")), "short\n");
-    // Between the record's limit and the batch's: the client refuses it, with its line.
+    // The size is between the record limit and the batch limit. The client rejects it and reports
+    // the line.
     let input = [b"short\n".as_slice(), &[b'x'; 1_990], b"\n"].concat();
     let error = broker.fails(5, &["produce", "t"], &input);
     assert!(error.contains("line 2"), "{error}");

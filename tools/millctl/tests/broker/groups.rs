@@ -14,10 +14,10 @@ use serde_json::Value;
 
 use crate::support::TestBroker;
 
-/// How long a test waits for what must come.
+/// The test timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Short, so that tests are.
+/// Short intervals keep the tests fast.
 const SETTINGS: [&str; 4] = [
     "--group-consumer-heartbeat-interval-ms",
     "100",
@@ -33,7 +33,7 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
-/// Runs until this gives something.
+/// Retries `attempt` until it returns a value.
 fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -98,7 +98,7 @@ fn a_group_is_listed_described_and_resumed() {
     let stable = broker.ok(&["group", "list", "--state", "Stable", "--json"], b"");
     assert_eq!(json(&stable), Value::Array(vec![]));
 
-    // Exactly what was asked for is committed.
+    // Exactly the requested records are committed.
     let one = [&consume[..], &["--count", "1"]].concat();
     assert_eq!(text(broker.ok(&one, b"")), "e\n");
     assert_eq!(text(broker.ok(&one, b"")), "f\n");
@@ -163,7 +163,7 @@ fn offsets_are_reset_everywhere_once_it_is_meant() {
         "x\nx\n"
     );
 
-    // A group that nobody has used yet.
+    // An unused group.
     let new = [
         "group",
         "reset-offsets",
@@ -240,7 +240,7 @@ fn offsets_are_reset_everywhere_once_it_is_meant() {
     broker.fails(3, &["group", "delete", "g"], b"");
 }
 
-/// `millctl consume` as a member that goes on, and its lines.
+/// A running `millctl consume` group member and its output.
 struct Following(Child, std::io::Lines<BufReader<ChildStdout>>);
 
 impl Following {
@@ -313,7 +313,7 @@ fn instances_share_the_partitions_and_nobody_resets_a_group_that_reads() {
     broker.fails(5, &["group", "delete", "g"], b"");
     broker.fails(5, &["group", "delete-offsets", "g", "--topic", "t"], b"");
 
-    // What is committed in the interval shows while they run.
+    // Periodic commits are visible while the members run.
     eventually("a commit", || {
         let described = describe(&broker, "g");
         (column(&described["offsets"], "committed")[3] == Some(1)).then_some(())
@@ -323,14 +323,14 @@ fn instances_share_the_partitions_and_nobody_resets_a_group_that_reads() {
         (shares(&describe(&broker, "g")) == [4]).then_some(())
     });
     second.interrupt();
-    // A static member is away for a while, then its session ends.
+    // A static member remains until its session expires.
     eventually("an empty group", || {
         (describe(&broker, "g")["state"] == "Empty").then_some(())
     });
     broker.ok(&["group", "delete", "g"], b"");
 }
 
-/// Who has seen which record: by partition and offset.
+/// The members that have seen each record, by partition and offset.
 type Seen = Arc<Mutex<BTreeMap<(u32, u64), Vec<&'static str>>>>;
 
 /// A member that reads until it is told to stop.
@@ -419,8 +419,8 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
     }
 }
 
-/// Members leave, crash and join, and the broker is killed: every record is seen, and what was committed is
-/// not seen again.
+/// Members leave, crash and join, and the broker is killed. Every record is consumed, and committed
+/// records are not consumed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_record_is_seen_whoever_goes() {
     let mut broker = tokio::task::block_in_place(|| TestBroker::start_with(&SETTINGS));
@@ -448,7 +448,7 @@ async fn every_record_is_seen_whoever_goes() {
     produce(&broker, 600).await;
     until("the second part", || count() == 1_800).await;
 
-    // Without a goodbye: its connections are gone, and its session ends.
+    // The member disconnects without leaving, and its session expires.
     let (client, consumer) = crashing.stop().await;
     client.close().await;
     drop(consumer);

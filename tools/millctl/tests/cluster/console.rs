@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::rig::{Cluster, eventually};
 
-/// Each partition is on one broker only, so two of three have to be asked for the rest.
+/// Each partition has one replica, so every broker must query the other two.
 const PARTITIONS: u32 = 6;
 
-/// So many groups have coordinators everywhere.
+/// Enough groups that every broker coordinates some.
 const GROUPS: usize = 12;
 
 fn get(cluster: &Cluster, broker: usize, path: &str) -> Value {
@@ -58,9 +58,9 @@ fn filled() -> Cluster {
 #[test]
 fn every_broker_shows_the_whole_cluster() {
     let cluster = filled();
-    // The first group makes the topic of their offsets.
+    // The first group creates the offsets topic.
     let mut first = cluster.consume(&["orders", "--group", "group-0", "--count", "6"]);
-    // Behind the last record it leaves the group, and ends.
+    // The consumer leaves the group and exits after the last record.
     while !first.line().is_empty() {}
     for group in 0..GROUPS {
         let path = format!("POST group/reset?id=group-{group}");
@@ -76,7 +76,7 @@ fn every_broker_shows_the_whole_cluster() {
         let values = all(&records, "records", "value").len();
         assert_eq!(values, PARTITIONS as usize, "broker {broker}: {records}");
         assert_eq!(records["missing"], Value::Null, "{records}");
-        // What a broker knows of the groups may be as old as its last look at them.
+        // A broker's view of the groups may be as old as its last refresh.
         let one = eventually("the groups are known", || {
             let one = get(&cluster, broker, "topics/orders/records/5/0");
             (one["read_by"].as_array().unwrap().len() == GROUPS).then_some(one)
@@ -101,7 +101,7 @@ fn every_broker_shows_the_whole_cluster() {
             let group = get(&cluster, broker, &format!("group?id={group}"));
             let places = all(&group, "offsets", "lag");
             assert_eq!(places, vec![1; PARTITIONS as usize], "{group}");
-            // One judgement, wherever one looks.
+            // The verdict is the same in every view.
             assert_eq!(&group["offsets"][0]["verdict"], verdicts[0], "{group}");
         }
 
@@ -115,7 +115,7 @@ fn every_broker_shows_the_whole_cluster() {
             .map(ToString::to_string)
             .collect();
         assert_eq!(brokers.len(), 3, "{cores}");
-        // The topic was made by way of the first broker.
+        // The topic was created through the first broker.
         let changes = get(&cluster, broker, "changes");
         let texts = all(&changes, "changes", "text");
         assert!(

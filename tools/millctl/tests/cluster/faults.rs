@@ -15,13 +15,13 @@ use tempfile::TempDir;
 
 use crate::{ONE_AT_A_TIME, support};
 
-/// Far above what anything here takes.
+/// The test timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long is looked at what must not happen.
+/// How long a test watches for something that must not happen.
 const WHILE_NOTHING_HAPPENS: Duration = Duration::from_secs(1);
 
-/// Three brokers, of which nothing runs on after the test.
+/// Three brokers that stop when the test ends.
 struct TestCluster {
     dir: TempDir,
     brokers: Vec<Value>,
@@ -57,7 +57,7 @@ impl TestCluster {
         command.env("MILLRACE_BIN", support::broker_bin()).output()
     }
 
-    /// `millctl`, asking the first broker.
+    /// Returns a `millctl` command for the first broker.
     fn millctl(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_millctl"));
         command
@@ -67,7 +67,7 @@ impl TestCluster {
         command
     }
 
-    /// What `cluster health` says, and whether all is well.
+    /// Returns whether the cluster is healthy, and the output of `cluster health`.
     fn health(&self) -> (bool, String) {
         let told = self.millctl(&["cluster", "health"]).output().unwrap();
         let text = String::from_utf8(told.stdout).unwrap();
@@ -85,7 +85,7 @@ impl TestCluster {
         self.until_health("all is well", |healthy, _| healthy);
     }
 
-    /// Begins to send lines to a topic; it ends when all in sync have them.
+    /// Starts a producer that exits when all in-sync replicas have the lines.
     fn begin_to_produce(&self, topic: &str, lines: &str) -> Child {
         let mut child = self
             .millctl(&["produce", topic])
@@ -110,7 +110,7 @@ impl TestCluster {
         String::from_utf8(read.stdout).unwrap()
     }
 
-    /// A broker with the settings of that one, and others over them.
+    /// Starts a broker with another broker's settings and these overrides.
     fn stranger(&self, like: u32, over: &[(&str, &str)]) -> Stranger {
         let config = self.place().join(format!("broker-{like}/millrace.toml"));
         let log = self.dir.path().join("stranger.log");
@@ -137,7 +137,7 @@ impl TestCluster {
         Stranger { child, log }
     }
 
-    /// Starts a broker of the cluster that does not run.
+    /// Starts a stopped broker of the cluster.
     fn start(&self, broker: u32) -> Stranger {
         let place = self.place().join(format!("broker-{broker}"));
         let log = place.join("again.log");
@@ -166,7 +166,7 @@ impl Drop for TestCluster {
     }
 }
 
-/// A process of its own, ended with the test.
+/// A separate broker process that stops when the test ends.
 struct Stranger {
     child: Child,
     log: PathBuf,
@@ -177,7 +177,7 @@ impl Stranger {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// It does not start, and says why.
+    /// Asserts that the broker fails to start with this reason.
     fn ends_with(mut self, reason: &str) {
         let child = &mut self.child;
         until("it ends", || child.try_wait().unwrap().is_some());
@@ -235,7 +235,7 @@ fn the_number_of_a_broker_that_lives_is_not_to_be_had() {
     let made = cluster.millctl(&["topic", "create", "orders"]).output();
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
     cluster.produce("orders", "before\n");
-    // One of them leads the metadata quorum, and so cannot be asked about itself.
+    // One of them leads the metadata quorum, so the check cannot rely on asking that broker.
     for number in 1..=3 {
         let own = cluster.dir.path().join(format!("thief-{number}"));
         let thief = cluster.stranger(number, &[("--data-dir", own.to_str().unwrap())]);
@@ -247,7 +247,7 @@ fn the_number_of_a_broker_that_lives_is_not_to_be_had() {
     assert_eq!(cluster.read("orders"), "before\nafter\n");
 }
 
-/// Changes bytes in the middle of what a file holds.
+/// Corrupts bytes in the middle of a file's data.
 fn damage(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -297,7 +297,7 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
         let listed = cluster.millctl(&["cluster", "voters"]).output().unwrap();
         String::from_utf8(listed.stdout).unwrap()
     };
-    // One of the two does not lead the quorum, so its leader remembers what it had confirmed.
+    // One of the two is a quorum follower, so the leader remembers what it had acknowledged.
     let mut returned = Vec::new();
     for broker in [3, 2] {
         cluster.kill(broker);
@@ -373,12 +373,12 @@ fn when_all_were_gone_and_come_back_in_the_wrong_order_a_reader_goes_on() {
         numbers.map(|number| format!("{number}\n")).collect()
     };
     cluster.produce("orders", &lines(0..6));
-    // The last of them alone may know of something that the others do not.
+    // The last broker to stop may have data that the others lack.
     for broker in [1, 2, 3] {
         cluster.kill(broker);
     }
     let mut back = vec![cluster.start(1)];
-    // In what it remembers all is well.
+    // Its stored metadata shows a healthy cluster.
     cluster.until_health("the first says that it has not joined", |healthy, text| {
         !healthy && text.contains("the responding broker 1 ")
     });

@@ -52,7 +52,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
             .produce(TOPIC, 0, client::batch(&[value]));
     }
 
-    // The leader sends who says where it is, and can be sent elsewhere.
+    // The leader redirects a client that sends its rack and supports redirection.
     let sent = fetch(&cluster, 1, WITH_RACK, "rack-2", 0);
     is(&sent, ErrorCode::None);
     assert_eq!((sent.preferred_read_replica, sent.records.len()), (2, 0));
@@ -68,7 +68,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
         assert_eq!(client::records(&served), client::from(0, &["a", "b", "c"]));
     }
 
-    // The follower serves what it knows to be committed, and no more.
+    // The follower serves only records that it knows to be committed.
     let served = eventually("the follower's high watermark", || {
         let served = fetch(&cluster, 2, WITH_RACK, "rack-2", 0);
         is(&served, ErrorCode::None);
@@ -107,7 +107,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
         0
     );
 
-    // One that has fallen behind serves nobody, and nobody is sent to it.
+    // A lagging follower serves no fetches and gets no redirects.
     cluster.signal(3, "-STOP");
     eventually("a stopped broker out of sync", || {
         (cluster.partition(1, TOPIC).isr_nodes == [1, 2]).then_some(())
@@ -159,7 +159,7 @@ fn batches_behind_a_refused_one_wait_for_it_when_the_broker_can_take_them_again(
     eventually("the broker back in sync", || {
         (cluster.partition(1, TOPIC).isr_nodes == [1, 2]).then_some(())
     });
-    // What a client with several requests on their way has sent before it hears of the refusal.
+    // A pipelining client has sent these requests before it sees the rejection.
     assert_eq!((send(known, 2), send(unknown, 1)), (refused, refused));
     let stored = [(known, 1), (known, 2), (unknown, 0), (unknown, 1)];
     let stored = stored.map(|(producer, sequence)| send(producer, sequence));
@@ -192,7 +192,7 @@ fn the_native_consumer_reads_in_its_rack_and_falls_back() {
     assert_eq!(consumer.line(), "c");
 }
 
-/// KIP-951: the client goes on at the leader, without asking for metadata first.
+/// KIP-951: the client switches to the new leader without a Metadata request.
 #[test]
 fn the_load_generator_follows_leaders() {
     let cluster = Cluster::start();
@@ -234,7 +234,7 @@ fn who_is_refused_by_a_follower_is_told_the_leader() {
     assert_eq!(produce(10), (at, told));
     assert_eq!(produce(9), (vec![], (-1, -1)), "it has no room for them");
 
-    // A leader that was elected since the client last asked tells its own epoch.
+    // A leader elected since the client's last request reports its own epoch.
     let order = reassign(&cluster, TOPIC, Some(&[2, 1, 3]), false);
     assert_eq!(order, ErrorCode::None);
     elect(&cluster, 0, Some(&[(TOPIC, 0)]));
@@ -255,7 +255,7 @@ fn who_is_refused_by_a_follower_is_told_the_leader() {
     assert_eq!(endpoints, [(2, cluster.kafka_port(2))]);
 }
 
-/// What became of one partition of a request to move it.
+/// Reassigns one partition and returns its result.
 fn reassign(
     cluster: &Cluster,
     topic: &str,
@@ -289,7 +289,7 @@ fn reassigning(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
     told.topics
 }
 
-/// Codes of the partitions that are told of.
+/// Requests an election and returns the error codes of the reported partitions.
 fn elect(cluster: &Cluster, kind: i8, topics: Option<&[(&str, i32)]>) -> Vec<ErrorCode> {
     let topic = |(topic, partition): &(&str, i32)| ElectLeadersTopicPartitions {
         topic: (*topic).to_owned(),
@@ -324,7 +324,7 @@ fn a_cluster_is_run_by_kafkas_requests() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2, 3]);
 
-    // Another order of the same brokers is there at once; the leader stays until it is elected.
+    // Reordering the same brokers completes immediately. The leader stays until an election.
     assert_eq!(
         reassign(&cluster, TOPIC, Some(&[2, 1]), false),
         ErrorCode::InvalidReplicationFactor
@@ -350,7 +350,7 @@ fn a_cluster_is_run_by_kafkas_requests() {
         ErrorCode::None
     );
     let elected = elect(&cluster, 0, Some(&[(TOPIC, 0)]));
-    // The balance of leaders may have been faster.
+    // Automatic leader balancing may have run first.
     assert!(
         [[ErrorCode::None], [ErrorCode::ElectionNotNeeded]].contains(&elected.try_into().unwrap())
     );
@@ -369,7 +369,7 @@ fn a_cluster_is_run_by_kafkas_requests() {
     quorum(&cluster);
     features(&cluster);
 
-    // A move to a broker that is dead goes on until it is called back.
+    // A reassignment to a dead broker continues until it is cancelled.
     assert_eq!(
         reassign(&cluster, TOPIC, Some(&[2, 1]), true),
         ErrorCode::None
@@ -388,7 +388,7 @@ fn a_cluster_is_run_by_kafkas_requests() {
         reassign(&cluster, TOPIC, Some(&[2, 3]), true),
         ErrorCode::None
     );
-    // Another broker was asked for it than tells of it.
+    // The request went to a different broker than the one that reports it.
     let moving = eventually("a move", || reassigning(&cluster).pop());
     let [moving] = &moving.partitions[..] else {
         panic!("{moving:?}");
@@ -418,7 +418,7 @@ fn a_cluster_is_run_by_kafkas_requests() {
     });
 }
 
-/// Every broker tells of the quorum as its leader sees it.
+/// Checks that every broker reports the leader's view of the quorum.
 fn quorum(cluster: &Cluster) {
     let ask = |broker, topic: &str| {
         let request = DescribeQuorumRequest {

@@ -95,7 +95,7 @@ fn certificates_are_made_added_and_renewed() {
     }
 }
 
-/// A cluster in a directory of its own, of which nothing runs on after the test.
+/// A cluster in its own directory that stops when the test ends.
 struct TestCluster {
     dir: TempDir,
     _alone: MutexGuard<'static, ()>,
@@ -163,8 +163,8 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
     }
 }
 
-/// The brokers' configuration says how many replicas must be in sync, and no topic does: the metadata knows it all
-/// the same. The first of the brokers that are named is dead, so another one is asked.
+/// The metadata knows the minimum ISR even if only the broker configuration sets it. The first
+/// listed broker is dead, so the client uses another.
 #[test]
 fn partitions_below_the_brokers_own_minimum_are_told_of() {
     let cluster = TestCluster::new();

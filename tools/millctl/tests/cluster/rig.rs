@@ -21,10 +21,10 @@ use tempfile::TempDir;
 
 use crate::{ONE_AT_A_TIME, support};
 
-/// How long a test waits for what must come.
+/// The test timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs until this gives something.
+/// Retries `attempt` until it returns a value.
 pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -43,7 +43,7 @@ struct Broker {
     http: SocketAddr,
 }
 
-/// Brokers 1 to 3, in `rack-1` to `rack-3`. Nothing of it runs on after the test.
+/// Brokers 1 to 3 in `rack-1` to `rack-3`, which stop when the test ends.
 pub(crate) struct Cluster {
     dir: TempDir,
     brokers: Vec<Broker>,
@@ -64,7 +64,7 @@ impl Cluster {
         Self::start_with(&[])
     }
 
-    /// With these settings of every broker besides.
+    /// Starts a cluster with these additional broker settings.
     pub(crate) fn start_with(settings: &[(&str, &str)]) -> Self {
         let alone = ONE_AT_A_TIME.lock();
         let dir = tempfile::tempdir().unwrap();
@@ -89,7 +89,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the brokers that do not run.
+    /// Starts the brokers that are not running.
     fn start_missing(&mut self) {
         let up = ["cluster", "up", "--detach", "--json"];
         let up = millctl(&up, self.dir.path())
@@ -115,7 +115,7 @@ impl Cluster {
             .collect();
     }
 
-    /// Stops a broker as its administrator would, and starts it again.
+    /// Shuts a broker down cleanly and starts it again.
     pub(crate) fn restart(&mut self, broker: usize) {
         self.signal(broker, "-TERM");
         let program = format!("/proc/{}/exe", self.broker(broker).pid);
@@ -125,12 +125,12 @@ impl Cluster {
         self.start_missing();
     }
 
-    /// Where its files are, as `LocalCluster` has them.
+    /// Returns the cluster's directory, in the layout of `LocalCluster`.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The newest lines of all logs, for whoever looks into a test that has failed.
+    /// Prints the last lines of all logs, for debugging a failed test.
     fn show_logs(&self) {
         for broker in 1..=self.brokers.len() {
             let log = self.log(broker);
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// What a broker has written into its log so far.
+    /// Returns a broker's log output so far.
     pub(crate) fn log(&self, broker: usize) -> String {
         let log = self.dir().join(format!("broker-{broker}/broker.log"));
         std::fs::read_to_string(log).unwrap()
@@ -152,7 +152,7 @@ impl Cluster {
         &self.brokers[id - 1]
     }
 
-    /// A connection of the Kafka protocol.
+    /// Opens a Kafka connection.
     pub(crate) fn connect(&self, broker: usize) -> Kafka {
         Kafka::connect(self.broker(broker).kafka)
     }
@@ -161,7 +161,7 @@ impl Cluster {
         i32::from(self.broker(broker).kafka.port())
     }
 
-    /// A topic of one partition on these brokers, all of them in sync.
+    /// Creates a topic with one partition whose replicas are all in sync.
     pub(crate) fn create(&self, topic: &str, replicas: &[i32]) {
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
@@ -191,7 +191,7 @@ impl Cluster {
         }
     }
 
-    /// What a broker says of a topic's only partition; nothing while it does not know it.
+    /// Returns a broker's view of a topic's only partition, if it knows the topic.
     pub(crate) fn partition(&self, broker: usize, topic: &str) -> MetadataResponsePartition {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
@@ -205,7 +205,7 @@ impl Cluster {
         told.topics.remove(0).partitions.pop().unwrap_or_default()
     }
 
-    /// The brokers that a broker knows, those that are fenced as well if wanted.
+    /// Returns the brokers that a broker knows, optionally including fenced ones.
     pub(crate) fn brokers_known(&self, broker: usize, fenced: bool) -> Vec<DescribeClusterBroker> {
         let request = DescribeClusterRequest {
             endpoint_type: 1,
@@ -250,7 +250,7 @@ impl Cluster {
         values.iter().sum()
     }
 
-    /// Asks a broker's console for something, or to change it: `GET topics`. The status, and the answer.
+    /// Sends a console API request such as `GET topics`, and returns the status and body.
     pub(crate) fn api(&self, broker: usize, asked: &str, body: &Value) -> (u16, Value) {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -274,7 +274,7 @@ impl Cluster {
         (head[9..12].parse().unwrap(), body)
     }
 
-    /// `millrace-bench` on this cluster, by way of the first broker.
+    /// Starts `millrace-bench` against the first broker.
     pub(crate) fn load(&self, args: &str) -> Child {
         Command::new(support::broker_bin().with_file_name("millrace-bench"))
             .args(args.split_ascii_whitespace())
@@ -284,7 +284,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// `millctl consume`, by way of the first broker.
+    /// Starts `millctl consume` against the first broker.
     pub(crate) fn consume(&self, args: &[&str]) -> Consumer {
         let mut child = millctl(&[&["consume"], args].concat(), self.dir.path())
             .env("MILLRACE_BROKER", &self.broker(1).quic)
@@ -302,7 +302,7 @@ impl Drop for Cluster {
             self.show_logs();
         }
         for broker in &self.brokers {
-            // It may be stopped, or gone already.
+            // The process may be paused or may already have exited.
             let _ = Command::new("kill")
                 .args(["-CONT", &broker.pid])
                 .stderr(Stdio::null())
@@ -313,7 +313,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A consumer that runs.
+/// A running consumer.
 pub(crate) struct Consumer {
     child: Child,
     lines: BufReader<ChildStdout>,

@@ -10,10 +10,11 @@ use millrace_model::BrokerId;
 
 use super::rig::{Cluster, eventually};
 
-/// More than strangers have for a login, which must not count for brokers that only keep a connection to each other.
+/// Longer than the login timeout, which must not apply to idle inter-broker connections.
 const IDLE_SECONDS: u64 = 12;
 
-/// The brokers that one of them knows, asked by the administrator; none before he can log in.
+/// Returns the number of brokers that a broker reports to the administrator, or 0 if the login
+/// fails.
 fn brokers_known(cluster: &Cluster, broker: usize) -> usize {
     let mut kafka = cluster.connect(broker);
     if kafka.log_in("admin", "admin-secret").0 != 0 {
@@ -25,7 +26,7 @@ fn brokers_known(cluster: &Cluster, broker: usize) -> usize {
     }
 }
 
-/// `MILLRACE_IDLE_SECONDS` says for how long; without it a little longer than a stranger may take.
+/// `MILLRACE_IDLE_SECONDS` sets the idle time. The default slightly exceeds the login timeout.
 #[test]
 fn brokers_that_nobody_uses_are_silent_and_doubt_nobody() {
     let seconds = std::env::var("MILLRACE_IDLE_SECONDS");
@@ -42,7 +43,7 @@ fn brokers_that_nobody_uses_are_silent_and_doubt_nobody() {
         all_know_all().then_some(())
     });
     let logs = || [1, 2, 3].map(|broker| cluster.log(broker));
-    // What there is to say of the start is said by then.
+    // Wait for the startup messages.
     std::thread::sleep(Duration::from_secs(1));
     let before = logs();
     std::thread::sleep(Duration::from_secs(seconds));
@@ -52,8 +53,8 @@ fn brokers_that_nobody_uses_are_silent_and_doubt_nobody() {
     assert!(all_know_all());
 }
 
-/// First everybody trusts both authorities, then each broker gets a certificate of the new one, and the old one goes. Brokers are
-/// restarted in between, for only new connections show certificates.
+/// All brokers first trust both CAs, then get certificates from the new one, and then drop the old
+/// one. Brokers restart in between, because only new connections present certificates.
 #[test]
 fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
     let mut cluster = Cluster::start();
@@ -88,7 +89,7 @@ fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
         fs::copy(made.certificate, place.join("cert.pem")).unwrap();
         take_up(&cluster, broker as usize);
         if broker == 2 {
-            // It meets one broker of each authority.
+            // This broker connects to one broker of each CA.
             cluster.restart(2);
         }
     }
@@ -109,7 +110,7 @@ fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
     }
 }
 
-/// Has a broker read its certificates again, and waits until it has.
+/// Makes a broker reload its certificates, and waits for it.
 fn take_up(cluster: &Cluster, broker: usize) {
     let taken = || {
         let log = cluster.log(broker);

@@ -12,7 +12,7 @@ use super::rig::{Cluster, eventually};
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-/// Who coordinates a group or a transactional id, as a broker says.
+/// Asks a broker for the coordinator of a group or transactional id.
 fn coordinator(cluster: &Cluster, asked: usize, key_type: i8, key: &str) -> Option<usize> {
     let request = FindCoordinatorRequest {
         key_type,
@@ -88,7 +88,7 @@ fn numbered(sequence: i32, topic: &str) -> ProduceRequest {
     client::produce_request(-1, topic, [(0, Some(client::stamped(&["x"], stamp)))])
 }
 
-/// It answers what was sent to it while it stood still before it has heard what happened meanwhile.
+/// A resumed broker handles the requests received during its pause before it learns of the changes.
 #[test]
 fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
     let cluster = Cluster::start();
@@ -152,7 +152,7 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
     assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{refused:?}");
 }
 
-/// The first transaction may have begun while it stood still.
+/// The first transaction may have started during the pause.
 #[test]
 fn a_replaced_coordinator_that_knows_of_no_transaction_tells_no_old_offset() {
     let cluster = Cluster::start();
@@ -177,7 +177,7 @@ fn a_replaced_coordinator_that_knows_of_no_transaction_tells_no_old_offset() {
 #[test]
 fn a_partition_that_is_slow_holds_back_no_other_transaction() {
     let cluster = Cluster::start_with(&[
-        // A broker that stands still stays in sync for as long as the test needs.
+        // A paused broker stays in the ISR for as long as the test needs.
         ("broker.session.timeout.ms", "20000"),
         ("transaction.state.log.replication.factor", "1"),
     ]);

@@ -12,13 +12,13 @@ use millctl::broker::{BrokerCommand, BrokerProcess, build_binary};
 use millrace_client::{ConnectOptions, Trust};
 use tempfile::TempDir;
 
-/// The broker's binary, built once a test program.
+/// Returns the broker binary, which is built once per test program.
 pub(crate) fn broker_bin() -> PathBuf {
     static BIN: OnceLock<PathBuf> = OnceLock::new();
     BIN.get_or_init(|| build_binary().unwrap()).clone()
 }
 
-/// A broker of a test's own.
+/// A broker owned by one test.
 pub(crate) struct TestBroker {
     dir: TempDir,
     command: BrokerCommand,
@@ -30,7 +30,7 @@ impl TestBroker {
         Self::start_with(&[])
     }
 
-    /// A broker with these arguments besides.
+    /// Starts a broker with these additional arguments.
     pub(crate) fn start_with(args: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let command = BrokerCommand {
@@ -53,7 +53,7 @@ impl TestBroker {
         broker
     }
 
-    /// Starts the broker after [`TestBroker::stop`] or [`TestBroker::kill`], where it was.
+    /// Restarts the broker in the same place after [`TestBroker::stop`] or [`TestBroker::kill`].
     pub(crate) fn start_again(&mut self) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -76,7 +76,7 @@ impl TestBroker {
         &self.command.data_dir
     }
 
-    /// How a client reaches this broker.
+    /// Returns the client options for this broker.
     pub(crate) fn options(&self) -> ConnectOptions {
         let trust = Trust::FirstUse(self.dir.path().join("known_brokers"));
         ConnectOptions::new(self.command.quic, trust)
@@ -106,14 +106,14 @@ impl TestBroker {
             .unwrap();
         let mut input = child.stdin.take().unwrap();
         let bytes = stdin.to_vec();
-        // A command that ends early closes the pipe, which is its right.
+        // A command that exits early may close the pipe.
         let feeding = std::thread::spawn(move || drop(input.write_all(&bytes)));
         let output = child.wait_with_output().unwrap();
         feeding.join().unwrap();
         output
     }
 
-    /// Runs `millctl`, which must succeed; what it printed.
+    /// Runs `millctl`, which must succeed, and returns its output.
     pub(crate) fn ok(&self, args: &[&str], stdin: &[u8]) -> Vec<u8> {
         let output = self.run(args, stdin);
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -125,7 +125,7 @@ impl TestBroker {
         output.stdout
     }
 
-    /// Runs `millctl`, which must fail with this exit code; what it said.
+    /// Runs `millctl`, which must fail with this exit code, and returns its error output.
     pub(crate) fn fails(&self, exit_code: i32, args: &[&str], stdin: &[u8]) -> String {
         let output = self.run(args, stdin);
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -3,7 +3,7 @@
 
 use millrace_sim::brokers::{self, Fault, Load};
 
-/// As many as run in some seconds without optimisation. The release binary runs thousands.
+/// The number of histories that a debug build runs in seconds. The release binary runs thousands.
 const HISTORIES: u64 = 4;
 
 #[test]
@@ -18,7 +18,7 @@ fn every_history_keeps_what_was_promised_and_heals() {
 #[test]
 fn transactions_are_whole_or_not_at_all() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    // What a history commits varies much with its faults.
+    // The number of commits varies widely with a history's faults.
     let histories = 3 * HISTORIES;
     match brokers::run_many(Load::Transactions, 0, histories, jobs, || {}) {
         Ok(total) => assert!(total.sum.transactions > 10 * histories, "{total}"),

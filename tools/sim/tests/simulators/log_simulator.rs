@@ -1,7 +1,7 @@
 //! Tests that the log passes the crash simulator and that the seed determines the history.
 //! `planted_faults.rs` tests that planted faults are detected.
 
-/// As many as run in a few seconds without optimisation. The release binary runs 10,000.
+/// The number of histories that a debug build runs in seconds. The release binary runs 10,000.
 const HISTORIES: u64 = 400;
 
 /// Workloads of which every prefix is opened.

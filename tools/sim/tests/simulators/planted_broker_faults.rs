@@ -22,10 +22,10 @@ use millrace_sim::brokers::{self, Load};
 use millrace_storage::planted as storage;
 use millrace_transactions::planted as transactions;
 
-/// A planted fault shows within this many histories.
+/// A planted fault must be detected within this many histories.
 const UNTIL_CAUGHT: u64 = 1000;
 
-/// What is noticed first, from this seed on, while `plant` has planted a fault.
+/// Returns the first violation from this seed on, with the fault that `plant` sets.
 fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
     plant();
     let mut seeds = first..first + UNTIL_CAUGHT;
@@ -41,7 +41,8 @@ fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
     eprintln!("seed {}: {}", failure.seed, failure.violation);
 }
 
-/// Whether a history goes well when nothing is planted. Several faults show in the same one, which is run once for all of them.
+/// Returns whether a history passes without planted faults. The result is shared by faults with the
+/// same seed.
 fn is_sound(load: Load, seed: u64) -> bool {
     static KNOWN: Mutex<Vec<(Load, u64, bool)>> = Mutex::new(Vec::new());
     let mut all = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,7 +65,7 @@ macro_rules! noticed {
     )*};
 }
 
-// Defects that the product has had, where replicas, logs and sessions meet.
+// Past defects in the code that connects replicas, logs and sessions.
 noticed! { Cluster:
     records_in_memory_that_cannot_be_deleted: storage CachedNotDeleted from 0;
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
@@ -79,7 +80,7 @@ noticed! { Cluster:
     an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 39;
 }
 
-// Defects that stalled producers or changed records beside one sick broker.
+// Past defects that stalled producers or changed records when one broker was faulty.
 noticed! { Stalls:
     followers_that_are_ejected_after_a_quiet_period: replicas QuietCountsAsLag from 0;
     a_full_disk_that_stays_in_sync: metadata DiskFaultIgnored from 1;
@@ -112,7 +113,7 @@ noticed! { Transactions:
     markers_that_go_out_before_the_end_is_written: transactions MarkerBeforeWritten from 0;
 }
 
-// Faults of the machines.
+// Faults in the state machines.
 noticed! { Cluster:
     an_acknowledgement_before_the_high_watermark: engine AckOfLeaderAlone from 0;
     a_position_that_is_not_durable: replicas ReportAccepted from 0;

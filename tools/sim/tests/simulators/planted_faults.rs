@@ -3,7 +3,7 @@
 use millrace_sim::Failure;
 use millrace_storage::planted::{Planted, plant};
 
-/// A planted fault shows within this many histories.
+/// A planted fault must be detected within this many histories.
 const UNTIL_CAUGHT: u64 = 3_000;
 
 /// The first failure with this fault planted.
@@ -77,7 +77,7 @@ fn a_deletion_that_is_forgotten_too_soon_is_caught() {
 #[test]
 fn segments_that_are_removed_before_there_is_another_are_caught() {
     let failure = caught(Planted::RemovedFirst);
-    // By a reader who misses one, or after a crash.
+    // The fault is detected by a failed read or after a crash.
     let noticed = ["entity not found", "corruption, but none was injected"];
     assert!(
         noticed.iter().any(|what| failure.violation.contains(what)),
