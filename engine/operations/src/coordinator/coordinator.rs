@@ -193,6 +193,8 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Processes all pending work.
+    // Not inlined, so that the protocol crates share this crate's instances.
+    #[inline(never)]
     fn run(self: &Rc<Self>) {
         let Some(shard) = self.shard.upgrade() else {
             return;

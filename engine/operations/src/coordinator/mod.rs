@@ -218,6 +218,8 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Loads in a separate task, because the requester may go away while others wait.
+    // Not inlined, so that the protocol crates share this crate's instances.
+    #[inline(never)]
     fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: LoadReason) {
         let task = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -100,6 +101,15 @@ impl Link {
         }
     }
 
+    /// Boxed, so that crates that await a connection do not compile the handshake again.
+    #[inline(never)]
+    fn make_boxed<'a>(
+        self: &'a Rc<Self>,
+        peers: &'a Peers,
+    ) -> Pin<Box<dyn Future<Output = Result<PeerConnection, PeerError>> + 'a>> {
+        Box::pin(self.make(peers))
+    }
+
     /// Returns the connection; see [`Peers::connection`].
     pub(super) async fn connection(
         self: &Rc<Self>,
@@ -110,7 +120,7 @@ impl Link {
                 return Ok(live);
             }
             if !self.making.get() {
-                return self.make(peers).await;
+                return self.make_boxed(peers).await;
             }
             let attempts = self.attempts.get();
             self.made.notified().await;

@@ -60,14 +60,18 @@ impl Shard {
                 Lookup::Open(partition) => return Ok(partition),
                 Lookup::Failed(refusal) => return Err(refusal),
                 Lookup::Opening => self.partitions.opened_or_removed(id).await,
-                Lookup::ToOpen => {
-                    // Open in a separate task: this caller may be cancelled while others wait.
-                    let opening = open(Rc::clone(self), id, settings);
-                    let opening = named(Work::OpenLog.on(id), opening);
-                    tasks::catch_up_detached(opening);
-                }
+                Lookup::ToOpen => self.start_opening(id, settings),
             }
         }
+    }
+
+    /// Opens a log in a separate task, because the caller may be cancelled while others wait.
+    ///
+    /// Not inlined: every crate that awaits [`Shard::replica`] would compile log recovery again.
+    #[inline(never)]
+    fn start_opening(self: &Rc<Self>, id: LogId, settings: Rc<TopicSettings>) {
+        let opening = open(Rc::clone(self), id, settings);
+        tasks::catch_up_detached(named(Work::OpenLog.on(id), opening));
     }
 
     /// Returns the partition if it is open.
