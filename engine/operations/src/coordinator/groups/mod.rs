@@ -455,7 +455,12 @@ async fn answer_here(
     // confirmed. Other requests accept the local state.
     let has_to_be_current =
         matches!(&request, Request::FetchOffsets(fetch) if fetch.require_stable);
+    let may_deliver_image = images(shard).has_queued();
     let mut answer = ask(shard, &coordinator, client, request);
+    if may_deliver_image {
+        // A request that names many groups would otherwise deliver to all coordinators at once.
+        topics_image::let_others_run().await;
+    }
     if let Some(hurried) = hurried {
         let told = async { Some((&mut answer).await) };
         let hurry = async {

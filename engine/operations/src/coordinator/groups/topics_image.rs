@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use millrace_groups::{AlterOffsets, Input, Request, TopicsImage};
 use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use millrace_runtime::{sleep, yield_to_all};
+use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
 use super::GroupMachine;
@@ -93,6 +93,11 @@ impl Images {
         }
     }
 
+    /// Returns whether images are queued for any coordinator.
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queue.borrow().is_empty()
+    }
+
     fn dequeue(&self, is_wanted: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
         let mut queue = self.queue.borrow_mut();
         let at = queue.iter().position(is_wanted)?;
@@ -143,14 +148,19 @@ impl Images {
     }
 }
 
+/// Pauses after a delivery. A yield is not enough, because a Produce request needs several rounds.
+pub(super) async fn let_others_run() {
+    sleep(Duration::from_millis(1)).await;
+}
+
 /// Delivers images to all coordinators until the topics stop changing.
 async fn tell(shard: Rc<Shard>) {
     let images = &coordinators(&shard).shared.images;
-    while images.is_news.get() || !images.queue.borrow().is_empty() {
+    while images.is_news.get() || images.has_queued() {
         images.enqueue(&shard);
         while let Some(delivery) = images.dequeue(|_| true) {
             delivery.complete();
-            yield_to_all().await;
+            let_others_run().await;
         }
         sleep(PAUSE).await;
     }
