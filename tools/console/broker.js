@@ -246,6 +246,7 @@ export const withBroker = [
         await page.getByLabel('User').waitFor()
         await page.goto(closed.url)
         await page.getByLabel('User').waitFor()
+        await page.waitForLoadState('networkidle')
       } finally {
         await closed.stop()
       }

@@ -490,7 +490,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         write_manual(dir.path()).unwrap();
         let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
-        assert!(page("millrace.1").contains("Rack that this broker stands in"));
+        assert!(page("millrace.1").contains("Rack of this broker"));
         let check = page("millrace-check.1");
         assert!(
             check.contains("seccomp") && !check.contains("retention"),

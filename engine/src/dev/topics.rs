@@ -71,9 +71,9 @@ mod tests {
         assert_eq!(shown, [("orders", Some(3), 2), ("users", None, 0)]);
         assert_eq!(topics[0].settings[1].1, "compact,delete");
         for (wrong, said) in [
-            ("a\nb:x", "line 2: `b:x` has no number"),
-            ("a:0", "`a:0` has no number"),
-            ("a:3:2", "`a:3:2` has no number"),
+            ("a\nb:x", "line 2: `b:x` has an invalid number"),
+            ("a:0", "`a:0` has an invalid number"),
+            ("a:3:2", "`a:3:2` has an invalid number"),
             ("a retention", "`retention` is not a topic setting"),
         ] {
             let error = parse_lines(wrong).unwrap_err();

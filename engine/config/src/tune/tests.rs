@@ -118,7 +118,7 @@ fn a_good_host_lacks_nothing() {
         .collect();
     assert!(others.is_empty(), "{others:#?}");
     assert!(findings.fit);
-    assert!(findings.text().ends_with("nothing lacks\n"));
+    assert!(findings.text().ends_with("no problems found\n"));
     assert_eq!(named(&findings, "file-system").found, "xfs on /var/my data");
 }
 

@@ -96,6 +96,6 @@ mod tests {
         assert_eq!(meaning("").unwrap(), 1);
         assert_eq!(meaning("format=json").unwrap(), 2);
         let error = meaning("format=xml").unwrap_err().to_string();
-        assert_eq!(error, "format is one of text, json, not `xml`");
+        assert_eq!(error, "format must be one of text, json, not `xml`");
     }
 }

@@ -331,6 +331,27 @@ fn the_last_broker_stays_ready_after_the_others_were_stopped() {
 }
 
 #[test]
+fn a_follower_copies_a_batch_that_is_larger_than_its_memory_budget() {
+    let cluster = TestCluster::new();
+    let create = [
+        "topic",
+        "create",
+        "large",
+        "--config",
+        "max.message.bytes=8388608",
+    ];
+    assert!(cluster.millctl(&create).output().unwrap().status.success());
+    cluster.kill(3);
+    cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+    cluster.produce("large", &("x".repeat(5 << 20) + "\n"));
+    let config = cluster.place().join("broker-3/millrace.toml");
+    let settings = fs::read_to_string(&config).unwrap();
+    fs::write(config, format!("shard.memory.bytes = \"2MiB\"\n{settings}")).unwrap();
+    let _small = cluster.start(3);
+    cluster.until_healthy();
+}
+
+#[test]
 fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back() {
     let mut cluster = TestCluster::new();
     let create = [

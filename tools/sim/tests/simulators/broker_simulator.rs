@@ -29,7 +29,7 @@ fn transactions_are_whole_or_not_at_all() {
 #[test]
 fn a_cluster_keeps_what_was_promised_while_people_change_it() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Cluster, 8, HISTORIES, jobs, || {}) {
+    match brokers::run_many(Load::Cluster, 14, HISTORIES, jobs, || {}) {
         Ok(total) => {
             assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
             assert!(total.sum.commits > 10 * HISTORIES, "{total}");

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{
-    BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, Offset, PartitionId, ShardId,
+    BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, MAX_FRAME_LEN, Offset, PartitionId,
+    ShardId,
 };
 use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
@@ -189,7 +190,7 @@ fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
     vec![
         // Longer than any run and than the shard's memory.
         (run(u32::MAX as usize, mark(10)), Vec::new()),
-        (run(8 << 20, mark(10)), vec![0; 100]),
+        (run(MAX_FRAME_LEN + 8, mark(10)), vec![0; 100]),
         (run(0, mark(10)), Vec::new()),
         (run(500, mark(10)), vec![7; 500]),
         (run(frames.len(), mark(10)), rotten),
