@@ -28,6 +28,13 @@ pub struct Returned(flume::Receiver<Homeward>);
 /// thread may drop them.
 struct Homeward(Vec<Bytes>);
 
+impl Homeward {
+    /// Frees the pages and the vector. Must be called on the shard that lent them.
+    fn free(mut self) {
+        drop(std::mem::take(&mut self.0));
+    }
+}
+
 impl Drop for Homeward {
     fn drop(&mut self) {
         std::mem::forget(std::mem::take(&mut self.0));
@@ -89,8 +96,8 @@ impl Lender {
 impl Returned {
     /// Drops returned chunks until the lender and all loans are gone.
     pub async fn serve(self) {
-        while let Ok(mut chunks) = across(self.0.recv_async()).await {
-            chunks.0.clear();
+        while let Ok(chunks) = across(self.0.recv_async()).await {
+            chunks.free();
         }
     }
 }
@@ -134,7 +141,7 @@ mod tests {
         .join()
         .unwrap();
         assert_eq!(Rc::strong_count(&page), 2, "on its way home");
-        returned.0.try_recv().unwrap().0.clear();
+        returned.0.try_recv().unwrap().free();
         assert_eq!(Rc::strong_count(&page), 1);
     }
 
