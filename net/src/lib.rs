@@ -9,7 +9,6 @@
 //!   brokers.
 //! - [`transport`]: connections and streams over QUIC or the simulated network.
 //! - [`http`]: a small HTTP/1.1 server for metrics and health checks.
-//! - [`text`]: decoding of certificate and configuration files in common text encodings.
 //! - [`task_watch`]: records which task a shard is running, for the watchdog.
 //!
 //! Invariant: a connection belongs to the shard encoded in its connection ids, regardless of the

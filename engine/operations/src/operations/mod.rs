@@ -33,7 +33,7 @@
 //!
 //! **Invariant:** every operation takes a [`Caller`] and no protocol type.
 //! **Invariant:** every operation first authorizes the caller ([`Caller::may`]), and records its
-//! changes in the audit log ([`Caller::has`]).
+//! changes in the audit log ([`Caller::audit_change`]).
 
 pub mod as_text;
 pub mod bootstrap;
