@@ -322,4 +322,4 @@ def refusal_of(reader: Reader) -> str:
 def is_about(text: str, kind: str) -> None:
     """Each client has its own words for the two errors; some have the broker's."""
     words = re.sub("[^a-z]", "", text.lower())
-    check(f"{kind}authorization" in words or f"forthe{kind}" in words, f"the refusal is not about a {kind}: {text}")
+    check(f"{kind}authorization" in words or bool(re.search(f"notauthorizedto[a-z]+the{kind}", words)), f"the refusal is not about a {kind}: {text}")
