@@ -250,6 +250,14 @@ impl TcpConnection {
         is_open.then(|| self.received.get() + self.socket.unread() as u64)
     }
 
+    /// Makes room for 1 MiB of unread bytes, unless the buffers were limited. Unlike `SO_RCVBUF`, a
+    /// high read threshold is not capped by `net.core.rmem_max` and keeps automatic tuning on.
+    pub fn grow_receive_buffer(&self) {
+        let least = self.least.get();
+        self.read_by(1 << 20);
+        self.read_by(least);
+    }
+
     /// Returns the bytes received so far.
     #[must_use]
     pub fn received(&self) -> u64 {

@@ -148,11 +148,11 @@ impl Connection {
                 .await;
         }
         // After the pause, whatever the client had queued has had time to arrive.
-        if let Some(sent) = self.socket.sent_by_peer() {
-            throttle
-                .backlog
-                .borrow_mut()
-                .mark(sent, millrace_runtime::now());
+        let now = millrace_runtime::now();
+        match self.socket.sent_by_peer() {
+            Some(sent) => throttle.backlog.borrow_mut().mark(sent, now),
+            // The backlog of a client with a few requests in flight then fits and can be measured.
+            None => self.socket.grow_receive_buffer(),
         }
         Ok(())
     }
