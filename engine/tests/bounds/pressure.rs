@@ -4,7 +4,7 @@ use millrace_client::ProducerOptions;
 use millrace_engine::config::{ByteSize, Cores};
 use millrace_kafka::{ApiKey, FetchRequest};
 
-use crate::client::{FETCH, Kafka, batch, fetch_request};
+use crate::client::{FETCH, Kafka, batch, fetch_request, records};
 use crate::rig::{Rig, consume_all, produce};
 
 #[test]
@@ -46,4 +46,16 @@ async fn a_native_producer_without_idempotence_stores_each_record_once() {
     let producer = client.producer(options).await.unwrap();
     produce(&producer, (0..RECORDS).map(|at| format!("{at:05000}"))).await;
     assert_eq!(consume_all(&client, "t").await.len(), RECORDS);
+}
+
+#[test]
+fn a_response_takes_a_quarter_of_the_free_budget() {
+    let rig = Rig::start_with(|config| config.budgets.responses = Some(ByteSize(4 << 20)));
+    let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
+    kafka.topic("t");
+    for _ in 0..12 {
+        kafka.produce("t", 0, batch(&[&"x".repeat(100_000)]));
+    }
+    // The Fetch has reserved 1 MiB, and a quarter of the other 3 MiB holds seven batches.
+    assert_eq!(records(&kafka.fetch("t", 0, 0)).len(), 7);
 }

@@ -254,6 +254,10 @@ impl<'a> FetchState<'a> {
                 return self.trim();
             }
         };
+        // Responses shrink as the budget fills, so that slow readers leave room for a reservation.
+        let budget = self.shard.responses();
+        let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
+        self.max_bytes = self.max_bytes.min(share.max(SMALL_READ));
         let news = self.look(self.terms(false)).await;
         self.take(news);
         while !self.is_enough() {
