@@ -352,6 +352,31 @@ fn a_follower_copies_a_batch_that_is_larger_than_its_memory_budget() {
 }
 
 #[test]
+fn a_restart_does_not_take_memory_for_each_partition() {
+    let cluster = TestCluster::new();
+    let create = ["topic", "create", "wide", "--partitions", "300"];
+    assert!(cluster.millctl(&create).output().unwrap().status.success());
+    let lines: String = (0..1_500).map(|key| format!("{key}:x\n")).collect();
+    let mut produce = cluster.millctl(&["produce", "wide", "--key-separator", ":"]);
+    let mut producer = produce.stdin(Stdio::piped()).spawn().unwrap();
+    producer
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(lines.as_bytes())
+        .unwrap();
+    assert!(producer.wait().unwrap().success());
+    cluster.kill(3);
+    cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+    let restarted = cluster.start(3);
+    cluster.until_healthy();
+    let status = fs::read_to_string(format!("/proc/{}/status", restarted.child.id())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let kib: u64 = peak.unwrap().trim_end_matches("kB").trim().parse().unwrap();
+    assert!(kib < 150 << 10, "{kib} KiB");
+}
+
+#[test]
 fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back() {
     let mut cluster = TestCluster::new();
     let create = [
