@@ -154,7 +154,12 @@ impl<D: Disk> DiskMetadataLog<D> {
         disk.create_dir_all(&directory).await?;
         let snapshot = SealedFile::new(disk.clone(), directory.clone(), *b"MRQS");
         let stored = snapshot.load().await?;
-        let storage = Storage::new(disk, directory, StorageLimits::default());
+        // The quorum has its entries in memory, so written pages are not read again.
+        let limits = StorageLimits {
+            tail_bytes: 1 << 20,
+            ..StorageLimits::default()
+        };
+        let storage = Storage::new(disk, directory, limits);
         let log = open_log(&storage, epoch, now()).await?;
         let mut metadata_log = Self {
             log,
