@@ -96,7 +96,8 @@ impl Drop for Broker {
 fn millrace(data_dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("MILLRACE_") || name == "RUST_LOG" {
+        let text = name.to_string_lossy();
+        if text.starts_with("MILLRACE_") || text.starts_with("KAFKA_") || name == "RUST_LOG" {
             command.env_remove(name);
         }
     }
@@ -447,4 +448,41 @@ fn what_a_person_should_know_is_said_by_config_too() {
     let (code, _, err) = output(millrace(dir.path()).args(["--log-level", "verbose"]));
     assert_eq!(code, Some(2));
     assert!(err.contains("error, warn, info"), "{err}");
+}
+
+#[test]
+fn kafkas_variables_apply_and_all_their_errors_are_reported_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = millrace(dir.path());
+    command
+        .env("KAFKA_NUM_PARTITIONS", "5")
+        .env("KAFKA_SSL_KEYSTORE_PASSWORD", "opensesame")
+        .arg("config");
+    let (code, out, err) = output(&mut command);
+    assert_eq!(code, Some(0), "{err}");
+    assert!(
+        out.contains("num.partitions = 5 # KAFKA_NUM_PARTITIONS"),
+        "{out}"
+    );
+    assert!(!out.contains("opensesame"), "{out}");
+
+    let store = dir.path().join("truncated.jks");
+    std::fs::write(&store, b"\xFE\xED\xFE\xED\0\0").unwrap();
+    let mut command = millrace(dir.path());
+    command
+        .env("KAFKA_LISTENERS", "SSL://127.0.0.1:0,INSIDE://127.0.0.1:0")
+        .env("KAFKA_SSL_KEYSTORE_LOCATION", &store)
+        .env("KAFKA_SSL_KEYSTORE_PASSWORD", "opensesame")
+        .env("KAFKA_SSL_CLIENT_AUHT", "required");
+    let (code, out, err) = output(&mut command);
+    assert_eq!((code, out.as_str()), (Some(2), ""));
+    for part in [
+        "3 errors",
+        "INSIDE",
+        "truncated.jks",
+        "KAFKA_SSL_CLIENT_AUHT",
+    ] {
+        assert!(err.contains(part), "{part} in {err}");
+    }
+    assert!(!err.contains("opensesame"), "{err}");
 }

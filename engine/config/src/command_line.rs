@@ -173,7 +173,11 @@ impl Invocation {
         if let Some(path) = self.file.as_ref().or(named.as_ref()) {
             layers = layers.file(path)?;
         }
-        layers = layers.environment(environment)?;
+        layers = layers.environment(environment);
+        // Health checks run often, and perhaps as a user who cannot read the keys.
+        if !matches!(self.task, Task::Health | Task::Tune { .. }) {
+            layers = layers.checking_certificates();
+        }
         for (key, text) in &self.flags {
             layers = layers.flag(key, text)?;
         }

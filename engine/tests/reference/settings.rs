@@ -9,6 +9,7 @@ use crate::{check, code, header, heading, row};
 const BROKER: &str = "## Broker settings
 
 Set `log.retention.ms` in the configuration file, as the variable `MILLRACE_LOG_RETENTION_MS`, or as the flag `--log-retention-ms`.
+Kafka's variables, such as `KAFKA_LOG_RETENTION_MS`, also work.
 Flags override the environment, which overrides the file.
 Sizes and durations accept units, such as `64MiB` and `7d`.
 `Reload` means that SIGHUP applies a change, and `dynamic` that `kafka-configs.sh` can set it.
@@ -36,7 +37,7 @@ fn the_settings_page_is_current() {
 
     page += "\n## Other Kafka broker settings\n\n";
     page += "These settings are also implemented, and are set in the same ways.\n";
-    page += "Kafka's remaining broker settings have no effect.\n\n";
+    page += "Kafka's remaining broker settings have no effect, or are refused if they ask for protection.\n\n";
     page += &header(&["Setting", "Default", "Description"]);
     let mut others: Vec<_> = catalogue::brokers()
         .filter(|setting| setting.without_effect().is_none())

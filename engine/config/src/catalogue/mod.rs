@@ -9,6 +9,9 @@
 //! - DescribeConfigs.
 //! - AlterConfigs, which rejects the same values as Kafka ([`Row::canonical`]).
 //!
+//! A setting that asks for protection is either implemented or refused ([`Row::tolerated`]). It is
+//! read-only unless dynamic changes take effect too.
+//!
 //! Names, types, defaults and ranges are Kafka's. Where Millrace has a different default, the
 //! configuration defines it. Topic settings are derived from [`millrace_model::TOPIC_SETTINGS`].
 

@@ -33,6 +33,10 @@ pub struct Row {
     pub heeded_as: Option<(&'static str, Unit)>,
     /// Broker settings that provide the default. The first one that is set applies.
     pub defaults_from: &'static [&'static str],
+    /// For a setting that asks for protection and is not implemented: the values, beside the
+    /// default and the legal range, that ask for nothing more than the broker does. All others are
+    /// refused.
+    pub tolerated: Option<&'static [&'static str]>,
     /// The description, or empty to use that of the family or the configuration key.
     pub help: &'static str,
 }
@@ -140,6 +144,15 @@ impl Row {
         }
     }
 
+    /// Returns whether the broker may start with this canonical value although it has no effect.
+    #[must_use]
+    pub fn tolerates(&self, value: &str) -> bool {
+        let is_in_range = matches!(self.legal, Legal::Within(..)) && self.canonical(value).is_ok();
+        self.tolerated.is_none_or(|values| {
+            is_in_range || self.default == Some(value) || values.contains(&value)
+        })
+    }
+
     fn number(&self, value: &str, least: i64, most: i64) -> Result<String, String> {
         let (least, most, may_be_minus_one) = match self.legal {
             Legal::Within(from, to) => (least.max(from), most.min(to), false),
@@ -227,6 +240,7 @@ impl Row {
             is_internal: false,
             heeded_as: None,
             defaults_from: &[],
+            tolerated: None,
             help: "",
         }
     }
@@ -293,6 +307,12 @@ impl Row {
     /// Sets the broker settings that provide the default.
     pub(super) const fn defaults_from(mut self, names: &'static [&'static str]) -> Self {
         self.defaults_from = names;
+        self
+    }
+
+    /// Refuses all values but the default, those in the range, and these.
+    pub(super) const fn only(mut self, values: &'static [&'static str]) -> Self {
+        self.tolerated = Some(values);
         self
     }
 

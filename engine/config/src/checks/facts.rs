@@ -12,7 +12,8 @@ use millrace_net::patiently;
 use millrace_runtime::Lacking;
 use millrace_storage::disk::BLOCK_LEN;
 
-use crate::config::{Config, Listener};
+use super::kernel::Kernel;
+use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::file_system::space;
 
@@ -47,6 +48,8 @@ pub struct Facts {
     pub direct_io: DirectIo,
     /// Bytes available to this user in the file system.
     pub free_bytes: Option<u64>,
+    /// Whether the kernel reports the free memory.
+    pub knows_free_memory: bool,
     /// Listener addresses that cannot be bound.
     pub ports: Vec<PortInUse>,
     /// The sysctl `net.core.rmem_max`.
@@ -124,6 +127,7 @@ impl Facts {
                 .any(|name| config.data_dir.join(name).exists()),
             direct_io,
             free_bytes: space(&config.data_dir).ok().map(|space| space.usable),
+            knows_free_memory: Kernel::this().room().is_some(),
             ports: ports_in_use(config),
             rmem_max: sysctl("/proc/sys/net/core/rmem_max"),
             wmem_max: sysctl("/proc/sys/net/core/wmem_max"),
@@ -251,26 +255,31 @@ fn write_and_read_block(path: &Path) -> io::Result<()> {
 /// user would bind successfully and receive half of the datagrams. Binding is retried, because the
 /// kernel briefly keeps the sockets of a killed broker.
 fn ports_in_use(config: &Config) -> Vec<PortInUse> {
-    let quic = (
-        config.quic,
-        patiently(|| UdpSocket::bind(config.quic)).err(),
-    );
-    let tcp = |listener: Listener| {
-        let address = listener.0?;
-        Some((address, patiently(|| TcpListener::bind(address)).err()))
-    };
-    let (kafka, http) = (tcp(config.kafka), tcp(config.http));
-    [("quic", Some(quic)), ("kafka", kafka), ("http", http)]
-        .into_iter()
-        .filter_map(|(listener, tried)| {
-            let (address, error) = tried?;
-            let reason = error?.to_string();
-            Some(PortInUse {
-                listener,
-                address,
-                reason,
-            })
+    let in_use = |listener: &'static str, address: SocketAddr, error: Option<io::Error>| {
+        error.map(|error| PortInUse {
+            listener,
+            address,
+            reason: error.to_string(),
         })
+    };
+    let quic = patiently(|| UdpSocket::bind(config.quic)).err();
+    let setting = match config.named_listeners.is_empty() {
+        true => "kafka",
+        false => "listeners",
+    };
+    let kafka = config.kafka_listeners().into_iter().flat_map(|it| it.bind);
+    let tcp = kafka.map(|address| (setting, address));
+    let tcp = tcp.chain(config.http.0.map(|address| ("http", address)));
+    let tcp = tcp.filter_map(|(listener, address)| {
+        in_use(
+            listener,
+            address,
+            patiently(|| TcpListener::bind(address)).err(),
+        )
+    });
+    in_use("quic", config.quic, quic)
+        .into_iter()
+        .chain(tcp)
         .collect()
 }
 

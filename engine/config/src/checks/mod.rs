@@ -13,7 +13,7 @@ pub mod kernel;
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::config::{Config, MemoryLimit, Shortfall};
+use crate::config::{ByteSize, Config, MemoryLimit, MemorySize, Shortfall};
 
 pub use facts::{DirectIo, Facts, PortInUse, RLimit, raise_limits};
 pub use io::runtime;
@@ -75,6 +75,7 @@ pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
     cores(facts, config, &mut findings);
     open_files(facts, config, &mut findings);
     directory::judge(facts, config, &mut findings);
+    free_memory(facts, config, &mut findings);
     ports(facts, &mut findings);
     socket_buffers(facts, &mut findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
@@ -131,16 +132,31 @@ fn cores(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     }
 }
 
+fn free_memory(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
+    if !facts.knows_free_memory && config.reader_memory_bytes != MemorySize::Bytes(ByteSize(0)) {
+        findings.push(warning(
+            "the free memory is unknown, because /proc/meminfo cannot be read: the read caches cannot grow, and the budgets are not fitted to the machine",
+            "remove ProcSubset=pid from the systemd unit, or set reader.memory.bytes = 0",
+        ));
+    }
+}
+
+/// Returns the file descriptors of a shard other than segment files and Kafka connections. Each
+/// shard has a socket for every listener.
+fn fixed_files(config: &Config) -> u64 {
+    FILES_PER_SHARD + config.named_listeners.len() as u64
+}
+
 /// Returns the number of file descriptors that `shards` shards need to keep the configured number
 /// of segments open.
 pub(crate) fn wanted_open_files(config: &Config, shards: u64) -> u64 {
-    (FILES_PER_SHARD + u64::from(config.shard_open_files.get())) * shards
+    (fixed_files(config) + u64::from(config.shard_open_files.get())) * shards
 }
 
 fn open_files(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     let limit = facts.open_files.soft;
     let shards = u64::from(config.cores.shards(facts.cores).get());
-    let least = (FILES_PER_SHARD + MIN_SEGMENT_FILES) * shards;
+    let least = (fixed_files(config) + MIN_SEGMENT_FILES) * shards;
     let wanted = wanted_open_files(config, shards);
     let fix = format!("ulimit -n {wanted} (in a systemd unit: LimitNOFILE={wanted})");
     if limit < least {
@@ -184,12 +200,12 @@ pub fn kafka_connections(config: &Config, shards: u64, wanted: usize) -> usize {
 
 fn connections(config: &Config, shards: u64, limit: u64, wanted: usize) -> usize {
     let segments = u64::from(segment_files(config, shards, limit));
-    let left = (limit / shards).saturating_sub(FILES_PER_SHARD + segments);
+    let left = (limit / shards).saturating_sub(fixed_files(config) + segments);
     wanted.min(usize::try_from(left).unwrap_or(usize::MAX))
 }
 
 fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
-    let left = (limit / shards).saturating_sub(FILES_PER_SHARD);
+    let left = (limit / shards).saturating_sub(fixed_files(config));
     // Scarce descriptors are shared with Kafka connections.
     let of_connections = match config.kafka.0 {
         Some(_) => left / CONNECTIONS_PART,
@@ -279,6 +295,7 @@ mod tests {
             is_of_kafka: false,
             direct_io: DirectIo::Works,
             free_bytes: Some(1 << 40),
+            knows_free_memory: true,
             ports: Vec::new(),
             rmem_max: Some(16 << 20),
             wmem_max: None,
@@ -390,6 +407,36 @@ mod tests {
             Severity::Warning,
             &["8 shards share 4 cores"],
         );
+    }
+
+    #[test]
+    fn unknown_free_memory_is_a_warning_unless_none_is_wanted() {
+        let hide = |facts: &mut Facts| facts.knows_free_memory = false;
+        assert_one(
+            &found(hide),
+            Severity::Warning,
+            &["/proc/meminfo", "ProcSubset"],
+        );
+        let without = Layers::default().flag("reader.memory.bytes", "0").unwrap();
+        assert_eq!(found_with(without, hide), []);
+    }
+
+    #[test]
+    fn the_port_of_every_named_listener_is_checked() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (taken, dir) = (taken.local_addr().unwrap(), tempfile::tempdir().unwrap());
+        let config = Layers::default()
+            .flag(
+                "listeners",
+                &format!("PLAINTEXT://127.0.0.1:0,SSL://{taken}"),
+            )
+            .and_then(|layers| layers.flag("quic", "127.0.0.1:0"))
+            .and_then(|layers| layers.flag("http", "none"))
+            .and_then(|layers| layers.flag("data.dir", dir.path().to_str().unwrap()))
+            .unwrap();
+        let ports = Facts::gather(&config.build().unwrap().config).ports;
+        let ports: Vec<_> = ports.iter().map(|it| (it.listener, it.address)).collect();
+        assert_eq!(ports, [("listeners", taken)]);
     }
 
     #[test]

@@ -80,7 +80,7 @@ fn without_scheme(text: &str) -> Result<&str, String> {
     {
         true => Ok(address.trim_end_matches('/')),
         false => Err(format!(
-            "`{scheme}://` is not supported: the Kafka listener is PLAINTEXT, with or without authentication"
+            "`{scheme}://` is not supported here: Kafka's protocols belong in listeners, and HTTPS in https.enable"
         )),
     }
 }
@@ -145,6 +145,17 @@ pub(super) fn host_and_port(text: &str) -> Option<(String, u16)> {
             Some((host.to_owned(), port))
         }
         _ => None,
+    }
+}
+
+/// Parses an advertised Kafka address. As in Kafka, the host may be empty for this machine, and the
+/// port 0 for the bound one.
+pub(super) fn advertised_address(text: &str) -> Option<(String, u16)> {
+    let (host, port) = text.rsplit_once(':')?;
+    let port = port_number(port).ok()?;
+    match host {
+        "" => Some((String::new(), port)),
+        _ => host_and_port(&format!("{host}:1")).map(|(host, _)| (host, port)),
     }
 }
 

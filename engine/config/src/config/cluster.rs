@@ -5,14 +5,18 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use millrace_model::{BrokerId, ClusterId};
+use millrace_net::tls::PeerFiles;
 use millrace_replication::cluster::MAX_REPLICAS;
 
 use super::addresses::{host_and_port, host_and_port_text};
 use super::keys::Config;
-use super::value::{Expected, Setting, is_none};
+use super::value::{Expected, OptionalPath, Setting, is_none};
+use crate::data_dir::{DataDir, DataDirError};
 
 /// Maximum number of voters in the metadata quorum. More than a few only make it slower.
 const MAX_VOTERS: usize = 31;
@@ -98,14 +102,25 @@ impl Setting for Option<ClusterId> {
         if is_none(text) {
             return Ok(None);
         }
-        text.parse().map(Some).map_err(|_| {
-            "the 32 hexadecimal digits that `millctl certs` was given or generated, or none".into()
-        })
+        let id = text.parse().ok().or_else(|| kafka_cluster_id(text));
+        id.map(Some).ok_or(
+            "the 32 hexadecimal digits that `millctl certs` was given or generated, the 22 characters of `kafka-storage.sh random-uuid`, or none".into(),
+        )
     }
 
     fn text(&self) -> String {
         self.map_or_else(|| "none".to_owned(), |id| id.to_string())
     }
+}
+
+/// Parses 16 bytes in URL-safe base64. Like Java, it accepts padding and unused bits that are set,
+/// both of which occur in widely copied IDs.
+fn kafka_cluster_id(text: &str) -> Option<ClusterId> {
+    let lenient = GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    let bytes = GeneralPurpose::new(&URL_SAFE, lenient).decode(text).ok()?;
+    bytes.try_into().ok().map(ClusterId)
 }
 
 /// A rack name, or `none`.
@@ -155,7 +170,7 @@ impl Setting for ReplicaSelector {
 }
 
 /// The settings that make a broker a cluster member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct ClusterConfig<'a> {
     /// The cluster ID.
     pub id: ClusterId,
@@ -163,12 +178,8 @@ pub struct ClusterConfig<'a> {
     pub broker: BrokerId,
     /// The initial voters of the metadata quorum.
     pub voters: &'a [Voter],
-    /// PEM file of this broker's certificate.
-    pub certificate: &'a Path,
-    /// PEM file of its private key.
-    pub key: &'a Path,
-    /// PEM file of the CA that signs the broker certificates.
-    pub authority: &'a Path,
+    /// The files of this broker's certificate, or `None` if its keys are derived from the ID.
+    pub files: Option<PeerFiles<'a>>,
 }
 
 impl Config {
@@ -184,10 +195,40 @@ impl Config {
             id: self.cluster_id.expect(BUILT),
             broker: BrokerId(self.node_id),
             voters: &self.controller_quorum_voters.0,
-            certificate: self.tls_certificate.0.as_deref().expect(BUILT),
-            key: self.tls_key.0.as_deref().expect(BUILT),
-            authority: self.tls_ca.0.as_deref().expect(BUILT),
+            files: (!self.derives_peer_keys).then(|| PeerFiles {
+                certificate: self.tls_certificate.0.as_deref().expect(BUILT),
+                key: self.tls_key.0.as_deref().expect(BUILT),
+                authority: self.tls_ca.0.as_deref().expect(BUILT),
+            }),
         })
+    }
+
+    /// Opens the data directory. That of a cluster member must belong to the configured cluster. A
+    /// standalone broker uses `cluster.id` only for a new directory.
+    ///
+    /// # Errors
+    /// As for [`DataDir::open_in`].
+    pub fn open_data_dir(&self) -> Result<DataDir, DataDirError> {
+        let broker = BrokerId(self.node_id);
+        match DataDir::open_in(&self.data_dir, broker, self.cluster_id) {
+            Err(DataDirError::Cluster { found, .. }) if self.cluster().is_none() => {
+                millrace_log::warn!(
+                    "cluster.id has no effect: the data directory keeps its ID, {found}"
+                );
+                DataDir::open(&self.data_dir, broker)
+            }
+            opened => opened,
+        }
+    }
+
+    /// Returns the cluster ID for Kafka clients, given the one in the data directory: as it was
+    /// configured if that was in Kafka's form, and otherwise as it is stored.
+    #[must_use]
+    pub fn cluster_id_for_kafka_clients<'a>(&'a self, stored: &'a str) -> &'a str {
+        match &self.kafka_cluster_id {
+            Some(configured) if stored.parse().ok() == self.cluster_id => configured,
+            _ => stored,
+        }
     }
 
     /// Returns the host and port that peers and native clients use to reach a broker bound to
@@ -214,8 +255,9 @@ impl Config {
         voters.find(|voter| voter.broker == BrokerId(self.node_id))
     }
 
-    /// Returns a description of the first conflict among the cluster settings, if any.
-    pub(super) fn cluster_conflict(&self, node_id_is_set: bool) -> Option<String> {
+    /// Returns descriptions of the replication factors and timeouts that cannot work.
+    pub(super) fn replication_conflicts(&self) -> Vec<String> {
+        let mut conflicts = Vec::new();
         let factors = [
             (
                 "default.replication.factor",
@@ -232,30 +274,40 @@ impl Config {
         ];
         for (key, factor) in factors {
             if factor.get() as usize > MAX_REPLICAS {
-                return Some(format!(
+                conflicts.push(format!(
                     "{key} is above {MAX_REPLICAS}, the maximum number of replicas per partition"
                 ));
             }
         }
         let (heartbeat, session) = (self.broker_heartbeat_interval, self.broker_session_timeout);
         if heartbeat.0.is_zero() || heartbeat.0 > session.0 / 2 {
-            return Some(
+            conflicts.push(
                 "broker.heartbeat.interval.ms is above half of broker.session.timeout.ms, or zero: \
                  one lost heartbeat would fence the broker"
                     .to_owned(),
             );
         }
+        conflicts
+    }
+
+    /// Returns a description of what the settings lack to describe either a standalone broker or a
+    /// cluster member. `is_of_kafka` says whether they were written for Kafka.
+    pub(super) fn membership_conflict(
+        &self,
+        node_id_is_set: bool,
+        is_of_kafka: bool,
+    ) -> Option<String> {
         match self.controller_quorum_voters.0.is_empty() {
-            true => self.lone_conflict(),
+            true => self.lone_conflict(is_of_kafka),
             false => self.member_conflict(node_id_is_set),
         }
     }
 
     /// Rejects cluster settings without voters, so that an incomplete cluster configuration does
     /// not start a standalone broker.
-    fn lone_conflict(&self) -> Option<String> {
+    fn lone_conflict(&self, is_of_kafka: bool) -> Option<String> {
         let set = [
-            ("cluster.id", self.cluster_id.is_some()),
+            ("cluster.id", self.cluster_id.is_some() && !is_of_kafka),
             ("tls.ca.file", self.tls_ca.0.is_some()),
         ];
         let (key, _) = set.into_iter().find(|(_, is_set)| *is_set)?;
@@ -268,11 +320,12 @@ impl Config {
         if !node_id_is_set {
             return Some("controller.quorum.voters is set, so node.id must be too: it identifies the broker in the cluster".to_owned());
         }
+        let is_given = |path: &OptionalPath| self.derives_peer_keys || path.0.is_some();
         let set = [
             ("cluster.id", self.cluster_id.is_some()),
-            ("tls.certificate.file", self.tls_certificate.0.is_some()),
-            ("tls.key.file", self.tls_key.0.is_some()),
-            ("tls.ca.file", self.tls_ca.0.is_some()),
+            ("tls.certificate.file", is_given(&self.tls_certificate)),
+            ("tls.key.file", is_given(&self.tls_key)),
+            ("tls.ca.file", is_given(&self.tls_ca)),
         ];
         let missing: Vec<&str> = set
             .iter()
@@ -363,7 +416,7 @@ mod tests {
     #[test]
     fn a_broker_alone_is_none_of_a_cluster() {
         let config = configured(&[]).unwrap();
-        assert_eq!(config.cluster(), None);
+        assert!(config.cluster().is_none());
         for key in ["cluster.id", "tls.ca.file"] {
             let error = configured(&[(key, ID)]).unwrap_err();
             assert!(
@@ -381,7 +434,7 @@ mod tests {
             (cluster.id, cluster.broker),
             (ID.parse().unwrap(), BrokerId(2))
         );
-        assert_eq!(cluster.authority, Path::new("ca.pem"));
+        assert_eq!(cluster.files.unwrap().authority.to_str(), Some("ca.pem"));
         let whole = member(&[]);
         for at in 1..whole.len() {
             let mut flags = whole.clone();

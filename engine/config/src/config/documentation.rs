@@ -16,6 +16,11 @@ impl Setting {
             (help, _) => help.to_owned(),
         };
         match self.family.without_effect {
+            Some(why) if self.row.tolerated.is_some() => {
+                format!(
+                    "{help} A value that asks for more protection than the default is refused: {why}."
+                )
+            }
             Some(why) => format!("{help} It has no effect: {why}."),
             None => help,
         }

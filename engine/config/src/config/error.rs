@@ -64,7 +64,7 @@ pub enum ConfigError {
         /// The most similar known key.
         closest: Option<&'static str>,
     },
-    /// The setting requests a Kafka feature that Millrace does not support.
+    /// The setting cannot be obeyed.
     #[error("{name} ({source_of_value}): {why}")]
     NotHere {
         /// The Kafka name of the setting.
@@ -101,6 +101,14 @@ pub enum ConfigError {
     /// Two settings conflict.
     #[error("{0}")]
     Conflict(String),
+    /// The configuration has more than one error.
+    #[error("the configuration has {} errors:{}", .0.len(), listed(.0))]
+    Several(Vec<ConfigError>),
+}
+
+fn listed(errors: &[ConfigError]) -> String {
+    let lines: Vec<String> = errors.iter().map(|it| format!("\n  - {it}")).collect();
+    lines.concat()
 }
 
 fn suggestion(closest: &Option<&'static str>) -> String {

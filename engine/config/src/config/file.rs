@@ -5,13 +5,14 @@
 //! A file that cannot be TOML because one Kafka name is a prefix of another is read as properties.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::Path;
 
 use millrace_model::text::to_utf8;
 
 use super::error::ConfigError;
 use super::keys::KEYS;
-use super::properties;
+use super::{listeners, properties};
 use crate::catalogue;
 
 /// Maximum size of a configuration file (1 MiB). It is far above any real configuration and keeps a
@@ -50,6 +51,28 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     String::from_utf8(bytes).or_else(|error| older_encoding(error.as_bytes(), path))
 }
 
+/// Reads a JAAS file or a file with a password.
+///
+/// # Errors
+/// A message that names the file and none of its content.
+pub(super) fn read_secret(path: &Path) -> Result<String, String> {
+    let (shown, mut bytes) = (path.display(), Vec::new());
+    fs::File::open(path)
+        .and_then(|file| file.take(MAX_LEN + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {shown}: {error}"))?;
+    if bytes.len() as u64 > MAX_LEN {
+        return Err(format!("{shown} is over 1 MiB"));
+    }
+    let text = String::from_utf8(to_utf8(bytes));
+    text.map(|text| with_line_feeds(&text))
+        .map_err(|_| format!("{shown} is not in UTF-8: save the file as UTF-8"))
+}
+
+/// Converts CRLF and CR to LF. Java ends a line at each of them.
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
 /// Decodes a file that is not UTF-8 as Latin-1, as Java does for properties files. In other files
 /// the encoding is ambiguous, so such bytes are accepted only in comment lines.
 fn older_encoding(bytes: &[u8], path: &Path) -> Result<String, ConfigError> {
@@ -78,6 +101,7 @@ const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800
 
 /// Parses `text`, which was read from `path`.
 pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
+    let text = &with_line_feeds(text);
     let of_kafka = || Content {
         entries: properties::parse(text),
         form: FileFormat::Properties,
@@ -89,6 +113,8 @@ pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let mut form = FileFormat::Toml;
     let table = match parse(text) {
         Ok(table) => table,
+        // Quoting would keep Java's escapes and cut a password at ` #`.
+        Err(_) if has_secrets_of_kafka(text) && is_written_for_kafka(text) => return Ok(of_kafka()),
         Err(error) => match parse(&quoted(text)) {
             Ok(table) => {
                 if is_written_for_kafka(text) {
@@ -98,7 +124,7 @@ pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
             }
             Err(_) if is_written_for_kafka(text) => return Ok(of_kafka()),
             Err(_) => {
-                let reason = format!("{}\n{FORM}", error.to_string().trim_end());
+                let reason = format!("{}\n{FORM}", described(&error, text));
                 return Err(syntax(path, reason));
             }
         },
@@ -106,6 +132,17 @@ pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let mut entries = Vec::new();
     flatten("", &table, &mut entries).map_err(|reason| syntax(path, reason))?;
     Ok(Content { entries, form })
+}
+
+/// Describes a TOML error. The parser quotes the line, unless the file may contain a secret.
+fn described(error: &toml::de::Error, text: &str) -> String {
+    let secrets = ["password", "jaas", "secret", "keystore.key", "passphrase"];
+    if !secrets.iter().any(|word| text.contains(word)) {
+        return error.to_string().trim_end().to_owned();
+    }
+    let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+    let line = before.filter(|byte| *byte == b'\n').count() + 1;
+    format!("line {line}: {}", error.message().trim_end())
 }
 
 fn syntax(path: &Path, reason: String) -> ConfigError {
@@ -147,9 +184,16 @@ fn is_written_for_kafka(text: &str) -> bool {
         name.starts_with(['[', '"']) || value.starts_with(['"', '\''])
     };
     let is_of_kafka = |(name, _): &(String, String)| {
-        KEYS.iter().all(|key| key.name != name) && catalogue::broker(name).is_some()
+        let is_key = KEYS.iter().any(|key| key.name == name);
+        name.starts_with(listeners::PREFIX) || (!is_key && catalogue::broker(name).is_some())
     };
     !entries.iter().any(is_toml) && entries.iter().any(is_of_kafka)
+}
+
+fn has_secrets_of_kafka(text: &str) -> bool {
+    let entries = properties::parse(text);
+    let mut names = entries.iter().map(|(name, _)| name);
+    names.any(|name| name.ends_with(".password") || name.ends_with(".jaas.config"))
 }
 
 fn flatten(

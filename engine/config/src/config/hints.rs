@@ -20,6 +20,31 @@ const UNITS: [&str; 26] = [
 /// Words up to this length may have only one typo.
 const SHORT_WORD: usize = 4;
 
+/// The first words of the names of security settings.
+const PROTECTION_WORDS: [&str; 9] = [
+    "authorizer",
+    "https",
+    "listener",
+    "listeners",
+    "principal",
+    "sasl",
+    "security",
+    "ssl",
+    "tls",
+];
+
+/// Other settings that protect the broker or decide where it listens.
+const PROTECTION_NAMES: [&str; 8] = [
+    "advertised.listeners",
+    "alter.config.policy.class.name",
+    "bootstrap.user.file",
+    "connections.max.reauth.ms",
+    "create.topic.policy.class.name",
+    "java.security.auth.login.config",
+    "max.connections.per.ip",
+    "super.users",
+];
+
 /// Returns the key that `written` probably means. It may be spelled as a file key, a variable or a
 /// flag.
 pub fn closest_key(written: &str) -> Option<&'static str> {
@@ -39,6 +64,33 @@ pub fn closest_key(written: &str) -> Option<&'static str> {
         [(_, key), ..] => Some(key),
         [] => None,
     }
+}
+
+/// Returns whether an unknown name was probably meant to protect the broker, in which case ignoring
+/// it could leave the broker open.
+pub(super) fn asks_for_protection(name: &str) -> bool {
+    let name = name.to_lowercase().replace(['_', '-'], ".");
+    let first = name.split('.').next().unwrap_or_default();
+    PROTECTION_WORDS.contains(&first)
+        || (name.contains(".name.") && edit_distance(first.as_bytes(), b"listener") <= 2)
+        || closest_protection(&name).is_some()
+}
+
+/// Returns the security setting that `name` is a misspelling of.
+pub(super) fn closest_protection(name: &str) -> Option<&'static str> {
+    let keys = KEYS.iter().map(|key| key.name);
+    let names = keys.chain(catalogue::brokers().map(|setting| setting.row.name));
+    let protections = names.filter(|known| {
+        let first = known.split('.').next().unwrap_or_default();
+        PROTECTION_WORDS.contains(&first) || PROTECTION_NAMES.contains(known)
+    });
+    let near = protections.filter_map(|known| {
+        let allowed = if known.len() < 10 { 1 } else { 2 };
+        let errors = (known.len().abs_diff(name.len()) <= allowed)
+            .then(|| edit_distance(name.as_bytes(), known.as_bytes()))?;
+        (errors <= allowed).then_some((errors, known))
+    });
+    near.min().map(|(_, known)| known)
 }
 
 fn known_words() -> HashSet<&'static str> {

@@ -11,17 +11,19 @@ use std::path::PathBuf;
 
 use millrace_groups::MigrationPolicy;
 use millrace_model::{ClusterId, SettingDefinition, SettingError, TopicSettings};
+use millrace_net::tls::{ClientAuth, Password, TlsOptions};
 use millrace_replication::Override;
 
 use super::addresses::{Advertised, Listener};
 use super::budgets::Budgets;
 use super::cluster::{Rack, ReplicaSelector, VoterTarget, Voters};
-use super::error::ConfigError;
 use super::groups::Assignors;
 use super::hosts::Hosts;
-use super::layers::Layer;
+use super::listeners::KafkaListener;
 use super::log_level::LogLevel;
 use super::security::{Security, SuperUsers};
+use super::stated::{Layer, Report};
+use super::topics::BootstrapTopics;
 use super::value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,
     OptionalUrl, Period, Setting, Unlimited,
@@ -59,8 +61,26 @@ macro_rules! settings {
         pub struct Config {
             $($(#[doc = $doc])+ pub $field: $type,)*
             /// The Kafka-only settings that were set, by name, for the code that implements them
-            /// and for admin tools.
+            /// and for admin tools. Secrets are replaced with `[hidden]`.
             pub settings_of_kafka: BTreeMap<&'static str, String>,
+            /// The named listeners, the inter-broker listener first. If there are any, `kafka` and
+            /// `advertised_listeners` only repeat the addresses of the first. Read them through
+            /// [`Config::kafka_listeners`].
+            pub named_listeners: Vec<KafkaListener>,
+            /// The settings of the adaptive port, without its addresses. Read them through
+            /// [`Config::kafka_listeners`].
+            pub adaptive_listener: KafkaListener,
+            /// Whether `authorizer.class.name` is set.
+            pub has_authorizer: bool,
+            /// Whether the brokers of the cluster derive their keys from the cluster ID.
+            pub derives_peer_keys: bool,
+            /// The cluster ID as it was written, if that was in Kafka's form.
+            pub kafka_cluster_id: Option<String>,
+            /// The content of `tls.key.password.file`.
+            pub tls_key_password: Option<Password>,
+            /// The TLS versions and cipher suites of the HTTP port. Read them through
+            /// [`Config::https`].
+            pub http_tls_algorithms: TlsOptions,
             /// The budgets that are derived from the memory limit and have no key.
             pub budgets: Budgets,
         }
@@ -77,17 +97,21 @@ macro_rules! settings {
         ];
 
         impl Config {
-            /// Parses the highest-precedence value of each key.
-            pub(super) fn parse(layer: &Layer) -> Result<Self, ConfigError> {
-                Ok(Self {
-                    $($field: {
-                        let stated = layer.winner($name);
-                        <$type as Setting>::parse(stated.text.trim())
-                            .map_err(|expected| stated.refused($name, &expected, $default))?
-                    },)*
+            /// Parses the highest-precedence value of each key. An invalid value is reported and
+            /// replaced with the default, so that the remaining errors can be found.
+            pub(super) fn parse(layer: &Layer, report: &mut Report) -> Self {
+                Self {
+                    $($field: layer.parse($name, $default, report),)*
                     settings_of_kafka: layer.settings_of_kafka(),
+                    named_listeners: Vec::new(),
+                    adaptive_listener: KafkaListener::adaptive(),
+                    has_authorizer: layer.kafka("authorizer.class.name").is_some(),
+                    derives_peer_keys: false,
+                    kafka_cluster_id: None,
+                    tls_key_password: None,
+                    http_tls_algorithms: TlsOptions::default(),
                     budgets: Budgets::default(),
-                })
+                }
             }
 
             /// Returns this configuration with the values of `next` for the keys that are
@@ -161,28 +185,29 @@ impl Config {
         acts_on.into_iter().map(default).collect()
     }
 
-    /// Returns the settings of a topic that has no overrides.
-    ///
-    /// # Errors
-    /// A broker key has a value that is invalid for a topic. The error contains the key and the
-    /// reason.
+    /// Returns the settings of a topic that has no overrides, and the keys whose values are invalid
+    /// for a topic.
     pub(super) fn resolve_topic_defaults(
         &self,
-    ) -> Result<TopicSettings, (&'static str, SettingError)> {
-        let mut settings = TopicSettings::default();
+    ) -> (TopicSettings, Vec<(&'static str, SettingError)>) {
+        let (mut settings, mut errors) = (TopicSettings::default(), Vec::new());
         for (key, setting) in topic_default_keys() {
-            settings
-                .set(setting, &(key.value)(self))
-                .map_err(|error| (key.name, error))?;
+            if let Err(error) = settings.set(setting, &(key.value)(self)) {
+                errors.push((key.name, error));
+            }
         }
-        Ok(settings)
+        (settings, errors)
     }
 
     /// Returns the settings of a topic that has no overrides.
     #[must_use]
     pub fn topic_defaults(&self) -> TopicSettings {
-        self.resolve_topic_defaults()
-            .expect("the settings were resolved when the configuration was built")
+        let (settings, errors) = self.resolve_topic_defaults();
+        assert!(
+            errors.is_empty(),
+            "a built configuration has valid topic defaults"
+        );
+        settings
     }
 }
 
@@ -193,14 +218,25 @@ settings! {
     /// addresses. Port 0 selects a free port.
     quic: SocketAddr = "quic", "0.0.0.0:9644", Restart;
     /// Listen address of the Kafka protocol (TCP), or none. 0.0.0.0 listens on all IPv4 and IPv6
-    /// addresses. Port 0 selects a free port.
+    /// addresses. Port 0 selects a free port. For several listeners or a secured one, set listeners
+    /// instead.
     kafka: Listener = "kafka", "0.0.0.0:9092", Restart;
     /// Host and port advertised to Kafka clients, or none to advertise the address that each client
-    /// connected to.
+    /// connected to. With named listeners, a list of NAME://host:port.
     advertised_listeners: Advertised = "advertised.listeners", "none", Restart;
     /// HTTP listen address for the console, metrics and health checks, or none. The default is
-    /// localhost because HTTP is not encrypted.
+    /// localhost because HTTP is not encrypted without https.enable.
     http: Listener = "http", "127.0.0.1:9645", Restart;
+    /// Whether the HTTP port serves HTTPS instead of plain HTTP. Setting https.certificate.file
+    /// also enables it.
+    http_tls: bool = "https.enable", "false", Restart;
+    /// PEM file of the certificate chain for HTTPS, or none to use the broker's own certificate.
+    http_tls_certificate: OptionalPath = "https.certificate.file", "none", Live;
+    /// PEM file of the private key of https.certificate.file.
+    http_tls_key: OptionalPath = "https.key.file", "none", Live;
+    /// Whether HTTPS clients present a certificate, which is verified against tls.client.ca.file:
+    /// none, requested or required.
+    http_tls_client_auth: ClientAuth = "https.client.auth", "none", Live;
     /// Comma-separated host names that browsers use to reach the console, for example
     /// console.example.com behind a proxy. IP addresses and localhost are always allowed.
     http_hosts: Hosts = "console.hosts", "none", Live;
@@ -220,8 +256,8 @@ settings! {
     /// Time after which an unresponsive voter is replaced by another broker, if one is available. 0
     /// disables replacement.
     controller_quorum_voter_replace: Period = "controller.quorum.voter.replace.ms", "300000", Live;
-    /// The cluster ID, as 32 hexadecimal digits. Use none for a standalone broker, which generates
-    /// its own.
+    /// The cluster ID, as 32 hexadecimal digits or in Kafka's form of 22 characters. Use none for a
+    /// standalone broker, which generates its own.
     cluster_id: Option<ClusterId> = "cluster.id", "none", Restart;
     /// Host and port advertised to other brokers and native clients. With none, the broker uses its
     /// entry in controller.quorum.voters, or else its listen address.
@@ -297,15 +333,17 @@ settings! {
     tls_certificate: OptionalPath = "tls.certificate.file", "none", Live;
     /// PEM file of the certificate's private key.
     tls_key: OptionalPath = "tls.key.file", "none", Live;
+    /// File with the password of an encrypted key in tls.key.file or https.key.file, or none.
+    tls_key_password_file: OptionalPath = "tls.key.password.file", "none", Live;
     /// PEM file of the CA that signs the certificates with which a cluster's brokers authenticate
     /// each other.
     tls_ca: OptionalPath = "tls.ca.file", "none", Live;
 
-    /// PEM file of the CA that verifies client certificates on the Kafka listener, or none to not
-    /// use client certificates.
+    /// PEM file of the CA that verifies client certificates for HTTPS and on Kafka listeners
+    /// without a trust store, or none.
     tls_client_ca: OptionalPath = "tls.client.ca.file", "none", Live;
-    /// Authentication mode: auto (required once the cluster has its first user), required (always
-    /// required), optional (not required, but access rules apply to all clients), or open (not
+    /// Authentication mode: auto (named listeners follow their protocol, and otherwise it is
+    /// required once the cluster has a user or a token issuer), required (always required), optional (not required, but access rules apply to all clients), or open (not
     /// required, and access rules do not apply).
     security: Security = "security", "auto", Live;
     /// File with the name:password of a user with full access, who is created when a cluster
@@ -322,9 +360,15 @@ settings! {
     /// URL of an OpenTelemetry collector that receives metrics and the slowest batches over HTTP,
     /// for example http://localhost:4318, or none.
     otlp_endpoint: OptionalUrl = "otlp.endpoint", "none", Restart;
+    /// File with HTTP headers for the OpenTelemetry collector, such as credentials, one per line,
+    /// or none.
+    otlp_headers: OptionalPath = "otlp.headers.file", "none", Restart;
     /// Interval between exports to the OpenTelemetry collector. It must be greater than 0.
     otlp_interval: Period = "otlp.interval.ms", "15s", Restart;
 
+    /// Comma-separated topics that are created at startup unless they exist, each as
+    /// name:partitions:replicas with an optional :compact or :delete, or none.
+    create_topics: BootstrapTopics = "bootstrap.topics", "none", Restart;
     /// Default number of partitions of a new topic.
     num_partitions: NonZeroU32 = "num.partitions", "1", Live;
     /// Default replication factor of a new topic.
@@ -439,6 +483,9 @@ settings! {
     producer_id_expiration: Period = "producer.id.expiration.ms", "1d", Live;
     /// Time after which an unused transactional ID expires.
     transactional_id_expiration: Period = "transactional.id.expiration.ms", "7d", Live;
+    /// Maximum number of transactional IDs that each transaction coordinator keeps. Further IDs are
+    /// rejected until others expire.
+    max_transactional_ids: NonZeroU32 = "transaction.coordinator.max.ids", "100000", Live;
     /// Minutes for which the committed offsets of an empty group are retained.
     offsets_retention_minutes: Minutes = "offsets.retention.minutes", "10080", Live;
     /// Maximum size of the metadata that a client may commit with an offset.
@@ -473,4 +520,7 @@ settings! {
     log_level: LogLevel = "log.level", "info", Live;
     /// Format of the log on standard error: text or json.
     log_format: LogFormat = "log.format", "text", Restart;
+    /// Whether the broker also prints the lines with which Kafka announces that it has started,
+    /// for tools that wait for them. The Kafka-compatible image sets it.
+    prints_kafka_ready_lines: bool = "log.kafka.ready.lines", "false", Restart;
 }

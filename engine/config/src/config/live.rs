@@ -1,6 +1,20 @@
 //! The settings that a running broker can change when its configuration is reloaded.
 
 use super::keys::Config;
+use super::listeners::KafkaListener;
+
+/// Kafka-only settings that decide what is bound and announced at startup.
+const ADDRESS_SETTINGS: [&str; 6] = [
+    "advertised.listeners",
+    "controller.listener.names",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "listeners",
+    "security.inter.broker.protocol",
+];
+
+/// The name under which changes to passwords, users and `listener.name.*` settings are reported.
+const LISTENER_SETTINGS: &str = "the settings of listeners";
 
 impl Config {
     /// Returns this configuration with all reloadable settings taken from `next`.
@@ -13,7 +27,73 @@ impl Config {
         if updated.shard_memory_bytes.0 < updated.message_max_bytes.0 {
             updated.message_max_bytes = self.message_max_bytes;
         }
+        updated.keep_settings_of(self, |name| ADDRESS_SETTINGS.contains(&name));
+        updated.http_tls_algorithms = next.http_tls_algorithms.clone();
+        updated.tls_key_password = next.tls_key_password.clone();
+        if self.has_peer_files() != next.has_peer_files() {
+            updated.keep_certificate_of(self);
+        }
+        match self.updated_listeners(next) {
+            Some(listeners) => {
+                updated.named_listeners = listeners;
+                updated.adaptive_listener = next.adaptive_listener.clone();
+                updated.has_authorizer = next.has_authorizer;
+            }
+            // The security settings of `next` were validated for other listeners, and could leave
+            // the running ones open.
+            None => updated.keep_security_of(self),
+        }
         updated
+    }
+
+    fn has_peer_files(&self) -> bool {
+        self.tls_ca.0.is_some()
+    }
+
+    /// Returns the running named listeners with the settings of `next`, or `None` if `next` has
+    /// other names or protocols.
+    fn updated_listeners(&self, next: &Self) -> Option<Vec<KafkaListener>> {
+        let updated = |running: &KafkaListener| {
+            let mut listeners = next.named_listeners.iter();
+            let next =
+                listeners.find(|it| it.name == running.name && it.protocol == running.protocol)?;
+            Some(KafkaListener {
+                bind: running.bind.clone(),
+                advertised: running.advertised.clone(),
+                ..next.clone()
+            })
+        };
+        if self.named_listeners.len() != next.named_listeners.len() {
+            return None;
+        }
+        self.named_listeners.iter().map(updated).collect()
+    }
+
+    fn keep_certificate_of(&mut self, running: &Self) {
+        self.tls_certificate = running.tls_certificate.clone();
+        self.tls_key = running.tls_key.clone();
+        self.tls_key_password_file = running.tls_key_password_file.clone();
+        self.tls_key_password = running.tls_key_password.clone();
+        self.tls_ca = running.tls_ca.clone();
+    }
+
+    fn keep_security_of(&mut self, running: &Self) {
+        self.security = running.security;
+        self.tls_client_ca = running.tls_client_ca.clone();
+        let prefixes = ["authorizer.", "java.security.", "sasl.", "ssl."];
+        self.keep_settings_of(running, |name| {
+            prefixes.iter().any(|it| name.starts_with(it))
+        });
+    }
+
+    fn keep_settings_of(&mut self, running: &Self, is_kept: impl Fn(&str) -> bool) {
+        self.settings_of_kafka.retain(|name, _| !is_kept(name));
+        let kept = running
+            .settings_of_kafka
+            .iter()
+            .filter(|(name, _)| is_kept(name));
+        self.settings_of_kafka
+            .extend(kept.map(|(name, text)| (*name, text.clone())));
     }
 }
 
@@ -23,6 +103,11 @@ pub fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
     let pairs = one.entries().into_iter().zip(other.entries());
     let keys = pairs.filter(|(one, other)| one.value != other.value);
     let mut names: Vec<&str> = keys.map(|(one, _)| one.name).collect();
+    if one.named_listeners != other.named_listeners
+        || one.adaptive_listener != other.adaptive_listener
+    {
+        names.push(LISTENER_SETTINGS);
+    }
     let (one, other) = (&one.settings_of_kafka, &other.settings_of_kafka);
     let new = other.keys().filter(|name| !one.contains_key(*name));
     let all = one.keys().chain(new);
@@ -59,6 +144,45 @@ mod tests {
             ["log.retention.ms", "compression.type"]
         );
         assert_eq!(differences(&updated, &next), ["cores"]);
+    }
+
+    #[test]
+    fn users_are_reloaded_and_addresses_are_not() {
+        let with = |listeners: &str, user: &str| {
+            let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+            let users = format!("{module} user_{user}=\"secret\";");
+            config(&[("listeners", listeners), ("sasl.jaas.config", &users)])
+        };
+        let running = with("SASL_PLAINTEXT://:1", "alice");
+        let next = with("SASL_PLAINTEXT://:2", "bob");
+        let updated = running.updated(&next);
+        let listener = &updated.named_listeners[0];
+        assert_eq!(listener.plain_users.keys().collect::<Vec<_>>(), ["bob"]);
+        assert_eq!(listener.bind[0].port(), 1);
+        assert_eq!(differences(&running, &updated), [LISTENER_SETTINGS]);
+        assert!(differences(&updated, &next).contains(&"listeners"));
+    }
+
+    #[test]
+    fn settings_for_other_listeners_do_not_open_the_running_ones() {
+        let secured = config(&[("listeners", "SASL_SSL://:1")]);
+        let updated = secured.updated(&config(&[("security", "open")]));
+        assert_eq!(updated, secured);
+        let required = config(&[("security", "required")]);
+        assert_eq!(required.updated(&secured), required);
+    }
+
+    #[test]
+    fn a_cluster_member_keeps_its_certificate_files() {
+        let member = config(&[
+            ("node.id", "1"),
+            ("controller.quorum.voters", "1@localhost:9644"),
+            ("cluster.id", "AAECAwQFBgcICQoLDA0ODw"),
+            ("tls.certificate.file", "cert.pem"),
+            ("tls.key.file", "key.pem"),
+            ("tls.ca.file", "ca.pem"),
+        ]);
+        assert_eq!(member.updated(&config(&[])), member);
     }
 
     #[test]

@@ -1,6 +1,5 @@
-//! Settings of older Kafka releases that are not in the catalogue, and their replacements.
-
-use crate::catalogue;
+//! Settings of older Kafka releases and of clients that are not in the catalogue, and their
+//! replacements.
 
 /// A group of removed settings and the advice shown for them.
 struct Gone {
@@ -9,7 +8,18 @@ struct Gone {
     instead: &'static str,
 }
 
-const GONE: [Gone; 8] = [
+const GONE: [Gone; 9] = [
+    Gone {
+        names: &[
+            "sasl.mechanism",
+            "sasl.password",
+            "sasl.username",
+            "security.protocol",
+            "ssl.ca.location",
+            "ssl.enabled.mechanisms",
+        ],
+        instead: "Kafka's brokers ignore them too: a listener gets its protocol from listener.security.protocol.map",
+    },
     Gone {
         names: &["zookeeper."],
         instead: "there is no ZooKeeper: brokers of a cluster have controller.quorum.voters, cluster.id and certificates, which \
@@ -59,21 +69,12 @@ pub(super) fn instead_of(name: &str) -> Option<&'static str> {
         |known: &&str| *known == name || known.ends_with('.') && name.starts_with(*known);
     let gone = GONE.iter().find(|gone| gone.names.iter().any(is_meant));
     gone.map(|gone| gone.instead)
-        .or_else(|| of_one_listener(name))
-}
-
-/// Handles `listener.name.NAME.SETTING` and `listener.name.NAME.MECHANISM.SETTING`. Millrace has
-/// one listener for all Kafka clients.
-fn of_one_listener(name: &str) -> Option<&'static str> {
-    let rest = name.strip_prefix("listener.name.")?;
-    let mut dots = rest.match_indices('.');
-    let setting = dots.find_map(|(dot, _)| catalogue::broker(&rest[dot + 1..]))?;
-    setting.without_effect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalogue;
 
     #[test]
     fn what_kafka_no_longer_has_names_what_to_write() {
@@ -83,14 +84,7 @@ mod tests {
                 "controller.quorum.voters",
             ),
             ("port", "listeners = "),
-            (
-                "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config",
-                "kafka-configs.sh",
-            ),
-            (
-                "listener.name.external.ssl.keystore.location",
-                "tls.certificate.file",
-            ),
+            ("security.protocol", "listener.security.protocol.map"),
         ] {
             let instead = instead_of(name).unwrap_or_default();
             assert!(instead.contains(part), "{name}: {instead}");

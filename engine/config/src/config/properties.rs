@@ -20,6 +20,33 @@ pub(super) fn parse(text: &str) -> Vec<(String, String)> {
     entries
 }
 
+/// Returns `text` as Java would read it as the value of a property. A line break without a
+/// backslash is kept.
+pub(super) fn value(text: &str) -> String {
+    let mut value = String::new();
+    let mut is_continued = false;
+    for line in text.trim().lines() {
+        value.push_str(if is_continued {
+            line.trim_start()
+        } else {
+            line
+        });
+        is_continued = goes_on(line);
+        if is_continued {
+            value.pop();
+        } else {
+            value.push('\n');
+        }
+    }
+    unescaped(value.trim_end())
+}
+
+/// Removes a pair of quotes around `text`.
+pub(super) fn unquoted(text: &str) -> &str {
+    let inside = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).map_or(text, str::trim)
+}
+
 /// Returns whether a line ends with an unescaped backslash.
 fn goes_on(line: &str) -> bool {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();

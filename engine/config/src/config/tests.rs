@@ -96,7 +96,6 @@ fn flag_over_environment_over_file_over_default() {
         ("MILLRACE_NODE_ID", "3"),
         ("HOME", "/root"),
     ]));
-    let layers = layers.unwrap();
     let effective = layers.flag("num.partitions", "4").unwrap().build().unwrap();
     assert_eq!(effective.config.num_partitions.get(), 4);
     assert_eq!(effective.config.node_id, 3);
@@ -139,7 +138,7 @@ fn an_unknown_key_names_the_closest() {
         ),
         ("colour = 1", "`millrace config` lists all keys"),
     ] {
-        let error = toml(text).unwrap_err().to_string();
+        let error = toml(text).unwrap().build().unwrap_err().to_string();
         assert!(
             error.contains(closest) && error.contains("test.toml"),
             "{error}"
@@ -154,7 +153,7 @@ fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
         ("MILLRACE_BROKER", "localhost:9644"),
         ("MILLRACE_CONFIG", "x"),
     ]));
-    let remarks = layers.unwrap().build().unwrap().remarks;
+    let remarks = layers.build().unwrap().remarks;
     let [port] = &remarks[..] else {
         panic!("one remark, not {remarks:?}")
     };
@@ -163,7 +162,7 @@ fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
         "{port}"
     );
     let layers = Layers::default().environment(variables(&[("MILLRACE_DATADIR", "/data")]));
-    let remarks = layers.unwrap().build().unwrap().remarks;
+    let remarks = layers.build().unwrap().remarks;
     assert!(
         remarks[0].contains("did you mean MILLRACE_DATA_DIR?"),
         "{remarks:?}"
@@ -181,7 +180,7 @@ fn an_illegal_value_names_key_text_source_and_what_is_legal() {
         "log.segment.bytes = `many` (test.toml): expected a number of bytes, for example 1048576 or 64MiB"
     );
     let layers = Layers::default().environment(variables(&[("MILLRACE_LOG_SEGMENT_BYTES", "1")]));
-    let error = layers.unwrap().build().unwrap_err().to_string();
+    let error = layers.build().unwrap_err().to_string();
     assert!(
         error.contains("MILLRACE_LOG_SEGMENT_BYTES") && error.contains("14"),
         "{error}"
@@ -267,7 +266,9 @@ fn a_value_is_spelled_the_same_in_each_place() {
             toml(&quoted),
             toml(&bare),
             Layers::default().toml(&bare, Path::new("server.properties")),
-            Layers::default().environment([(variable, text.to_owned())]),
+            Ok(Layers::default()
+                .environment([(variable.replace("MILLRACE", "KAFKA"), text.to_owned())])),
+            Ok(Layers::default().environment([(variable, text.to_owned())])),
             Layers::default().flag(key, text),
         ];
         for layers in places {
@@ -313,7 +314,7 @@ fn a_file_of_kafkas_is_a_configuration() {
         );
         assert_eq!(config.data_dir, Path::new("/var/lib/kafka"));
         assert_eq!((config.node_id, config.num_partitions.get()), (1, 4));
-        assert_eq!(config.cluster(), None);
+        assert!(config.cluster().is_none());
         assert_eq!(config.topic_defaults().retention_ms, Some(48 * 3_600_000));
         let remarks = effective.remarks.join("\n");
         assert!(remarks.contains("num.network.threads"), "{remarks}");
@@ -334,7 +335,11 @@ fn of_several_names_in_one_place_kafkas_order_counts_and_of_places_the_last() {
 
 #[test]
 fn no_hint_proposes_another_meaning_and_errors_have_the_name_that_was_written() {
-    let error = toml("log.retention.days = 7").unwrap_err().to_string();
+    let error = toml("log.retention.days = 7")
+        .unwrap()
+        .build()
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("unknown key") && !error.contains("did you mean"),
         "{error}"
@@ -345,7 +350,12 @@ fn no_hint_proposes_another_meaning_and_errors_have_the_name_that_was_written() 
         .unwrap_err()
         .to_string();
     assert!(error.starts_with("log.retention.hours = `many`"), "{error}");
-    let properties = |text| Layers::default().toml(text, Path::new("server.properties"));
+    let properties = |text| {
+        Layers::default()
+            .toml(text, Path::new("server.properties"))
+            .unwrap()
+            .build()
+    };
     let error = properties("num.partition=3").unwrap_err().to_string();
     assert!(error.contains("did you mean `num.partitions`?"), "{error}");
     let error = properties("log.dirs=/a,/b").unwrap_err().to_string();

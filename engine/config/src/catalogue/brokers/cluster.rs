@@ -1,6 +1,6 @@
-//! Kafka settings for metadata, listeners and replication that have no effect in Millrace.
+//! Kafka settings for metadata and replication that have no effect in Millrace.
 
-use super::super::row::{Family, boolean, class, int, list, long, string};
+use super::super::row::{Family, boolean, int, list, long, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
@@ -20,7 +20,6 @@ pub(super) const FAMILIES: &[Family] = &[
         without_effect: Some("the metadata quorum chooses its own timeouts and sizes"),
         rows: &[
             boolean("controlled.shutdown.enable").is("true"),
-            list("controller.listener.names"),
             long("controller.performance.always.log.threshold.ms")
                 .is("2000")
                 .from(0)
@@ -50,6 +49,7 @@ pub(super) const FAMILIES: &[Family] = &[
                 .from(0),
             int("controller.quorum.retry.backoff.ms").is("20").from(0),
             int("controller.socket.timeout.ms").is("30000"),
+            list("early.start.listeners"),
             int("initial.broker.registration.timeout.ms").is("60000"),
             long("internal.metadata.delete.delay.millis")
                 .is("60000")
@@ -75,7 +75,6 @@ pub(super) const FAMILIES: &[Family] = &[
             int("metadata.max.idle.interval.ms").is("500").from(0),
             long("metadata.max.retention.bytes").is("104857600"),
             long("metadata.max.retention.ms").is("604800000"),
-            list("process.roles").of(&["broker", "controller"]),
             long("server.max.startup.time.ms")
                 .is("9223372036854775807")
                 .from(0)
@@ -84,19 +83,6 @@ pub(super) const FAMILIES: &[Family] = &[
                 .is("300000")
                 .from(1)
                 .internal(),
-        ],
-    },
-    Family {
-        help: "Listener names and security protocols.",
-        without_effect: Some(
-            "there is one listener for Kafka clients, and brokers communicate over QUIC",
-        ),
-        rows: &[
-            list("early.start.listeners"),
-            string("inter.broker.listener.name"),
-            string("listener.security.protocol.map")
-                .is("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
-                .per_broker(),
         ],
     },
     Family {
@@ -126,7 +112,6 @@ pub(super) const FAMILIES: &[Family] = &[
             int("alter.log.dirs.replication.quota.window.size.seconds")
                 .is("1")
                 .from(1),
-            class("client.quota.callback.class"),
             int("controller.quota.window.num").is("11").from(1),
             int("controller.quota.window.size.seconds").is("1").from(1),
             int("quota.window.num").is("11").from(1),

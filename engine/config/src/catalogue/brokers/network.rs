@@ -7,29 +7,28 @@ pub(super) const FAMILIES: &[Family] = &[
         help: "Java plugin classes for policies, authorization and configuration.",
         without_effect: Some("Java plugins are not supported"),
         rows: &[
-            class("alter.config.policy.class.name"),
-            string("authorizer.class.name").is(""),
+            class("alter.config.policy.class.name").only(&[]),
+            class("client.quota.callback.class").only(&[]),
             list("config.providers").is("").everywhere(),
-            class("create.topic.policy.class.name"),
+            class("create.topic.policy.class.name").only(&[]),
         ],
     },
     Family {
-        help: "Socket buffers, timeouts and connection limits.",
+        help: "Limits on the connections from one address.",
+        without_effect: Some(
+            "connections are limited by max.connections, for the broker and for each listener, and not by address",
+        ),
+        rows: &[
+            int("max.connections.per.ip").is("2147483647").only(&[]),
+            string("max.connections.per.ip.overrides").is("").only(&[]),
+        ],
+    },
+    Family {
+        help: "Socket buffers and timeouts.",
         without_effect: Some(
             "the broker sizes its buffers to the incoming data and leaves socket buffers to the operating system",
         ),
         rows: &[
-            int("max.connection.creation.rate")
-                .is("2147483647")
-                .from(0)
-                .everywhere(),
-            int("max.connections.per.ip")
-                .is("2147483647")
-                .from(0)
-                .everywhere(),
-            string("max.connections.per.ip.overrides")
-                .is("")
-                .everywhere(),
             int("request.timeout.ms").is("30000"),
             long("socket.connection.setup.timeout.max.ms").is("30000"),
             long("socket.connection.setup.timeout.ms").is("10000"),

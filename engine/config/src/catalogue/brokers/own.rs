@@ -1,7 +1,9 @@
 //! Kafka broker settings that Millrace implements. A row without a description uses that of the
 //! configuration key. Most defaults of topic settings are not listed: `topics` derives them.
 
-use super::super::row::{Family, Unit, boolean, int, list, long, short, string};
+use super::super::row::{Family, Unit, boolean, int, list, long, password, short, string};
+
+const STORE_TYPES: &[&str] = &["JKS", "PKCS12", "PEM"];
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
@@ -34,7 +36,7 @@ pub(super) const FAMILIES: &[Family] = &[
             int("group.max.session.timeout.ms").is("1800000"),
             int("group.max.size").is("2147483647").from(1),
             int("group.min.session.timeout.ms").is("6000"),
-            list("listeners").is("PLAINTEXT://:9092").per_broker().heeded_as("kafka", Unit::Same),
+            list("listeners").is("PLAINTEXT://:9092").heeded_as("kafka", Unit::Same).says("The listeners, as NAME://host:port. A single PLAINTEXT listener is the same as the kafka setting."),
             long("log.cleaner.dedupe.buffer.size").is("134217728").everywhere(),
             boolean("log.cleaner.enable").is("true"),
             list("log.dir").is("/tmp/kafka-logs").heeded_as("data.dir", Unit::Same),
@@ -77,6 +79,38 @@ pub(super) const FAMILIES: &[Family] = &[
             int("transactional.id.expiration.ms").is("604800000").from(1),
             long("follower.replication.throttled.rate").is("9223372036854775807").from(0).everywhere().says("Maximum bytes per second that this broker receives as a follower for the replicas listed in the topic setting follower.replication.throttled.replicas."),
             long("leader.replication.throttled.rate").is("9223372036854775807").from(0).everywhere().says("Maximum bytes per second that this broker sends as a leader for the replicas listed in the topic setting leader.replication.throttled.replicas."),
+        ],
+    },
+    Family {
+        help: "",
+        without_effect: None,
+        rows: &[
+            string("authorizer.class.name").is("").says("Kafka's StandardAuthorizer or AclAuthorizer, which makes ACLs apply to all clients. Other classes are refused."),
+            list("controller.listener.names").says("The listeners that are not for clients. In a cluster, the first one gives the address of QUIC."),
+            string("inter.broker.listener.name").says("The listener that is reported where no client's listener applies, such as in the console. Brokers communicate over QUIC."),
+            string("java.security.auth.login.config").says("JAAS file with the users of SASL/PLAIN, in the section KafkaServer or LISTENER.KafkaServer. KAFKA_OPTS can also name it."),
+            string("listener.security.protocol.map").is("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").says("The protocol of each listener: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL."),
+            int("max.connection.creation.rate").is("2147483647").from(0).says("Maximum number of new connections per second to a listener. With several listeners, set it for each one."),
+            list("process.roles").of_in_any_case(&["broker", "controller"]).says("The roles of a Kafka node. A node that is its only controller runs standalone, and a node that is not a broker is refused."),
+            list("sasl.enabled.mechanisms").says("The SASL mechanisms that clients may use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER."),
+            password("sasl.jaas.config").says("A PlainLoginModule with the users of SASL/PLAIN, each as an option user_NAME."),
+            boolean("sasl.oauthbearer.allow.unverified.audience").is("false").says("Whether sasl.oauthbearer.expected.audience may be left unset, which accepts tokens for any audience or none."),
+            boolean("sasl.oauthbearer.allow.unverified.issuer").is("false").says("Whether sasl.oauthbearer.expected.issuer may be left unset, which accepts any token that the configured keys have signed."),
+            string("security.inter.broker.protocol").is("PLAINTEXT").of_in_any_case(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]).says("The default of inter.broker.listener.name."),
+            list("ssl.cipher.suites").is("").says("The enabled cipher suites, by their Java names. By default, all supported suites are enabled."),
+            string("ssl.client.auth").is("none").of_in_any_case(&["required", "requested", "none"]).says("Whether TLS clients present a certificate: required, requested or none. A SASL_SSL listener needs this setting with its prefix."),
+            list("ssl.enabled.protocols").is("TLSv1.2,TLSv1.3").says("The enabled TLS versions."),
+            password("ssl.key.password").says("The password of the private key."),
+            password("ssl.keystore.certificate.chain").says("The certificate chain as PEM text, for ssl.keystore.key."),
+            password("ssl.keystore.key").says("The private key as PEM text, instead of ssl.keystore.location."),
+            string("ssl.keystore.key.file").says("PEM file of the private key, if ssl.keystore.location is a PEM file with only the certificate chain."),
+            string("ssl.keystore.location").says("JKS, PKCS12 or PEM file with the certificate and key that Kafka clients see. By default, they see the broker's own certificate."),
+            password("ssl.keystore.password").says("The password of the key store."),
+            string("ssl.keystore.type").is("JKS").of_in_any_case(STORE_TYPES).says("JKS, PKCS12 or PEM. The format is detected from the content, and other types are refused."),
+            password("ssl.truststore.certificates").says("The trusted certificates as PEM text, instead of ssl.truststore.location."),
+            string("ssl.truststore.location").says("JKS, PKCS12 or PEM file with the certificates that verify clients. The default is tls.client.ca.file."),
+            password("ssl.truststore.password").says("The password of the trust store."),
+            string("ssl.truststore.type").is("JKS").of_in_any_case(STORE_TYPES).says("JKS, PKCS12 or PEM. The format is detected from the content, and other types are refused."),
         ],
     },
 ];

@@ -1,101 +1,91 @@
-//! Kafka settings for encryption and authentication that have no effect in Millrace.
+//! Kafka settings for encryption and authentication that Millrace does not implement. Those that
+//! would add protection are refused, and the others have no effect.
 
 use super::super::row::{Family, boolean, class, double, int, list, long, password, short, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "TLS for client connections, and its certificates.",
-        without_effect: Some(
-            "all listeners use the certificate in tls.certificate.file and tls.key.file, and client certificates are verified against tls.client.ca.file",
-        ),
+        help: "Java classes and providers that authenticate clients.",
+        without_effect: Some("Java plugins are not supported"),
         rows: &[
-            string("security.providers"),
-            boolean("ssl.allow.dn.changes").is("false"),
-            boolean("ssl.allow.san.changes").is("false"),
-            list("ssl.cipher.suites").is("").per_broker(),
-            string("ssl.client.auth")
-                .is("none")
-                .of(&["required", "requested", "none"])
-                .per_broker(),
-            list("ssl.enabled.protocols")
-                .is("TLSv1.2,TLSv1.3")
-                .per_broker(),
-            string("ssl.endpoint.identification.algorithm")
-                .is("https")
-                .per_broker(),
-            class("ssl.engine.factory.class").per_broker(),
-            password("ssl.key.password").per_broker(),
-            string("ssl.keymanager.algorithm")
-                .is("SunX509")
-                .per_broker(),
-            password("ssl.keystore.certificate.chain").per_broker(),
-            password("ssl.keystore.key").per_broker(),
-            string("ssl.keystore.location").per_broker(),
-            password("ssl.keystore.password").per_broker(),
-            string("ssl.keystore.type").is("JKS").per_broker(),
-            string("ssl.protocol").is("TLSv1.3").per_broker(),
-            string("ssl.provider").per_broker(),
-            string("ssl.secure.random.implementation").per_broker(),
-            string("ssl.trustmanager.algorithm").is("PKIX").per_broker(),
-            password("ssl.truststore.certificates").per_broker(),
-            string("ssl.truststore.location").per_broker(),
-            password("ssl.truststore.password").per_broker(),
-            string("ssl.truststore.type").is("JKS").per_broker(),
+            class("principal.builder.class")
+                .is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
+                .only(&["org.apache.kafka.common.security.auth.DefaultPrincipalBuilder"]),
+            class("sasl.oauthbearer.jwt.validator.class")
+                .is("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
+                .only(&["org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator"]),
+            class("sasl.server.callback.handler.class").only(&[
+                "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+                "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+                "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+                "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+            ]),
+            string("security.providers").only(&[]),
+            class("ssl.engine.factory.class")
+                .only(&["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"]),
+            string("ssl.keymanager.algorithm").is("SunX509").only(&["NewSunX509", "PKIX"]),
+            string("ssl.provider").only(&["SunJSSE"]),
+            string("ssl.trustmanager.algorithm").is("PKIX").only(&["SunPKIX", "SunX509", "X509"]),
         ],
     },
     Family {
-        help: "Authentication of clients and brokers.",
+        help: "The delay after a failed login.",
+        without_effect: Some("a failed login is always answered after 100 ms"),
+        rows: &[int("connection.failed.authentication.delay.ms").is("100").within(0, 100).only(&[])],
+    },
+    Family {
+        help: "The size of a request before the login.",
+        without_effect: Some("such a request is always limited to 65536 bytes"),
+        rows: &[int("sasl.server.max.receive.size").is("524288").from(65_536).only(&[])],
+    },
+    Family {
+        help: "Details of Java's TLS implementation.",
         without_effect: Some(
-            "users authenticate with SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN, using passwords set with kafka-configs.sh, or with OAUTHBEARER",
+            "ssl.enabled.protocols selects the TLS versions, brokers verify each other by their identity in the cluster, and random numbers come from the kernel",
         ),
         rows: &[
-            int("connection.failed.authentication.delay.ms")
-                .is("100")
-                .from(0),
-            class("principal.builder.class")
-                .is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
-                .per_broker(),
+            boolean("ssl.allow.dn.changes").is("false"),
+            boolean("ssl.allow.san.changes").is("false"),
+            string("ssl.endpoint.identification.algorithm").is("https"),
+            string("ssl.protocol").is("TLSv1.3"),
+            string("ssl.secure.random.implementation"),
+        ],
+    },
+    Family {
+        help: "Kerberos, and the logins of the broker itself.",
+        without_effect: Some(
+            "brokers communicate over QUIC without SASL, Kerberos is not offered, and token scopes grant nothing",
+        ),
+        rows: &[
             class("sasl.client.callback.handler.class"),
-            list("sasl.enabled.mechanisms").is("GSSAPI").per_broker(),
-            password("sasl.jaas.config").per_broker(),
             string("sasl.kerberos.kinit.cmd")
-                .is("/usr/bin/kinit")
-                .per_broker(),
+                .is("/usr/bin/kinit"),
             long("sasl.kerberos.min.time.before.relogin")
-                .is("60000")
-                .per_broker(),
+                .is("60000"),
             list("sasl.kerberos.principal.to.local.rules")
-                .is("DEFAULT")
-                .per_broker(),
-            string("sasl.kerberos.service.name").per_broker(),
+                .is("DEFAULT"),
+            string("sasl.kerberos.service.name"),
             double("sasl.kerberos.ticket.renew.jitter")
-                .is("0.05")
-                .per_broker(),
+                .is("0.05"),
             double("sasl.kerberos.ticket.renew.window.factor")
-                .is("0.8")
-                .per_broker(),
+                .is("0.8"),
             class("sasl.login.callback.handler.class"),
             class("sasl.login.class"),
             int("sasl.login.connect.timeout.ms"),
             int("sasl.login.read.timeout.ms"),
             short("sasl.login.refresh.buffer.seconds")
-                .is("300")
-                .per_broker(),
+                .is("300"),
             short("sasl.login.refresh.min.period.seconds")
-                .is("60")
-                .per_broker(),
+                .is("60"),
             double("sasl.login.refresh.window.factor")
-                .is("0.8")
-                .per_broker(),
+                .is("0.8"),
             double("sasl.login.refresh.window.jitter")
-                .is("0.05")
-                .per_broker(),
+                .is("0.05"),
             long("sasl.login.retry.backoff.max.ms").is("10000"),
             long("sasl.login.retry.backoff.ms").is("100"),
             string("sasl.mechanism.controller.protocol").is("GSSAPI"),
             string("sasl.mechanism.inter.broker.protocol")
-                .is("GSSAPI")
-                .per_broker(),
+                .is("GSSAPI"),
             string("sasl.oauthbearer.assertion.algorithm")
                 .is("RS256")
                 .of_in_any_case(&["ES256", "RS256"]),
@@ -117,16 +107,9 @@ pub(super) const FAMILIES: &[Family] = &[
             password("sasl.oauthbearer.client.credentials.client.secret"),
             class("sasl.oauthbearer.jwt.retriever.class")
                 .is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
-            class("sasl.oauthbearer.jwt.validator.class")
-                .is("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"),
             string("sasl.oauthbearer.scope"),
             string("sasl.oauthbearer.scope.claim.name").is("scope"),
             string("sasl.oauthbearer.token.endpoint.url"),
-            class("sasl.server.callback.handler.class"),
-            int("sasl.server.max.receive.size").is("524288"),
-            string("security.inter.broker.protocol")
-                .is("PLAINTEXT")
-                .of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]),
         ],
     },
     Family {

@@ -1,0 +1,257 @@
+//! Builds the listeners of a configuration, and rejects protection that no listener would give.
+
+use std::net::SocketAddr;
+
+use millrace_net::tls::{ClientAuth, Password};
+
+use super::super::addresses::{Advertised, Listener, advertised_address};
+use super::super::keys::Config;
+use super::super::security::Security;
+use super::super::stated::{Layer, Report, SourcedValue};
+use super::super::value::{Setting as _, is_none};
+use super::super::{file, jaas};
+use super::sasl::{self, JaasFile};
+use super::scope::{self, Override, Scope};
+use super::table::{Client, Table};
+use super::{KafkaListener, ListenerProtocol, tls, tokens};
+
+const CREATION_RATE: &str = "max.connection.creation.rate";
+
+/// Sets the listeners and HTTPS in `config`. Returns the `listener.name.*` settings that take
+/// effect, without their secrets.
+pub(in super::super) fn resolve(
+    config: &mut Config,
+    layer: &Layer,
+    table: &Table,
+    report: &mut Report,
+) -> Vec<SourcedValue> {
+    let overrides = scope::overrides(layer, table, report);
+    let jaas_file = JaasFile::read(layer, table, report);
+    let of_broker = Scope {
+        layer,
+        overrides: &overrides,
+        listener: "",
+    };
+    let scopes = table.clients.iter().map(|client| Scope {
+        listener: &client.name,
+        ..of_broker
+    });
+    let listeners: Vec<KafkaListener> = (table.clients.iter().zip(scopes.clone()))
+        .map(|(client, scope)| listener(client, scope, &jaas_file, config, report))
+        .collect();
+    let scoped: Vec<_> = scopes.zip(&listeners).collect();
+    tokens::resolve(config, &scoped, report);
+    tls::principal_mapping(of_broker, report);
+    https(config, of_broker, report);
+    if table.is_named() {
+        if table.is_complete {
+            check_unused(layer, table, &jaas_file, report);
+        }
+        set_named(config, listeners, layer, report);
+    } else {
+        set_adaptive(config, listeners);
+    }
+    check_ports(config, report);
+    check_security(config, layer, report);
+    overrides.iter().map(Override::shown).collect()
+}
+
+fn listener(
+    client: &Client,
+    scope: Scope<'_>,
+    jaas_file: &JaasFile,
+    config: &Config,
+    report: &mut Report,
+) -> KafkaListener {
+    let mut listener = KafkaListener::new(&client.name, client.protocol, Vec::new());
+    // The adaptive port's address is parsed as the key `kafka`.
+    if let (Some(stated), false) = (
+        &client.address,
+        client.protocol == ListenerProtocol::Adaptive,
+    ) {
+        match SocketAddr::parse(&stated.text) {
+            Ok(address) => listener.bind.push(address),
+            Err(expected) => report.reject(stated.invalid(&expected.replace("{port}", "9092"))),
+        }
+    }
+    if let Some(stated) = &client.advertised {
+        listener.advertised = advertised_address(&stated.text);
+        if listener.advertised.is_none() {
+            let legal = "a host and a port that clients can reach, for example broker-1.example.com:9092, or none";
+            report.reject(stated.invalid(legal));
+        }
+    }
+    if client.protocol.allows_tls() {
+        listener.tls = tls::options(scope, client.protocol, config, report);
+        listener.principal_mapping = tls::principal_mapping(scope, report);
+    }
+    if client.protocol.allows_sasl() {
+        listener.mechanisms = sasl::mechanisms(scope, report);
+        listener.plain_users = sasl::users(scope, jaas_file, report);
+        listener.max_reauth_ms = sasl::max_reauth_ms(scope, report);
+    }
+    listener.max_connections = limit(scope.own("max.connections"));
+    let rates = [scope.own(CREATION_RATE), scope.layer.kafka(CREATION_RATE)];
+    listener.max_connection_creation_rate = rates.into_iter().filter_map(limit).min();
+    listener
+}
+
+/// Returns a limit, unless it is Kafka's value for no limit.
+fn limit(stated: Option<&SourcedValue>) -> Option<u32> {
+    let limit: u32 = stated?.text.parse().ok()?;
+    (limit < i32::MAX.unsigned_abs()).then_some(limit)
+}
+
+fn set_adaptive(config: &mut Config, mut listeners: Vec<KafkaListener>) {
+    let mut listener = listeners.swap_remove(0);
+    if let Some(advertised) = listener.advertised.take() {
+        config.advertised_listeners = Advertised(Some(advertised));
+    }
+    listener.name = config.adaptive_listener.name.clone();
+    config.adaptive_listener = listener;
+    // Admin tools are shown the keys `kafka` and `advertised.listeners` instead.
+    config.settings_of_kafka.remove("listeners");
+    config.settings_of_kafka.remove("advertised.listeners");
+}
+
+fn set_named(
+    config: &mut Config,
+    listeners: Vec<KafkaListener>,
+    layer: &Layer,
+    report: &mut Report,
+) {
+    let kafka = layer.winner("kafka");
+    if is_none(&kafka.text) {
+        let why =
+            "it turns off the Kafka protocol, but listeners names listeners; remove one of the two";
+        report.reject(kafka.refused(why));
+    } else if !layer.is_default("kafka") {
+        report.explain("the addresses in listeners apply", "kafka");
+    }
+    if let Some(rate) = layer.kafka(CREATION_RATE)
+        && limit(Some(rate)).is_some()
+        && listeners.len() > 1
+    {
+        report.reject(rate.refused(format!(
+            "the rate is limited for each listener, not for their sum; set listener.name.LISTENER.{CREATION_RATE} instead"
+        )));
+    }
+    if let Some(first) = listeners.first() {
+        config.kafka = Listener(first.bind.first().copied());
+        config.advertised_listeners = Advertised(first.advertised.clone());
+    }
+    config.named_listeners = listeners;
+}
+
+/// Reports settings without a prefix that no named listener can apply.
+fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut Report) {
+    let protocols = || table.clients.iter().map(|client| client.protocol);
+    let of_controller = table.controller.protocol;
+    let mut asked: Vec<(&SourcedValue, &'static str)> = Vec::new();
+    if !protocols().any(ListenerProtocol::requires_tls) {
+        const WHY: &str = "no listener for clients has the protocol SSL or SASL_SSL";
+        let required = layer.kafka("ssl.client.auth");
+        let required = required.filter(|it| it.text.eq_ignore_ascii_case("required"));
+        if !of_controller.is_some_and(ListenerProtocol::requires_tls) {
+            asked.extend(required.map(|stated| (stated, WHY)));
+        }
+        let is_of_stores = |name: &str| name.starts_with("ssl.") && name.contains("store.");
+        for name in layer.others.keys().filter(|it| is_of_stores(it)) {
+            report.explain(WHY, name);
+        }
+    }
+    if !protocols().any(ListenerProtocol::requires_sasl) {
+        const WHY: &str = "no listener for clients has the protocol SASL_PLAINTEXT or SASL_SSL";
+        let inline = layer.kafka(jaas::INLINE);
+        let inline = inline.filter(|it| !sasl::inline_users(it, report).is_empty());
+        let file = layer.kafka(jaas::FILE).filter(|_| jaas_file.has_users());
+        if !of_controller.is_some_and(ListenerProtocol::requires_sasl) {
+            asked.extend(inline.into_iter().chain(file).map(|stated| (stated, WHY)));
+        }
+        for name in ["sasl.enabled.mechanisms", jaas::INLINE, jaas::FILE] {
+            if layer.kafka(name).is_some() {
+                report.explain(WHY, name);
+            }
+        }
+    }
+    for (stated, why) in asked {
+        report.reject(stated.refused(format!(
+            "{why}, so clients would be served without it; change listener.security.protocol.map, or remove the setting"
+        )));
+    }
+}
+
+fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
+    let has_certificate = config.http_tls_certificate.0.is_some();
+    if has_certificate != config.http_tls_key.0.is_some() {
+        report.conflict(
+            "https.certificate.file and https.key.file must be set together or not at all",
+        );
+    }
+    config.http_tls |= has_certificate;
+    config.http_tls_algorithms = tls::algorithms(of_broker, report);
+    if config.http_tls_client_auth != ClientAuth::None {
+        let stated = of_broker.layer.winner("https.client.auth");
+        if !config.http_tls {
+            report.reject(stated.refused("the HTTP port has no TLS; set https.enable = true"));
+        }
+        if config.tls_client_ca.0.is_none() {
+            report.reject(
+                stated.refused("no CA verifies client certificates; set tls.client.ca.file"),
+            );
+        }
+    }
+    if let Some(path) = &config.tls_key_password_file.0 {
+        match file::read_secret(path) {
+            Ok(text) => config.tls_key_password = Some(Password::new(text.trim())),
+            Err(why) => report.reject(of_broker.layer.winner("tls.key.password.file").refused(why)),
+        }
+    }
+}
+
+/// Rejects named listeners that share a port with each other or with HTTP.
+fn check_ports(config: &Config, report: &mut Report) {
+    let mut bound: Vec<(String, SocketAddr)> = Vec::new();
+    bound.extend(config.http.0.map(|address| ("http".to_owned(), address)));
+    for listener in &config.named_listeners {
+        for address in listener.bind.iter().filter(|address| address.port() != 0) {
+            let mut others = bound.iter();
+            let other = others.find(|(_, other)| {
+                other.port() == address.port() && other.is_ipv4() == address.is_ipv4()
+            });
+            if let Some((other, _)) = other {
+                report.conflict(format!(
+                    "listeners: {} and {other} both use port {}; each needs its own",
+                    listener.name,
+                    address.port()
+                ));
+            }
+            bound.push((listener.name.to_string(), *address));
+        }
+    }
+}
+
+/// Rejects a value of `security` that contradicts a listener or the authorizer.
+fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
+    let stated = layer.winner("security");
+    if config.security == Security::Open && config.has_authorizer {
+        let why =
+            "open turns ACLs off, but authorizer.class.name asks for them; remove one of the two";
+        report.reject(stated.refused(why));
+    }
+    for listener in config.kafka_listeners() {
+        let (name, is_named) = (
+            &listener.name,
+            listener.protocol != ListenerProtocol::Adaptive,
+        );
+        match (config.security, listener.admits_anonymous()) {
+            (Security::Required, true) if is_named => report.reject(stated.refused(format!(
+                "required contradicts the listener {name}, which serves anonymous clients; give it SASL or ssl.client.auth=required, or use auto"
+            ))),
+            (Security::Open, false) => report.reject(stated.refused(format!(
+                "open contradicts the listener {name}, which requires SASL or a certificate (ssl.client.auth); use auto"
+            ))),
+            _ => {}
+        }
+    }
+}

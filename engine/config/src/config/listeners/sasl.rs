@@ -1,0 +1,170 @@
+//! Reads the SASL settings of a listener: its mechanisms, its users and its session lifetime.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use millrace_net::tls::Password;
+use millrace_security::sasl::Mechanism;
+
+use super::super::file;
+use super::super::jaas::{self, Section};
+use super::super::stated::{Layer, Report, SourcedValue};
+use super::scope::Scope;
+use super::table::Table;
+
+/// The section of a JAAS file that brokers read.
+const SERVER_SECTION: &str = "KafkaServer";
+
+/// Sections with users that a file shared with ZooKeeper has.
+const ZOOKEEPER_SECTIONS: [&str; 2] = ["Server", "QuorumServer"];
+
+/// The shortest session lifetime. Clients would otherwise re-authenticate constantly.
+const LEAST_REAUTH_MS: u64 = 60_000;
+
+type Users = BTreeMap<String, Password>;
+
+/// The users in the JAAS file, by the listener that their section names.
+#[derive(Default)]
+pub(super) struct JaasFile {
+    of_listeners: BTreeMap<String, Users>,
+    of_all: Option<Users>,
+}
+
+impl JaasFile {
+    /// Reads the file, if one is configured.
+    pub(super) fn read(layer: &Layer, table: &Table, report: &mut Report) -> Self {
+        let mut file = Self::default();
+        let Some(stated) = layer.kafka(jaas::FILE) else {
+            return file;
+        };
+        let in_file = |why: String| format!("{}: {why}", stated.text);
+        let sections = file::read_secret(Path::new(&stated.text))
+            .and_then(|text| jaas::parse_file(&text).map_err(in_file));
+        let errors = match sections {
+            Ok(sections) => {
+                let results = sections.iter().map(|section| file.add(section, table));
+                results.filter_map(Result::err).map(in_file).collect()
+            }
+            Err(why) => vec![why],
+        };
+        for why in errors {
+            report.reject(stated.refused(why));
+        }
+        file
+    }
+
+    pub(super) fn has_users(&self) -> bool {
+        let mut sections = self.of_listeners.values().chain(&self.of_all);
+        sections.any(|users| !users.is_empty())
+    }
+
+    fn add(&mut self, section: &Section, table: &Table) -> Result<(), String> {
+        let name = section.name.as_str();
+        let listener = name
+            .strip_suffix(".KafkaServer")
+            .map(str::to_ascii_uppercase);
+        let client = table
+            .clients
+            .iter()
+            .find(|it| Some(&it.name) == listener.as_ref());
+        let before = match client {
+            Some(client) if client.protocol.allows_sasl() => {
+                let users = jaas::users(&section.modules)?;
+                self.of_listeners.insert(client.name.clone(), users)
+            }
+            _ if name == SERVER_SECTION => self.of_all.replace(jaas::users(&section.modules)?),
+            _ if listener.is_some_and(|it| table.controller.names.contains(&it))
+                || ZOOKEEPER_SECTIONS.contains(&name)
+                || !table.is_complete
+                || !section.modules.iter().any(jaas::Module::has_users) =>
+            {
+                None
+            }
+            _ => {
+                return Err(format!(
+                    "the section {name} has users, but no listener reads it; name it {SERVER_SECTION}, or <listener>.{SERVER_SECTION} for a SASL listener"
+                ));
+            }
+        };
+        match before {
+            Some(_) => Err(format!("there are two sections named {name}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns a listener's users: those of its own `sasl.jaas.config`, or else of its section in the
+/// JAAS file, or else of the section `KafkaServer`, or else of the broker's `sasl.jaas.config`.
+pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> Users {
+    let mut own = None;
+    for setting in scope.all(jaas::INLINE) {
+        // The modules of the other mechanisms are parsed to refuse plugins.
+        let users = inline_users(&setting.stated, report);
+        if setting.mechanism == Some("plain") || (own.is_none() && !users.is_empty()) {
+            own = Some(users);
+        }
+    }
+    let of_file = file
+        .of_listeners
+        .get(scope.listener)
+        .or(file.of_all.as_ref());
+    let of_broker = scope
+        .layer
+        .kafka(jaas::INLINE)
+        .map(|it| inline_users(it, report));
+    let of_file = of_file.filter(|users| !users.is_empty()).cloned();
+    own.or(of_file).or(of_broker).unwrap_or_default()
+}
+
+/// Returns the users in a value of `sasl.jaas.config`.
+pub(super) fn inline_users(stated: &SourcedValue, report: &mut Report) -> Users {
+    let users = jaas::parse_modules(&stated.text).and_then(|modules| jaas::users(&modules));
+    users.unwrap_or_else(|why| {
+        report.reject(stated.refused(why));
+        Users::new()
+    })
+}
+
+/// Returns the enabled mechanisms, or `None` if they are not stated.
+pub(super) fn mechanisms(scope: Scope<'_>, report: &mut Report) -> Option<Vec<Mechanism>> {
+    let stated = scope.get("sasl.enabled.mechanisms")?;
+    let mut mechanisms = Vec::new();
+    for name in stated.elements().map(str::to_ascii_uppercase) {
+        match Mechanism::from_name(&name) {
+            Some(mechanism) if mechanisms.contains(&mechanism) => {}
+            Some(mechanism) => mechanisms.push(mechanism),
+            None if name == "GSSAPI" => {
+                report.remark(format!(
+                    "{}: GSSAPI is not supported and stays off",
+                    stated.name
+                ));
+            }
+            None => {
+                mechanisms.clear();
+                break;
+            }
+        }
+    }
+    if mechanisms.is_empty() {
+        let legal = "some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; Kerberos (GSSAPI) is not supported";
+        report.reject(stated.invalid(legal));
+    }
+    Some(mechanisms)
+}
+
+/// Returns the session lifetime. If mechanisms have different ones, the shortest applies to all.
+pub(super) fn max_reauth_ms(scope: Scope<'_>, report: &mut Report) -> Option<u64> {
+    const SETTING: &str = "connections.max.reauth.ms";
+    let mut stated: Vec<_> = scope.all(SETTING).map(|it| &it.stated).collect();
+    if scope.all(SETTING).all(|it| it.mechanism.is_some()) {
+        stated.extend(scope.layer.kafka(SETTING));
+    }
+    let lifetimes = stated.iter().filter_map(|it| it.text.parse::<u64>().ok());
+    let shortest = lifetimes.filter(|ms| *ms > 0).min()?;
+    if shortest < LEAST_REAUTH_MS {
+        report.remark(format!(
+            "{SETTING} is raised to its minimum, {LEAST_REAUTH_MS}"
+        ));
+    }
+    Some(shortest.max(LEAST_REAUTH_MS))
+}

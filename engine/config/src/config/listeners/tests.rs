@@ -1,0 +1,563 @@
+//! Tests listeners, Kafka's variables and security settings through whole configurations.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+use std::path::Path;
+
+use millrace_net::tls::TlsVersion;
+
+use super::super::{ConfigError, Effective, Layers, Security};
+use super::*;
+
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+
+const THREE_VOTERS: &str = "node.id=1
+process.roles=broker,controller
+cluster.id=AAECAwQFBgcICQoLDA0ODw
+listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+controller.listener.names=CONTROLLER
+controller.quorum.voters=1@k1:9093,2@k2:9093,3@k3:9093
+";
+
+/// Returns the layers of a properties file and of variables, each given as `NAME=value` lines.
+fn layers(file: &str, variables: &str) -> Layers {
+    let pairs = variables
+        .lines()
+        .filter_map(|line| line.trim().split_once('='));
+    let layers = Layers::default().toml(file, Path::new("server.properties"));
+    layers
+        .unwrap()
+        .environment(pairs.map(|(name, text)| (name.to_owned(), text.to_owned())))
+}
+
+#[track_caller]
+fn built(file: &str, variables: &str) -> Effective {
+    layers(file, variables).build().unwrap()
+}
+
+#[track_caller]
+fn refusal(file: &str, variables: &str) -> String {
+    match layers(file, variables).build() {
+        Ok(_) => panic!("accepted: {file}\n{variables}"),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// Describes each listener as `NAME PROTOCOL address advertised users`.
+fn described(config: &Config) -> Vec<String> {
+    let describe = |listener: KafkaListener| {
+        let advertised = listener
+            .advertised
+            .map(|(host, port)| format!("{host}:{port}"));
+        let users = listener.plain_users.iter();
+        let users: Vec<_> = users
+            .map(|(name, it)| format!(" {name}={}", it.expose()))
+            .collect();
+        let (name, protocol, address) = (listener.name, listener.protocol, listener.bind[0]);
+        let advertised = advertised.as_deref().unwrap_or("-");
+        format!(
+            "{name} {protocol:?} {address} {advertised}{}",
+            users.concat()
+        )
+    };
+    config.kafka_listeners().into_iter().map(describe).collect()
+}
+
+#[test]
+fn advertised_listeners_are_matched_by_name_and_the_inter_broker_one_is_first() {
+    let file = "listeners=outside://:9092,INSIDE://localhost:19092
+        advertised.listeners=INSIDE://kafka:19092,OUTSIDE://localhost:9092
+        listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:plaintext
+        inter.broker.listener.name=INSIDE";
+    let expected = [
+        "INSIDE Plaintext 127.0.0.1:19092 kafka:19092",
+        "OUTSIDE Plaintext 0.0.0.0:9092 localhost:9092",
+    ];
+    assert_eq!(described(&built(file, "").config), expected);
+}
+
+#[test]
+fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
+    let variables = "KAFKA_ADVERTISED_LISTENERS=\"PLAINTEXT://kafka:29092\"
+        KAFKA_LOG_RETENTION_HOURS=3
+        KAFKA_MESSAGE_MAX_BYTES=50000000
+        KAFKA_NUM_PARTITIONS=2
+        KAFKA_CFG_NUM_PARTITIONS=3
+        KAFKA_SUPER_USERS=
+        KAFKA_PORT=tcp://10.0.0.1:9092
+        KAFKA_SSL_SERVICE_HOST=10.0.0.1
+        KAFKA_HEAP_OPTS=-Xmx1G
+        KAFKA_JMX_PORT=9101";
+    let Effective {
+        config, remarks, ..
+    } = built("num.partitions=9", variables);
+    assert_eq!(
+        described(&config),
+        ["KAFKA Adaptive 0.0.0.0:29092 kafka:29092"]
+    );
+    assert_eq!(config.topic_defaults().retention_ms, Some(3 * 3_600_000));
+    assert_eq!(config.message_max_bytes.0, 50_000_000);
+    assert_eq!(config.num_partitions.get(), 3);
+    assert_eq!(
+        remarks,
+        ["these are not broker settings and are ignored: KAFKA_JMX_PORT"]
+    );
+    let own = format!("{variables}\nMILLRACE_NUM_PARTITIONS=4");
+    let config = built("kafka=127.0.0.1:1\nlog.retention.ms=5", &own).config;
+    assert_eq!(
+        described(&config),
+        ["KAFKA Adaptive 127.0.0.1:1 kafka:29092"]
+    );
+    assert_eq!(config.num_partitions.get(), 4);
+    assert_eq!(config.topic_defaults().retention_ms, Some(5));
+}
+
+#[test]
+fn a_listener_gets_its_users_however_its_name_is_spelled() {
+    let file = "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=PLAIN\n";
+    let module = format!("{PLAIN} user_app=\"secret\";");
+    let property = format!("{file}listener.name.sasl_plaintext.plain.sasl.jaas.config={module}");
+    for (file, variables) in [
+        (property.clone(), String::new()),
+        (
+            format!("# Mac OS\r{}", property.replace('\n', "\r")),
+            String::new(),
+        ),
+        (
+            file.to_owned(),
+            format!("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG={module}"),
+        ),
+        (
+            file.to_owned(),
+            format!("KAFKA_CFG_LISTENER_NAME_SASL_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG='{module}'"),
+        ),
+        (
+            file.to_owned(),
+            "KAFKA_CLIENT_USERS=app\nKAFKA_CLIENT_PASSWORDS=secret".to_owned(),
+        ),
+    ] {
+        let config = built(&file, &variables).config;
+        assert_eq!(
+            described(&config),
+            ["SASL_PLAINTEXT SaslPlaintext 0.0.0.0:9092 - app=secret"]
+        );
+        assert_eq!(
+            config.named_listeners[0].mechanisms,
+            Some(vec![Mechanism::Plain])
+        );
+    }
+}
+
+#[test]
+fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("jaas.conf");
+    let file = "listeners=A://:1,B://:2,C://:3\nlistener.security.protocol.map=A:SASL_SSL,B:SASL_SSL,C:PLAINTEXT";
+    let options = format!(
+        "KAFKA_OPTS=-Xss1m -Djava.security.auth.login.config={}",
+        path.display()
+    );
+    let sections = format!(
+        "\u{feff}KafkaServer {{ {PLAIN} user_all=x; }};\r\nb.KafkaServer {{ {PLAIN} user_b=y; }};"
+    );
+    std::fs::write(&path, &sections).unwrap();
+    let expected = [
+        "A SaslSsl 0.0.0.0:1 - all=x",
+        "B SaslSsl 0.0.0.0:2 - b=y",
+        "C Plaintext 0.0.0.0:3 -",
+    ];
+    assert_eq!(described(&built(file, &options).config), expected);
+    std::fs::write(&path, sections.replace("b.Kafka", "d.Kafka")).unwrap();
+    assert!(refusal(file, &options).contains("no listener reads it"));
+    std::fs::remove_file(&path).unwrap();
+    assert!(refusal(file, &options).contains("cannot read"));
+}
+
+#[test]
+fn an_empty_host_and_an_authorizer_keep_the_adaptive_port() {
+    let file = "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://:9092
+        authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
+    let config = built(file, "").config;
+    assert_eq!(described(&config), ["KAFKA Adaptive 0.0.0.0:9092 :9092"]);
+    assert_eq!(
+        (config.has_authorizer, config.security),
+        (true, Security::Auto)
+    );
+}
+
+#[test]
+fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
+    let Effective {
+        config, remarks, ..
+    } = built(THREE_VOTERS, "");
+    let cluster = config.cluster().unwrap();
+    assert!(config.derives_peer_keys && cluster.files.is_none());
+    assert_eq!(cluster.id.0, std::array::from_fn(|at| at as u8));
+    assert_eq!(config.quic.to_string(), "0.0.0.0:9093");
+    assert_eq!(config.quic_endpoint(config.quic), ("k1".to_owned(), 9093));
+    assert!(remarks.concat().contains("trusts everybody"), "{remarks:?}");
+    let stored = cluster.id.to_string();
+    assert_eq!(
+        config.cluster_id_for_kafka_clients(&stored),
+        "AAECAwQFBgcICQoLDA0ODw"
+    );
+    assert_eq!(config.cluster_id_for_kafka_clients("other"), "other");
+
+    let observer = "KAFKA_NODE_ID=4\nKAFKA_PROCESS_ROLES=broker\nKAFKA_LISTENERS=PLAINTEXT://:9092
+        KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k4:9092";
+    let config = built(THREE_VOTERS, observer).config;
+    assert_eq!(config.quic_endpoint(config.quic), ("k4".to_owned(), 9644));
+    let secured = refusal(
+        THREE_VOTERS,
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SSL",
+    );
+    assert!(
+        secured.contains("millctl certs") && !secured.contains("errors"),
+        "{secured}"
+    );
+}
+
+#[test]
+fn unprefixed_variables_apply_only_beside_kafkas() {
+    let unprefixed = "CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk\nNODE_ID=7\nNODE_ROLE=combined
+        CREATE_TOPICS=orders:3:1:compact\nKAFKA_PORT=tcp://10.0.0.1:9092\nKAFKA_BOOTSTRAP_SERVERS=a:1";
+    assert_eq!(built("", unprefixed).config, built("", "").config);
+    let variables = format!("{unprefixed}\nKAFKA_CONTROLLER_QUORUM_VOTERS=7@unknown.invalid:9093");
+    let config = built("", &variables).config;
+    assert!(config.cluster().is_none());
+    assert_eq!((config.node_id, config.quic.port()), (7, 9644));
+    assert_eq!(
+        config.kafka_cluster_id.as_deref(),
+        Some("MkU3OEVBNTcwNTJENDM2Qk")
+    );
+    assert_eq!(config.create_topics.0[0].name, "orders");
+}
+
+#[test]
+fn a_standalone_broker_adopts_the_cluster_id_only_for_a_new_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let id_with = |id: &str| {
+        let file = format!("log.dirs={}\ncluster.id={id}", dir.path().display());
+        let config = built(&file, "").config;
+        let directory = config.open_data_dir().unwrap();
+        config
+            .cluster_id_for_kafka_clients(directory.cluster_id())
+            .to_owned()
+    };
+    assert_eq!(id_with("AAECAwQFBgcICQoLDA0ODw"), "AAECAwQFBgcICQoLDA0ODw");
+    assert_eq!(
+        id_with("MkU3OEVBNTcwNTJENDM2Qk"),
+        "000102030405060708090a0b0c0d0e0f"
+    );
+}
+
+#[test]
+fn tls_settings_of_a_listener_override_the_brokers() {
+    let file = "listeners=SSL://:1,SASL_SSL://:2
+        ssl.keystore.location=/k.jks\nssl.keystore.password=\"quoted\"\nssl.truststore.location=\"/t.jks\"
+        ssl.client.auth=REQUIRED\nssl.enabled.protocols=TLSv1.1,TLSv1.3
+        listener.name.sasl_ssl.ssl.keystore.key=KEY\\nTEXT\nlistener.name.sasl_ssl.ssl.keystore.certificate.chain=CHAIN
+        listener.name.sasl_ssl.max.connections=5\nlistener.name.sasl_ssl.plain.connections.max.reauth.ms=90000";
+    let listeners = built(file, "").config.kafka_listeners();
+    let expected = TlsOptions {
+        key: Some(KeySource::Store {
+            path: "/k.jks".into(),
+            password: Some(Password::new("\"quoted\"")),
+            key_password: None,
+        }),
+        trust: Some(TrustSource::Store {
+            path: "/t.jks".into(),
+            password: None,
+        }),
+        client_auth: ClientAuth::Required,
+        versions: vec![TlsVersion::V1_3],
+        cipher_suites: Vec::new(),
+    };
+    assert_eq!(listeners[0].tls, expected);
+    let inline = KeySource::InlinePem {
+        certificate: "CHAIN".to_owned(),
+        key: Password::new("KEY\nTEXT"),
+        key_password: None,
+    };
+    assert_eq!(listeners[1].tls.key, Some(inline));
+    assert_eq!(listeners[1].tls.client_auth, ClientAuth::None);
+    assert_eq!(
+        (listeners[1].max_connections, listeners[1].max_reauth_ms),
+        (Some(5), Some(90_000))
+    );
+}
+
+#[test]
+fn the_images_find_their_stores_and_passwords() {
+    let dir = tempfile::tempdir().unwrap();
+    let credentials = dir.path().join("creds");
+    std::fs::write(&credentials, "secret\r\n").unwrap();
+    let apache = format!(
+        "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093\nKAFKA_SSL_KEYSTORE_FILENAME=k.jks
+        KAFKA_SSL_KEYSTORE_CREDENTIALS={}\nKAFKA_SSL_TRUSTSTORE_CREDENTIALS=unused
+        KAFKA_SECURITY_PROTOCOL=SSL\nKAFKA_SSL_ENABLED_MECHANISMS=PLAIN,SSL",
+        credentials.display()
+    );
+    let store = KeySource::Store {
+        path: "/etc/kafka/secrets/k.jks".into(),
+        password: Some(Password::new("secret")),
+        key_password: None,
+    };
+    assert_eq!(
+        built("", &apache).config.named_listeners[0].tls.key,
+        Some(store)
+    );
+    let bitnami = "KAFKA_CFG_LISTENERS=SSL://:9093\nKAFKA_TLS_TYPE=PEM\nKAFKA_CERTS_DIR=/certs";
+    let tls = built("", bitnami).config.kafka_listeners().remove(0).tls;
+    assert_eq!(tls.client_auth, ClientAuth::Required);
+    let mut files = tls.files();
+    files.sort();
+    let expected = [
+        "/certs/kafka.keystore.key",
+        "/certs/kafka.keystore.pem",
+        "/certs/kafka.truststore.pem",
+    ];
+    assert_eq!(files, expected.map(Path::new));
+    let config = built("", &format!("{bitnami}\nKAFKA_TLS_SSL_CLIENT_AUTH=none")).config;
+    assert!(config.named_listeners[0].admits_anonymous());
+}
+
+#[test]
+fn token_settings_of_listeners_become_the_brokers() {
+    let prefix = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer";
+    let file = format!(
+        "listeners=SASL_SSL://:1,SASL_PLAINTEXT://:2\nsasl.enabled.mechanisms=OAUTHBEARER
+        {prefix}.jwks.endpoint.url=file:///keys.json\n{prefix}.expected.issuer=i\n{prefix}.expected.audience=a\n"
+    );
+    assert!(refusal(&file, "").contains("a broker has one issuer"));
+    let other = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512";
+    assert!(built(&file, other).config.has_issuer());
+}
+
+#[test]
+fn protection_that_would_not_be_given_refuses_the_start() {
+    let two = "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\n";
+    let users = format!("KAFKA_SASL_JAAS_CONFIG={PLAIN} user_a=b;");
+    let provided =
+        format!("config.providers=env\nsasl.jaas.config={PLAIN} user_a=\"x${{env:P}}\";");
+    for (file, variables, why) in [
+        ("listeners=A://:1", "", "A has no security protocol"),
+        (
+            "listeners=A://:1",
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL-SSL",
+            "`A:SASL-SSL` is not",
+        ),
+        (
+            "listener.security.protocol.map=PLAINTEXT:SSL",
+            "",
+            "set listeners too",
+        ),
+        ("listeners=SSL://:1,PLAINTEXT://:1", "", "both use port 1"),
+        (
+            "listeners=SSL://:1,ssl://:2",
+            "",
+            "two listeners are named SSL",
+        ),
+        ("listeners=SSL://:9645", "", "http"),
+        (
+            "advertised.listeners=SASL_SSL://a:1",
+            "",
+            "not among the names",
+        ),
+        (
+            "advertised.listeners=PLAINTEXT://0.0.0.0:1",
+            "",
+            "cannot connect",
+        ),
+        (
+            two,
+            "KAFKA_INTER_BROKER_LISTENER_NAME=C",
+            "C is not an advertised",
+        ),
+        (
+            two,
+            "KAFKA_SSL_CLIENT_AUTH=required",
+            "would be served without it",
+        ),
+        (two, users.as_str(), "would be served without it"),
+        (
+            two,
+            "KAFKA_LISTENER_NAME_A_SSL_CLIENT_AUTH=required",
+            "has no TLS",
+        ),
+        (
+            two,
+            "KAFKA_LISTENER_NAME_C_SSL_CLIENT_AUTH=required",
+            "listeners: A, B",
+        ),
+        (
+            two,
+            "KAFKA_MAX_CONNECTION_CREATION_RATE=5",
+            "for each listener",
+        ),
+        (
+            two,
+            "MILLRACE_SECURITY=required",
+            "serves anonymous clients",
+        ),
+        (
+            "listeners=SASL_SSL://:1\nsecurity=open",
+            "",
+            "open contradicts",
+        ),
+        ("listeners=SASL_SSL://:1\nkafka=none", "", "turns off"),
+        ("ssl.client.auth=required", "", "no CA"),
+        (
+            "ssl.client.auht=required",
+            "",
+            "did you mean `ssl.client.auth`",
+        ),
+        (
+            "",
+            "KAFKA_SLL_CLIENT_AUTH=required",
+            "did you mean `ssl.client.auth`",
+        ),
+        (
+            "",
+            "KAFKA_LISTENER=SASL_SSL://:1",
+            "did you mean `listeners`",
+        ),
+        (
+            "",
+            "KAFKA_LISTNER_NAME_A_SSL_CLIENT_AUTH=required",
+            "unknown key",
+        ),
+        (
+            "",
+            "KAFKA_AUTHORISER_CLASS_NAME=a.B",
+            "authorizer.class.name",
+        ),
+        ("", "MILLRACE_SECURTY=required", "did you mean `security`"),
+        (
+            "",
+            "KAFKA_CLIENT_USERS=a,b\nKAFKA_CLIENT_PASSWORDS=c",
+            "2 users",
+        ),
+        (
+            "",
+            "KAFKA_OPTS=-Djdk.tls.server.protocols=TLSv1.3",
+            "ssl.enabled.protocols",
+        ),
+        (
+            "ssl.enabled.protocols=TLSv1.1",
+            "",
+            "TLSv1.2, TLSv1.3 or both",
+        ),
+        ("sasl.enabled.mechanisms=GSSAPI", "", "Kerberos"),
+        ("sasl.enabled.mechanisms=OAUTHBEARER", "", "unsigned tokens"),
+        (
+            "sasl.oauthbearer.jwks.endpoint.url=file:///k",
+            "",
+            "expected.issuer",
+        ),
+        (
+            "sasl.jaas.config=com.example.Ldap required;",
+            "",
+            "Java plugins",
+        ),
+        ("sasl.server.max.receive.size=1024", "", "cannot be obeyed"),
+        (
+            "ssl.principal.mapping.rules=RULE:(?=a)/b/",
+            "",
+            "ssl.principal.mapping.rules",
+        ),
+        ("ssl.keystore.key=KEY", "", "ssl.keystore.certificate.chain"),
+        ("https.client.auth=required", "", "https.enable"),
+        (provided.as_str(), "", "config.providers"),
+        ("process.roles=controller", "", "brokers only"),
+        (
+            "controller.quorum.bootstrap.servers=a:1,b:1",
+            "",
+            "millctl certs",
+        ),
+        (
+            "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@a:1",
+            "",
+            "only voter",
+        ),
+    ] {
+        let error = refusal(file, variables);
+        assert!(error.contains(why), "{file} {variables}: {error}");
+    }
+}
+
+#[test]
+fn all_errors_are_reported_at_once() {
+    let file = "listeners=SSL://:1,A://:2\nnum.partitions=none\nlog.dirs=/a,/b\nnum.partition=1
+        ssl.keystore.location=/missing/k.jks\nssl.truststore.location=/missing/t.jks\nssl.client.auth=required
+        ssl.principal.mapping.rules=RULE:a";
+    let error = layers(file, "")
+        .checking_certificates()
+        .build()
+        .unwrap_err();
+    assert!(
+        matches!(&error, ConfigError::Several(all) if all.len() == 7),
+        "{error}"
+    );
+    let error = error.to_string();
+    assert!(
+        error.contains("k.jks") && error.contains("t.jks"),
+        "{error}"
+    );
+}
+
+#[test]
+fn secrets_are_never_printed_and_the_rest_can_be_read_back() {
+    let public = "listeners=SASL_SSL://:1,PLAINTEXT://:2\nadvertised.listeners=SASL_SSL://:0,PLAINTEXT://a:2
+        ssl.keystore.location=/k\nlistener.name.sasl_ssl.max.connections=3\nmax.connections.per.ip=2147483647\n";
+    let effective = built(public, "");
+    let again = |text: &str| {
+        Layers::default()
+            .toml(text, Path::new("a.toml"))
+            .unwrap()
+            .build()
+    };
+    assert_eq!(
+        again(&effective.to_toml()).unwrap().config,
+        effective.config
+    );
+
+    let secrets = format!(
+        "KAFKA_SSL_KEYSTORE_PASSWORD=SECRET\nKAFKA_SASL_PASSWORD=SECRET\nKAFKA_CERTIFICATE_PASSWORD=SECRET
+        KAFKA_LISTENER_NAME_SASL__SSL_PLAIN_SASL_JAAS_CONFIG={PLAIN} user_a=\"SECRET\";"
+    );
+    let layers = layers(public, &secrets);
+    let effective = layers.clone().build().unwrap();
+    let printed = format!("{layers:?} {effective:?} {}", effective.to_toml());
+    assert!(!printed.contains("SECRET"), "{printed}");
+    assert!(
+        again(&effective.to_toml())
+            .unwrap_err()
+            .to_string()
+            .contains("real value")
+    );
+    let broken = Layers::default().toml("ssl.key.password = \"SECRET", Path::new("a.toml"));
+    assert!(!broken.unwrap_err().to_string().contains("SECRET"));
+}
+
+#[test]
+fn damaged_configurations_never_panic_or_lose_a_protocol() {
+    let mut random = fastrand::Rng::with_seed(39);
+    let pieces = [",", ":", "://", "@", "[::]", "\"", "\\", "ä", " ", "=", ""];
+    for _ in 0..500 {
+        let mut lines: Vec<String> = THREE_VOTERS.lines().map(str::to_owned).collect();
+        lines.push("advertised.listeners=SASL_SSL://a:1,CONTROLLER://k1:9093".to_owned());
+        lines.push("listener.security.protocol.map=CONTROLLER:PLAINTEXT".to_owned());
+        lines.push("listener.name.sasl_ssl.ssl.enabled.protocols=TLSv1.3".to_owned());
+        // The addresses stay intact, because a damaged one would be looked up as a host name.
+        lines[3] = "listeners=SASL_SSL://:9092,CONTROLLER://:9093".to_owned();
+        let line = &mut lines[[0, 1, 2, 4, 5, 6, 7, 8][random.usize(..8)]];
+        let at = random.usize(..line.len());
+        let end = line.len().min(at + random.usize(..4));
+        line.replace_range(at..end, pieces[random.usize(..pieces.len())]);
+        if let Ok(effective) = layers(&lines.join("\n"), "").build() {
+            let listeners = effective.config.kafka_listeners();
+            let mut on_port = listeners.iter().filter(|it| it.bind[0].port() == 9092);
+            assert!(on_port.all(|it| !it.admits_anonymous()), "{lines:?}");
+        }
+    }
+}

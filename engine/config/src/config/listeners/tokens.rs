@@ -1,0 +1,73 @@
+//! Combines the `sasl.oauthbearer.*` settings of all listeners. A broker has one issuer.
+
+use millrace_security::sasl::Mechanism;
+use millrace_security::token::IssuerSettings;
+
+use super::super::keys::Config;
+use super::super::stated::Report;
+use super::scope::Scope;
+use super::{KafkaListener, ListenerProtocol};
+use crate::catalogue;
+
+/// The setting that enables OAUTHBEARER.
+pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+
+/// Stores the listeners' token settings under their names without a prefix, and validates them.
+pub(super) fn resolve(
+    config: &mut Config,
+    listeners: &[(Scope<'_>, &KafkaListener)],
+    report: &mut Report,
+) {
+    let enables_tokens = |listener: &KafkaListener| {
+        let mechanisms = listener.mechanisms.as_ref();
+        listener.protocol.allows_sasl()
+            && mechanisms.is_none_or(|it| it.contains(&Mechanism::OauthBearer))
+    };
+    let users: Vec<_> = listeners
+        .iter()
+        .filter(|(_, it)| enables_tokens(it))
+        .collect();
+    let settings = catalogue::brokers().filter(|it| it.without_effect().is_none());
+    let names = settings.map(|setting| setting.row.name);
+    for name in names.filter(|name| name.starts_with("sasl.oauthbearer.")) {
+        for (scope, _) in listeners.iter().filter(|(_, it)| !enables_tokens(it)) {
+            if let Some(unused) = scope.own(name) {
+                report.explain("their listener does not enable OAUTHBEARER", &unused.name);
+            }
+        }
+        let Some(own) = users.iter().find_map(|(scope, _)| scope.own(name)) else {
+            continue;
+        };
+        let differs = |scope: &Scope<'_>| scope.get(name).is_none_or(|it| it.text != own.text);
+        if let Some((other, _)) = users.iter().find(|(scope, _)| differs(scope)) {
+            report.reject(own.refused(format!(
+                "the listener {} also enables OAUTHBEARER and has another value, but a broker has one issuer; set {name} without a prefix",
+                other.listener
+            )));
+        }
+        config.settings_of_kafka.insert(name, own.text.clone());
+    }
+    let stated = |name: &str| config.settings_of_kafka.get(name).map(String::as_str);
+    for error in IssuerSettings::parse(stated).err().into_iter().flatten() {
+        report.conflict(error.to_string());
+    }
+    if !config.has_issuer() {
+        for (scope, listener) in users {
+            check_without_issuer(*scope, listener, report);
+        }
+    }
+}
+
+fn check_without_issuer(scope: Scope<'_>, listener: &KafkaListener, report: &mut Report) {
+    let (Some(stated), Some(mechanisms)) =
+        (scope.get("sasl.enabled.mechanisms"), &listener.mechanisms)
+    else {
+        return;
+    };
+    let why = format!("OAUTHBEARER needs {KEYS_URL}; unsigned tokens are not accepted");
+    // The adaptive port requires logins only if there is a way to log in.
+    match mechanisms.len() == 1 || listener.protocol == ListenerProtocol::Adaptive {
+        true => report.reject(stated.refused(why)),
+        false => report.remark(format!("{}: {why}", stated.name)),
+    }
+}

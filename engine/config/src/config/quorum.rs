@@ -1,0 +1,156 @@
+//! Converts the settings of a Kafka controller quorum to those of a Millrace cluster.
+//!
+//! A Kafka node that is its only controller becomes a standalone broker. Several controllers with
+//! a PLAINTEXT controller listener become a cluster whose brokers use the UDP port of the same
+//! number and derive their keys from the cluster ID.
+
+use millrace_model::{BrokerId, ClusterId};
+
+use super::addresses::{advertised_address, host_and_port_text};
+use super::cluster::Voters;
+use super::error::Source;
+use super::listeners::{ListenerProtocol, Table};
+use super::stated::{Layer, Origin, Report, SourcedValue};
+use super::value::{Setting as _, is_none};
+
+const VOTERS: &str = "controller.quorum.voters";
+
+/// The cluster ID that Apache Kafka's image uses if `CLUSTER_ID` is not set.
+const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+
+const CONTROLLERS: &str = "dynamic quorums are not supported; set controller.quorum.voters instead, as in 1@host:9093,2@host:9093,3@host:9093. For a cluster with certificates, `millctl certs --nodes 0,1,2` generates them and prints the settings";
+
+const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a cluster has no dedicated controllers: start its brokers only, and list them in controller.quorum.voters";
+
+const ONE_CONTROLLER: &str = "the only voter is another node, which runs as a standalone broker and accepts no others; list all brokers as voters on every node, or correct node.id";
+
+const SECURED_CONTROLLER: &str = "the controller listener is not PLAINTEXT, so the brokers must authenticate each other. They do that with Millrace's certificates: `millctl certs --nodes 0,1,2` generates them and prints tls.certificate.file, tls.key.file and tls.ca.file";
+
+const DERIVED_KEYS: &str = "this cluster has no certificates, because its controller listener is PLAINTEXT: the brokers derive their keys from the cluster ID, which is no secret, so the cluster trusts everybody who can reach a broker's QUIC port (UDP). Keep that port on a private network, or create certificates with `millctl certs`";
+
+/// What the quorum settings imply beyond the values of keys.
+pub(super) struct Quorum {
+    /// Whether the settings were written for Kafka, where a single node has a cluster ID too.
+    pub(super) is_of_kafka: bool,
+    pub(super) derives_peer_keys: bool,
+    pub(super) kafka_cluster_id: Option<String>,
+}
+
+/// Adjusts the voters, the QUIC addresses and the IDs in `layer`.
+pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> Quorum {
+    refuse_unsupported(layer, report);
+    let voters = layer.winner(VOTERS).clone();
+    let is_of_kafka = layer.kafka("process.roles").is_some()
+        || voters.origin == Origin::KafkaVariable
+        || table.controller.address.is_some();
+    let mut derives_peer_keys = false;
+    if is_of_kafka && !is_none(&voters.text) {
+        if !is_none(&layer.winner("tls.ca.file").text) {
+            listen_where_the_voters_say(layer, table);
+        } else if !voters.text.contains(',') {
+            become_standalone(&voters, layer, report);
+        } else if table.controller.protocol == Some(ListenerProtocol::Plaintext) {
+            derives_peer_keys = true;
+            use_controller_listener(layer, table);
+            report.remark(DERIVED_KEYS);
+        } else if table.controller.protocol.is_some() {
+            report.reject_key(VOTERS, voters.refused(SECURED_CONTROLLER));
+        } else {
+            let why =
+                "the controller listener has no protocol; add it to listener.security.protocol.map";
+            report.reject_key(VOTERS, voters.refused(why));
+        }
+    }
+    let id = layer.winner("cluster.id");
+    let has_kafkas_form = !is_none(&id.text) && id.text.parse::<ClusterId>().is_err();
+    Quorum {
+        is_of_kafka: is_of_kafka || has_kafkas_form,
+        derives_peer_keys,
+        kafka_cluster_id: has_kafkas_form.then(|| id.text.clone()),
+    }
+}
+
+/// Rejects Kafka nodes that would otherwise start as standalone brokers.
+fn refuse_unsupported(layer: &Layer, report: &mut Report) {
+    let roles = layer.kafka("process.roles");
+    if let Some(roles) = roles.filter(|roles| roles.text.eq_ignore_ascii_case("controller")) {
+        report.reject_key(VOTERS, roles.refused(ONLY_CONTROLLER));
+    }
+    let is_broker_only = roles.is_some_and(|roles| roles.text.eq_ignore_ascii_case("broker"));
+    if let Some(servers) = layer.kafka("controller.quorum.bootstrap.servers")
+        && (is_broker_only || servers.text.contains(','))
+        && layer.is_default(VOTERS)
+    {
+        report.reject_key(VOTERS, servers.refused(CONTROLLERS));
+    }
+}
+
+/// Removes a single voter, which must be this node. Its address is not used and need not be valid.
+fn become_standalone(voters: &SourcedValue, layer: &mut Layer, report: &mut Report) {
+    let Some((voter, _)) = voters.text.split_once('@') else {
+        return;
+    };
+    if layer.is_default("node.id") && voters.origin == Origin::KafkaVariable {
+        layer.replace("node.id", voters.with_text(voter.trim()));
+    }
+    match layer.winner("node.id").text == voter.trim() {
+        true => layer.replace(VOTERS, voters.with_text("none")),
+        false => report.reject_key(VOTERS, voters.refused(ONE_CONTROLLER)),
+    }
+}
+
+/// Returns the port in this broker's entry among the voters.
+fn own_voter_port(layer: &Layer) -> Option<u16> {
+    let own: BrokerId = layer.winner("node.id").text.parse().ok()?;
+    let voters = Voters::parse(&layer.winner(VOTERS).text).ok()?;
+    let voter = voters.0.iter().find(|voter| voter.broker == own)?;
+    Some(voter.port)
+}
+
+fn port_of(address: &str) -> Option<u16> {
+    address.rsplit(':').next()?.parse().ok()
+}
+
+/// In a cluster with certificates, moves QUIC to the controller listener's address if the other
+/// brokers look for it on that port.
+fn listen_where_the_voters_say(layer: &mut Layer, table: &Table) {
+    if let Some(address) = &table.controller.address
+        && layer.is_default("quic")
+        && own_voter_port(layer).is_some_and(|port| port_of(&address.text) == Some(port))
+        && port_of(&address.text) != port_of(&layer.winner("quic").text)
+    {
+        layer.replace("quic", address.clone());
+    }
+}
+
+/// Provides the defaults of a cluster without certificates.
+fn use_controller_listener(layer: &mut Layer, table: &Table) {
+    if layer.is_default("cluster.id") {
+        let id = SourcedValue::new(
+            "cluster.id",
+            DEFAULT_CLUSTER_ID,
+            Source::Default,
+            Origin::Image,
+        );
+        layer.replace("cluster.id", id);
+    }
+    let own_port = own_voter_port(layer);
+    if layer.is_default("quic") {
+        let of_voter = own_port.map(|port| layer.winner(VOTERS).with_text(format!(":{port}")));
+        if let Some(address) = table.controller.address.clone().or(of_voter) {
+            layer.replace("quic", address);
+        }
+    }
+    if own_port.is_none() && layer.is_default("advertised.quic") {
+        let port = port_of(&layer.winner("quic").text);
+        let of_inter_broker = || {
+            let advertised = table.clients.first()?.advertised.as_ref()?;
+            let (host, _) = advertised_address(&advertised.text)?;
+            Some(advertised.with_text(host_and_port_text(&host, port?)))
+        };
+        let address = table.controller.advertised.clone().or_else(of_inter_broker);
+        if let Some(address) = address.filter(|it| !it.text.starts_with(':')) {
+            layer.replace("advertised.quic", address);
+        }
+    }
+}
