@@ -9,8 +9,8 @@ use std::num::{NonZeroU8, NonZeroU32};
 
 use millrace_model::ShardCount;
 
+use super::effective::Effective;
 use super::keys::Config;
-use super::layers::Effective;
 use super::value::{ByteSize, Cores, MemorySize};
 
 const KIB: u64 = 1 << 10;
