@@ -24,6 +24,13 @@ const BITNAMI_CERTIFICATES: [&str; 2] = [
     "/bitnami/kafka/config/certs",
 ];
 
+/// JVM options that restrict the TLS of a server.
+const JVM_TLS_LIMITS: [&str; 3] = [
+    "-Djdk.tls.server.",
+    "-Djdk.tls.disabledAlgorithms",
+    "-Djdk.tls.namedGroups",
+];
+
 const INTERPRETED: [&str; 20] = [
     "KAFKA_ADVERTISED_HOST_NAME",
     "KAFKA_ADVERTISED_PORT",
@@ -214,7 +221,7 @@ impl Images {
             match option.strip_prefix("-Djava.security.auth.login.config=") {
                 // With a second `=`, Java reads no other file.
                 Some(path) => file = Some(properties::unquoted(path.trim_start_matches('='))),
-                None if option.starts_with("-Djdk.tls.") => {
+                None if JVM_TLS_LIMITS.iter().any(|it| option.starts_with(it)) => {
                     let why = "the JVM's TLS options cannot be obeyed; use ssl.enabled.protocols and ssl.cipher.suites";
                     report.conflict(format!("KAFKA_OPTS: {why}"));
                 }

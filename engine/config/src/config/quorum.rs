@@ -26,7 +26,7 @@ const ONE_CONTROLLER: &str = "the only voter is another node, which runs as a st
 
 const SECURED_CONTROLLER: &str = "the controller listener is not PLAINTEXT, so the brokers must authenticate each other. They do that with Millrace's certificates: `millctl certs --nodes 0,1,2` generates them and prints tls.certificate.file, tls.key.file and tls.ca.file";
 
-const DERIVED_KEYS: &str = "this cluster has no certificates, because its controller listener is PLAINTEXT: the brokers derive their keys from the cluster ID, which is no secret, so the cluster trusts everybody who can reach a broker's QUIC port (UDP). Keep that port on a private network, or create certificates with `millctl certs`";
+const DERIVED_KEYS: &str = "this cluster has no certificates, because its controller listener is PLAINTEXT: the brokers derive their keys from the cluster ID, which is no secret, so the cluster trusts every host that can reach a broker's QUIC port (UDP). Keep that port on a private network, or create certificates with `millctl certs`";
 
 /// What the quorum settings imply beyond the values of keys.
 pub(super) struct Quorum {

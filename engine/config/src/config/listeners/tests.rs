@@ -194,7 +194,10 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
     assert_eq!(cluster.id.0, std::array::from_fn(|at| at as u8));
     assert_eq!(config.quic.to_string(), "0.0.0.0:9093");
     assert_eq!(config.quic_endpoint(config.quic), ("k1".to_owned(), 9093));
-    assert!(remarks.concat().contains("trusts everybody"), "{remarks:?}");
+    assert!(
+        remarks.concat().contains("trusts every host"),
+        "{remarks:?}"
+    );
     let stored = cluster.id.to_string();
     assert_eq!(
         config.cluster_id_for_kafka_clients(&stored),

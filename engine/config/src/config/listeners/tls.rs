@@ -39,6 +39,12 @@ pub(super) fn options(
         key: key(scope, report),
         ..algorithms(scope, report)
     };
+    if protocol.requires_tls() && options.key.is_none() && config.own_key().is_none() {
+        report.remark(format!(
+            "the listener {} has no key store, so it presents a self-signed certificate; set ssl.keystore.location",
+            scope.listener
+        ));
+    }
     let Some((stated, client_auth)) = client_auth(scope, protocol, report) else {
         return options;
     };
