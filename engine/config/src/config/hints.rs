@@ -122,7 +122,9 @@ fn distance(written: &str, key: &str, known: &HashSet<&str>) -> Option<usize> {
 fn typing_errors(word: &str, meant: &str, known: &HashSet<&str>) -> Option<usize> {
     let is_plural = |one: &str, many: &str| many.strip_suffix('s') == Some(one);
     let is_number_of_other = is_plural(word, meant) || is_plural(meant, word);
-    if is_number_of_other && word.len().min(meant.len()) >= SHORT_WORD {
+    // `m` and `ms` are different units.
+    let is_short_unit = word.len().min(meant.len()) < SHORT_WORD && UNITS.contains(&word);
+    if is_number_of_other && !is_short_unit {
         return Some(1);
     }
     if known.contains(word) {
