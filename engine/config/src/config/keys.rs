@@ -76,7 +76,7 @@ macro_rules! settings {
             pub derives_peer_keys: bool,
             /// The cluster ID as it was written, if that was in Kafka's form.
             pub kafka_cluster_id: Option<String>,
-            /// The content of `tls.key.password.file`.
+            /// The content of `tls.key.password.file`, or else `ssl.key.password`.
             pub tls_key_password: Option<Password>,
             /// The TLS versions and cipher suites of the HTTP port. Read them through
             /// [`Config::https`].

@@ -201,6 +201,8 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
             );
         }
     }
+    let key_password = of_broker.get("ssl.key.password");
+    config.tls_key_password = key_password.map(|stated| Password::new(stated.text.clone()));
     if let Some(path) = &config.tls_key_password_file.0 {
         match file::read_secret(path) {
             Ok(text) => config.tls_key_password = Some(Password::new(text.trim())),
