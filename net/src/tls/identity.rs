@@ -11,14 +11,13 @@ use std::sync::Arc;
 use quinn::crypto::rustls::QuicServerConfig;
 use ring::{hkdf, hmac};
 use rustls::crypto::CryptoProvider;
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
-use rustls_pki_types::{PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls_pki_types::UnixTime;
 
-use super::pem::Credentials;
+use super::credentials::Credentials;
 use super::shown::{Credential, CurrentCredential};
 use super::validity::check_time;
-use super::{Fingerprint, TlsError, generated};
+use super::{Fingerprint, KeySource, TlsError, generated};
 
 /// Labels that separate the keys derived from the private key.
 const RESET_KEY_LABEL: &[u8] = b"millrace stateless reset 1";
@@ -49,32 +48,72 @@ impl ServerIdentity {
     /// # Errors
     /// The files cannot be read or used.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
-        let credentials = Credentials::read(certificate, key)?;
-        Self::new(credentials, WebPkiClientVerifier::no_client_auth())
+        Self::from_source(&KeySource::pem_files(certificate, key))
     }
 
-    /// Creates an identity that verifies client certificates with `clients`.
-    pub(super) fn new(
-        credentials: Credentials,
-        clients: Arc<dyn ClientCertVerifier>,
-    ) -> Result<Self, TlsError> {
-        let reset_key = derive(&credentials.key, RESET_KEY_LABEL);
-        let token_key = derive(&credentials.key, TOKEN_KEY_LABEL);
-        let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(token_key.as_ref());
-        let credential = Credential {
-            fingerprint: credentials.fingerprint(),
-            certificate: credentials.path.clone(),
-            clients,
-            key: Arc::new(credentials.certified_key()?),
+    /// Loads an identity from PEM files, a key store or PEM text.
+    ///
+    /// # Errors
+    /// The source cannot be read, decrypted or used.
+    pub fn from_source(key: &KeySource) -> Result<Self, TlsError> {
+        let clients = WebPkiClientVerifier::no_client_auth();
+        Self::new(Credential::new(Credentials::load(key)?, clients))
+    }
+
+    /// Loads the identity of a broker that has no certificate for peers: from `key`, or else from
+    /// `data_dir`. If native clients cannot verify the certificate in `key`, only TCP clients get
+    /// it, and QUIC presents the one in `data_dir`.
+    ///
+    /// # Errors
+    /// The source cannot be read, decrypted or used, or the generated files cannot be written.
+    pub fn standalone(key: Option<&KeySource>, data_dir: &Path) -> Result<Self, TlsError> {
+        let Some(key) = key else {
+            return Self::in_data_dir(data_dir);
         };
+        let configured = Credentials::load(key)?;
+        let mut credential = Credential::new(configured, WebPkiClientVerifier::no_client_auth());
+        if let Some(reason) = credential.over_tcp.quic_obstacle() {
+            let (certificate, key) = generated::in_data_dir(data_dir)?;
+            credential.over_quic = Credentials::load(&KeySource::pem_files(&certificate, &key))?;
+            tracing::warn!(
+                "{} {reason}, which millctl and native clients cannot verify; they are presented {} instead",
+                credential.over_tcp.path.display(),
+                certificate.display(),
+            );
+        }
+        Self::new(credential)
+    }
+
+    pub(super) fn new(credential: Credential) -> Result<Self, TlsError> {
+        let reset_key = credential.over_quic.derive(RESET_KEY_LABEL);
+        let token_key = credential.over_quic.derive(TOKEN_KEY_LABEL);
+        let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(token_key.as_ref());
+        let unusable = credential.over_quic.unusable();
         let shown = Arc::new(CurrentCredential::new(credential));
-        let unusable = credentials.unusable();
         Ok(Self {
             crypto: Arc::new(quic_config(&shown).map_err(unusable)?),
             reset_key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, reset_key.as_ref())),
             token_key: Arc::new(token_key),
             shown,
         })
+    }
+
+    /// Returns an identity that presents the certificates of `other` to clients, and treats peers
+    /// as this one does.
+    pub(super) fn presenting(&self, other: &Self) -> Self {
+        let (own, theirs) = (self.current(), other.current());
+        let shown = Arc::new(CurrentCredential::new(Credential {
+            over_quic: theirs.over_quic.clone(),
+            over_tcp: theirs.over_tcp.clone(),
+            for_peers: own.for_peers.clone(),
+            clients: Arc::clone(&own.clients),
+        }));
+        let crypto = quic_config(&shown).expect("both identities were built with this provider");
+        Self {
+            crypto: Arc::new(crypto),
+            shown,
+            ..other.clone()
+        }
     }
 
     /// Switches all clones to the certificate of `other`, starting with the next handshake. The
@@ -88,27 +127,31 @@ impl ServerIdentity {
     /// # Errors
     /// The certificate has expired or is not valid yet.
     pub fn check_time(&self) -> Result<(), TlsError> {
-        let shown = self.shown.now();
-        let certificate = shown.key.end_entity_cert();
-        let certificate = certificate.expect("the served identity has a certificate");
-        check_time(&shown.certificate, certificate, UnixTime::now())
+        let shown = &self.current().over_tcp;
+        check_time(&shown.path, shown.certificate(), UnixTime::now())
     }
 
-    /// Returns the fingerprint that clients pin.
+    /// Returns the expiry of the certificate, in Unix seconds.
+    #[must_use]
+    pub fn end(&self) -> i64 {
+        self.current().over_tcp.end
+    }
+
+    /// Returns the fingerprint that native clients pin.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
-        self.shown.now().fingerprint
+        self.current().over_quic.fingerprint
     }
 
-    /// Returns the path of the certificate file, which can be distributed to clients.
+    /// Returns the path of the file with the certificate that native clients are presented. For
+    /// inline PEM text it is the name of the setting.
     #[must_use]
     pub fn certificate(&self) -> PathBuf {
-        self.shown.now().certificate.clone()
+        self.current().over_quic.path.clone()
     }
 
-    /// Returns the resolver that supplies the current certificate to each handshake.
-    pub(super) fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
-        Arc::<CurrentCredential>::clone(&self.shown)
+    pub(super) fn current(&self) -> Arc<Credential> {
+        self.shown.now()
     }
 
     pub(crate) fn crypto(&self) -> Arc<QuicServerConfig> {
@@ -132,11 +175,6 @@ impl fmt::Debug for ServerIdentity {
             .field("certificate", &self.certificate());
         debug.finish_non_exhaustive()
     }
-}
-
-/// Derives a key for one purpose. It is as secret as the private key.
-fn derive(key: &PrivateKeyDer<'_>, label: &[u8]) -> hmac::Tag {
-    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.secret_der()), label)
 }
 
 fn quic_config(shown: &Arc<CurrentCredential>) -> Result<QuicServerConfig, rustls::Error> {

@@ -4,7 +4,8 @@
 //!   self-signed certificate on first start, which clients pin by fingerprint.
 //! - [`PeerIdentity`]: mutual authentication between the brokers of a cluster, whose certificates
 //!   are signed by one CA.
-//! - [`TcpIdentity`]: the TLS configuration for clients over TCP.
+//! - [`TcpIdentity`]: the TLS configuration of a listener for clients over TCP, loaded from
+//!   [`TlsOptions`].
 //!
 //! QUIC uses only TLS 1.3, with ring. Session tickets and 0-RTT are disabled because a produce
 //! request must not be replayed.
@@ -12,24 +13,32 @@
 //! Invariant: a connection is treated as a broker's only if [`proven_peer`] confirms it. Clients
 //! need no certificate, and a certificate from another CA is rejected in the handshake.
 
+mod clients;
+mod credentials;
+mod derived;
 mod generated;
 mod identity;
+mod keys;
+mod options;
 mod over_tcp;
 mod peers;
-mod pem;
 mod shown;
+mod signatures;
+mod store;
+mod suites;
 mod validity;
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use millrace_model::text::hex;
 use millrace_wire::PeerName;
 
 pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
-pub use over_tcp::TcpIdentity;
+pub use options::{ClientAuth, KeySource, Password, TlsOptions, TlsVersion, TrustSource};
+pub use over_tcp::{Ends, TcpIdentity};
 pub(crate) use over_tcp::{ServerNameCell, is_brokers};
 pub use peers::{PeerFault, PeerFiles, PeerIdentity, proven_peer};
 pub use validity::certificate_ends;
@@ -55,11 +64,19 @@ pub enum TlsError {
         /// The OS error.
         source: io::Error,
     },
-    /// A file has invalid content.
+    /// A file or an inline PEM text has invalid content.
     #[error("{path}: {what}", path = path.display())]
     Content {
-        /// The file.
+        /// The file, or the name of the setting that holds the text.
         path: PathBuf,
+        /// A description of the problem.
+        what: String,
+    },
+    /// A setting cannot be obeyed.
+    #[error("{name}: {what}")]
+    Setting {
+        /// Kafka's name of the setting.
+        name: &'static str,
         /// A description of the problem.
         what: String,
     },
@@ -96,7 +113,7 @@ pub enum TlsError {
     },
     /// The certificate was not issued for this broker.
     #[error(
-        "{path} is the certificate of {found}, not of {expected}; create the right one with `millctl certs`",
+        "{path} is the certificate of {found}, not of {expected}; create the right one with `millctl certs`. To present another certificate to Kafka clients, set ssl.keystore.location",
         path = path.display()
     )]
     Another {
@@ -123,4 +140,13 @@ pub enum TlsError {
     /// The certificate could not be generated.
     #[error("cannot create a certificate: {0}")]
     Generate(#[from] rcgen::Error),
+}
+
+impl TlsError {
+    fn content(path: &Path, what: impl fmt::Display) -> Self {
+        Self::Content {
+            path: path.to_owned(),
+            what: what.to_string(),
+        }
+    }
 }

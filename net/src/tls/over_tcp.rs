@@ -1,22 +1,141 @@
-//! The broker's TLS configuration for TCP clients. It uses the same certificate as the other
-//! listeners, and supports TLS 1.2 as well as 1.3 because some Kafka clients lack 1.3.
+//! The TLS configuration of a listener for TCP clients. It supports TLS 1.2 as well as 1.3 because
+//! some Kafka clients lack 1.3.
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+use millrace_security::certificate::Certificate;
+use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{CipherSuite, ServerConfig};
+use rustls_pki_types::{CertificateDer, ServerName};
 
-use super::peers::{peer_names, read_authority};
-use super::{ServerIdentity, TlsError};
+use super::clients::{ClientVerifier, reencode};
+use super::credentials::{Credentials, read_trusted};
+use super::peers::peer_names;
+use super::suites::Suites;
+use super::{ClientAuth, Fingerprint, ServerIdentity, TlsError, TlsOptions};
 
-/// The server configuration for TLS over TCP. Cloning is cheap. It presents the current certificate
-/// of its source identity, even after [`ServerIdentity::exchange`].
+/// The server configuration for TLS over TCP. Cloning is cheap. Without a key of its own it
+/// presents the broker's current certificate, even after [`ServerIdentity::exchange`].
 #[derive(Clone, Debug)]
-pub struct TcpIdentity(Arc<ServerConfig>);
+pub struct TcpIdentity {
+    config: Arc<ServerConfig>,
+    shown: ServerIdentity,
+    authority_end: Option<i64>,
+}
+
+/// The expiry of a listener's certificates, in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ends {
+    /// The expiry of the presented certificate.
+    pub certificate: i64,
+    /// The latest expiry in the trust store, if clients are asked for a certificate.
+    pub authority: Option<i64>,
+}
+
+impl TlsOptions {
+    /// Loads everything that the options name, to report errors before the broker starts.
+    ///
+    /// # Errors
+    /// As for [`TcpIdentity::load`].
+    pub fn check(&self) -> Result<(), TlsError> {
+        let credentials = self.key.as_ref().map(Credentials::load).transpose()?;
+        client_verifier(self)?;
+        Suites::select(self, credentials.as_ref()).map(drop)
+    }
+}
+
+impl TcpIdentity {
+    /// Loads the configuration of a listener. It presents the certificate of `own` unless the
+    /// options name a key. This reads files and stretches passwords, so it must not run on a shard.
+    ///
+    /// # Errors
+    /// A file cannot be read, decrypted or used, or an option cannot be obeyed.
+    pub fn load(options: &TlsOptions, own: &ServerIdentity) -> Result<Self, TlsError> {
+        let shown = match &options.key {
+            Some(key) => ServerIdentity::from_source(key)?,
+            None => own.clone(),
+        };
+        let clients = client_verifier(options)?;
+        let authority_end = clients.as_ref().map(|clients| clients.end);
+        let current = shown.current();
+        let suites = Suites::select(options, Some(&current.over_tcp))?;
+        if !suites.omitted.is_empty() {
+            let omitted = suites.omitted.join(", ");
+            tracing::warn!("ssl.cipher.suites: not supported and not offered: {omitted}");
+        }
+        let versions = suites.versions();
+        let provider = CryptoProvider {
+            cipher_suites: suites.enabled,
+            ..default_provider()
+        };
+        let builder = ServerConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&versions)
+            .map_err(current.over_tcp.unusable())?;
+        let builder = match clients {
+            Some(clients) => builder.with_client_cert_verifier(Arc::new(clients)),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(Resolver {
+            shown: shown.clone(),
+            called: ServerNameCell::default(),
+        }));
+        // Most clients prefer AES-256 only because of library defaults, and it costs 50% more.
+        config.ignore_client_order = true;
+        // Resumption would skip client certificate verification, and the session store is one lock
+        // shared by all shards.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(Self {
+            config: Arc::new(config),
+            shown,
+            authority_end,
+        })
+    }
+
+    /// Returns whether Kafka's clients accept the certificate for this host name or IP address.
+    #[must_use]
+    pub fn covers(&self, host: &str) -> bool {
+        let host = host.trim_matches(['[', ']']);
+        covers(self.shown.current().over_tcp.certificate(), host).unwrap_or(false)
+    }
+
+    /// Returns the expiry of the certificates.
+    #[must_use]
+    pub fn ends(&self) -> Ends {
+        Ends {
+            certificate: self.shown.end(),
+            authority: self.authority_end,
+        }
+    }
+
+    /// Checks that the presented certificate is currently valid.
+    ///
+    /// # Errors
+    /// The certificate has expired or is not valid yet.
+    pub fn check_time(&self) -> Result<(), TlsError> {
+        self.shown.check_time()
+    }
+
+    /// Returns the fingerprint of the presented certificate.
+    #[must_use]
+    pub fn fingerprint(&self) -> Fingerprint {
+        self.shown.current().over_tcp.fingerprint
+    }
+
+    /// Returns the configuration for one connection, and the cell that will receive its SNI.
+    pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, ServerNameCell) {
+        let called = ServerNameCell::default();
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver = Arc::new(Resolver {
+            shown: self.shown.clone(),
+            called: called.clone(),
+        });
+        (Arc::new(config), called)
+    }
+}
 
 /// The server name (SNI) that a client requested, set during the handshake.
 #[derive(Clone, Debug, Default)]
@@ -28,93 +147,61 @@ impl ServerNameCell {
     }
 }
 
-/// Records the client's SNI and delegates the choice of certificate.
+/// Supplies the current certificate and records the client's SNI.
 #[derive(Debug)]
-struct SniRecorder {
-    chooser: Arc<dyn ResolvesServerCert>,
+struct Resolver {
+    shown: ServerIdentity,
     called: ServerNameCell,
 }
 
-impl ResolvesServerCert for SniRecorder {
+impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(name) = hello.server_name() {
             // A retried hello repeats the same name.
             let _ = self.called.0.set(name.to_ascii_lowercase());
         }
-        self.chooser.resolve(hello)
+        Some(Arc::clone(&self.shown.current().over_tcp.key))
     }
 }
 
-impl TcpIdentity {
-    /// Creates an identity that verifies client certificates against `authority`, if given. Client
-    /// certificates are optional.
-    ///
-    /// # Errors
-    /// The file cannot be read or used.
-    pub fn new(shown: &ServerIdentity, authority: Option<&Path>) -> Result<Self, TlsError> {
-        let provider = Arc::new(provider());
-        let clients = match authority {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some(path) => {
-                let content = |error: rustls::server::VerifierBuilderError| TlsError::Content {
-                    path: path.to_owned(),
-                    what: error.to_string(),
-                };
-                let roots = Arc::new(read_authority(path)?);
-                WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
-                    .allow_unauthenticated()
-                    .build()
-                    .map_err(content)?
-            }
-        };
-        let unusable = |source| TlsError::Unusable {
-            path: shown.certificate(),
-            source,
-        };
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(unusable)?
-            .with_client_cert_verifier(clients)
-            .with_cert_resolver(shown.resolver());
-        // Most clients prefer AES-256 only because of library defaults, and it costs 50% more.
-        config.ignore_client_order = true;
-        // Resumption would skip client certificate verification, and the session store is one lock
-        // shared by all shards.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-        Ok(Self(Arc::new(config)))
-    }
-
-    /// Returns the configuration for one connection, and the cell that will receive its SNI.
-    pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, ServerNameCell) {
-        let called = ServerNameCell::default();
-        let mut config = ServerConfig::clone(&self.0);
-        config.cert_resolver = Arc::new(SniRecorder {
-            chooser: Arc::clone(&self.0.cert_resolver),
-            called: called.clone(),
-        });
-        (Arc::new(config), called)
+/// Returns the verifier, if clients are asked for a certificate. An unused trust store is read as
+/// well, so that its errors do not first appear when `ssl.client.auth` changes.
+fn client_verifier(options: &TlsOptions) -> Result<Option<ClientVerifier>, TlsError> {
+    let trusted = options.trust.as_ref().map(read_trusted).transpose()?;
+    match (options.client_auth, trusted) {
+        (ClientAuth::None, _) => Ok(None),
+        (client_auth, Some((trusted, path))) => {
+            ClientVerifier::new(trusted, path, client_auth).map(Some)
+        }
+        // Java would fall back to the public CAs, which sign certificates for anyone.
+        (client_auth, None) => Err(TlsError::Setting {
+            name: "ssl.client.auth",
+            what: format!(
+                "`{client_auth}` needs certificates to trust; set ssl.truststore.location, \
+                 ssl.truststore.certificates or tls.client.ca.file"
+            ),
+        }),
     }
 }
 
-/// Returns the ring provider with AES-128-GCM first in each TLS version. These suites are both
-/// secure and the cheapest on processors with AES instructions. A client that wants another suite
-/// must offer only that one.
-fn provider() -> CryptoProvider {
-    let mut provider = default_provider();
-    let cheapest = [
-        CipherSuite::TLS13_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-    ];
-    provider
-        .cipher_suites
-        .sort_by_key(|suite| !cheapest.contains(&suite.suite()));
-    provider
+/// Matches a host as Java and OpenSSL do: a host name against the common name if the certificate
+/// has no alternative DNS names. `None` means that the certificate or the host is malformed.
+fn covers(certificate: &[u8], host: &str) -> Option<bool> {
+    let name = ServerName::try_from(host).ok()?;
+    let reencoded = reencode(certificate).ok()?;
+    let parsed = webpki::EndEntityCert::try_from(&reencoded).ok()?;
+    if matches!(name, ServerName::IpAddress(_)) || parsed.valid_dns_names().next().is_some() {
+        return Some(parsed.verify_is_valid_for_subject_name(&name).is_ok());
+    }
+    let common_name = Certificate::parse(certificate).ok()?.common_name()?;
+    Some(match common_name.strip_prefix("*.") {
+        Some(domain) => host.split_once('.')?.1.eq_ignore_ascii_case(domain),
+        None => host.eq_ignore_ascii_case(&common_name),
+    })
 }
 
 /// Returns whether a certificate is a broker's. Users and brokers must not be able to impersonate
 /// each other.
-pub(crate) fn is_brokers(certificate: &rustls_pki_types::CertificateDer<'_>) -> bool {
-    !peer_names(certificate).is_empty()
+pub(crate) fn is_brokers(certificate: &CertificateDer<'_>) -> bool {
+    reencode(certificate).is_ok_and(|certificate| !peer_names(&certificate).is_empty())
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use millrace_model::{BrokerId, ClusterId};
 use millrace_wire::PeerName;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ConnectionError, TransportErrorCode};
@@ -16,12 +17,15 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
+use super::credentials::{Credentials, read_chain};
+use super::derived::DerivedCertificates;
 use super::identity::provider;
-use super::pem::{Credentials, read_chain};
-use super::{ServerIdentity, TlsError};
+use super::shown::Credential;
+use super::{KeySource, ServerIdentity, TlsError};
 use crate::transport::Connection;
 
 /// Maximum number of names examined in a certificate. A broker's certificate has its peer name and
@@ -56,37 +60,78 @@ impl PeerIdentity {
     /// reject it because it is signed by another CA, has expired, or is not valid for both server
     /// and client use.
     pub fn from_files(files: PeerFiles<'_>, name: PeerName) -> Result<Self, TlsError> {
-        let credentials = Credentials::read(files.certificate, files.key)?;
-        // Check this first because the most common mistake is replacing only one of the two files.
-        credentials.certified_key()?;
-        let roots = Arc::new(read_authority(files.authority)?);
-        let content = |error: rustls::server::VerifierBuilderError| TlsError::Content {
-            path: files.authority.to_owned(),
-            what: error.to_string(),
-        };
-        let provider = Arc::new(provider());
-        let servers =
-            WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-                .build()
-                .map_err(content)?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()
-            .map_err(content)?;
+        let key = KeySource::pem_files(files.certificate, files.key);
+        Self::from_source(&key, files.authority, name)
+    }
+
+    /// Like [`PeerIdentity::from_files`], for any source of the certificate and its key.
+    ///
+    /// # Errors
+    /// As for [`PeerIdentity::from_files`].
+    pub fn from_source(
+        key: &KeySource,
+        authority: &Path,
+        name: PeerName,
+    ) -> Result<Self, TlsError> {
+        let credentials = Credentials::load(key)?;
+        let (servers, clients) = verifiers(read_chain(authority)?, authority)?;
         check_name(&credentials, name)?;
+        if let Some(reason) = credentials.quic_obstacle() {
+            let what = format!(
+                "it {reason}, which brokers do not accept from each other; create a certificate with `millctl certs`"
+            );
+            return Err(TlsError::content(&credentials.path, what));
+        }
         check_trusted(&credentials, name, &servers, &*clients).map_err(|source| {
             TlsError::Refused {
                 path: credentials.path.clone(),
-                authority: files.authority.to_owned(),
+                authority: authority.to_owned(),
                 source,
             }
         })?;
         let client = client_config(&credentials, servers).map_err(credentials.unusable())?;
+        Self::new(name, client, Credential::new(credentials, clients))
+    }
+
+    /// Derives the identity of `broker`, and the CA of its peers, from the cluster id alone.
+    /// Anyone who knows the id can therefore act as a broker. The certificate for peers contains
+    /// the id, so other callers are presented a second one, which is the same at every start.
+    ///
+    /// # Errors
+    /// The certificates cannot be created.
+    pub fn derived(cluster: ClusterId, broker: BrokerId) -> Result<Self, TlsError> {
+        let name = PeerName { broker, cluster };
+        let derived = DerivedCertificates::of(name)?;
+        let (servers, clients) = verifiers(vec![derived.authority], &derived.for_peers.path)?;
+        let client = client_config(&derived.for_peers, servers);
+        let client = client.map_err(derived.for_peers.unusable())?;
+        let credential = Credential {
+            for_peers: Some((cluster, derived.for_peers.key)),
+            ..Credential::new(derived.for_clients, clients)
+        };
+        Self::new(name, client, credential)
+    }
+
+    fn new(
+        name: PeerName,
+        client: QuicClientConfig,
+        credential: Credential,
+    ) -> Result<Self, TlsError> {
         Ok(Self {
             name,
             client: Arc::new(RwLock::new(Arc::new(client))),
-            server: ServerIdentity::new(credentials, clients)?,
+            server: ServerIdentity::new(credential)?,
         })
+    }
+
+    /// Makes a derived identity present the certificate of `to_clients` to all callers except
+    /// peers. Other identities are returned unchanged.
+    #[must_use]
+    pub fn presenting(mut self, to_clients: &ServerIdentity) -> Self {
+        if self.server.current().for_peers.is_some() {
+            self.server = self.server.presenting(to_clients);
+        }
+        self
     }
 
     /// Returns the broker's name.
@@ -199,9 +244,14 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
     (0..=u8::MAX).find(|alert| TransportErrorCode::crypto(*alert) == code)
 }
 
-pub(super) fn read_authority(path: &Path) -> Result<RootCertStore, TlsError> {
+/// Returns the verifiers for the peers that this broker calls, and for its callers. `path` is the
+/// origin of the CA certificates.
+fn verifiers(
+    authorities: Vec<CertificateDer<'static>>,
+    path: &Path,
+) -> Result<(Arc<WebPkiServerVerifier>, Arc<dyn ClientCertVerifier>), TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in read_chain(path)? {
+    for certificate in authorities {
         roots
             .add(certificate)
             .map_err(|source| TlsError::Unusable {
@@ -209,7 +259,16 @@ pub(super) fn read_authority(path: &Path) -> Result<RootCertStore, TlsError> {
                 source,
             })?;
     }
-    Ok(roots)
+    let (roots, provider) = (Arc::new(roots), Arc::new(provider()));
+    let servers =
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+            .build()
+            .map_err(|error| TlsError::content(path, error))?;
+    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider)
+        .allow_unauthenticated()
+        .build()
+        .map_err(|error| TlsError::content(path, error))?;
+    Ok((servers, clients))
 }
 
 /// Returns the broker names in a certificate, without verifying it.
@@ -252,7 +311,7 @@ fn check_trusted(
     servers: &WebPkiServerVerifier,
     clients: &dyn ClientCertVerifier,
 ) -> Result<(), rustls::Error> {
-    let (own, others) = (credentials.certificate(), &credentials.chain[1..]);
+    let (own, others) = (credentials.certificate(), &credentials.key.cert[1..]);
     let now = UnixTime::now();
     let name = server_name(name);
     servers.verify_server_cert(own, others, &name, &[], now)?;
@@ -268,11 +327,12 @@ fn client_config(
     credentials: &Credentials,
     servers: Arc<WebPkiServerVerifier>,
 ) -> Result<QuicClientConfig, rustls::Error> {
+    let own = SingleCertAndKey::from(Arc::clone(&credentials.key));
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(servers)
-        .with_client_auth_cert(credentials.chain.clone(), credentials.key.clone_key())?;
+        .with_client_cert_resolver(Arc::new(own));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     let no_initial_suite = |_| rustls::Error::General("no cipher suite for QUIC".to_owned());

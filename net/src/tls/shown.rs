@@ -3,26 +3,47 @@
 //! Every shard's endpoint reads them on each handshake, so a replacement takes effect for all new
 //! connections. Existing connections are unaffected.
 
-use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use millrace_model::ClusterId;
+use millrace_wire::PeerName;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use subtle::ConstantTimeEq as _;
 
-use super::Fingerprint;
+use super::credentials::Credentials;
 
-/// A certificate with its key, and the verifier for client certificates.
+/// The certificates that a broker presents, and the verifier for those of QUIC callers.
 #[derive(Debug)]
 pub(super) struct Credential {
-    pub(super) key: Arc<CertifiedKey>,
+    pub(super) over_quic: Credentials,
+    /// The same as `over_quic`, unless native clients cannot verify the configured certificate.
+    pub(super) over_tcp: Credentials,
+    /// A certificate that contains the cluster id, for callers that already know the id.
+    pub(super) for_peers: Option<(ClusterId, Arc<CertifiedKey>)>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
-    pub(super) fingerprint: Fingerprint,
-    /// The certificate's file.
-    pub(super) certificate: PathBuf,
+}
+
+impl Credential {
+    /// Presents one certificate to every caller.
+    pub(super) fn new(credentials: Credentials, clients: Arc<dyn ClientCertVerifier>) -> Self {
+        Self {
+            over_quic: credentials.clone(),
+            over_tcp: credentials,
+            for_peers: None,
+            clients,
+        }
+    }
+
+    fn key_for_peer(&self, server_name: Option<&str>) -> Option<&Arc<CertifiedKey>> {
+        let (cluster, key) = self.for_peers.as_ref()?;
+        let called: PeerName = server_name?.parse().ok()?;
+        bool::from(called.cluster.0[..].ct_eq(&cluster.0[..])).then_some(key)
+    }
 }
 
 /// The current credential.
@@ -46,8 +67,10 @@ impl CurrentCredential {
 }
 
 impl ResolvesServerCert for CurrentCredential {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.now().key))
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let current = self.now();
+        let key = current.key_for_peer(hello.server_name());
+        Some(Arc::clone(key.unwrap_or(&current.over_quic.key)))
     }
 }
 

@@ -6,7 +6,7 @@ use millrace_security::certificate::{DerError, validity};
 use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::TlsError;
-use super::pem::read_chain;
+use super::credentials::read_chain;
 
 /// Returns the expiry time of each certificate in a PEM file, in file order, as Unix seconds.
 ///
@@ -40,7 +40,7 @@ pub(super) fn check_time(
     })
 }
 
-fn malformed(path: &Path) -> impl Fn(DerError) -> TlsError {
+pub(super) fn malformed(path: &Path) -> impl Fn(DerError) -> TlsError {
     |error| TlsError::Content {
         path: path.to_owned(),
         what: format!("a certificate in it is malformed: {error}"),

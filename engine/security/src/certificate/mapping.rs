@@ -4,6 +4,9 @@
 //! whose pattern matches the whole name applies. Patterns are matched in linear time, so Java's
 //! backreferences and look-around are not supported.
 
+use std::fmt;
+use std::str::FromStr;
+
 use regex::{Captures, Regex, RegexBuilder};
 
 use crate::Principal;
@@ -14,9 +17,13 @@ pub const MAX_RULES: usize = 100;
 /// Maximum bytes of a compiled pattern.
 const MAX_PATTERN_SIZE: usize = 1 << 20;
 
-/// Maps certificate subjects to principals.
+/// Maps certificate subjects to principals. Two mappings are equal if their rules have the same
+/// text.
 #[derive(Clone, Debug)]
-pub struct PrincipalMapping(Vec<Rule>);
+pub struct PrincipalMapping {
+    text: String,
+    rules: Vec<Rule>,
+}
 
 #[derive(Clone, Debug)]
 enum Rule {
@@ -79,17 +86,49 @@ impl PrincipalMapping {
             rest = next.trim_start_matches(is_between);
         }
         if rules.is_empty() {
-            rules.push(Rule::Default);
+            return Ok(Self::default());
         }
-        Ok(Self(rules))
+        let text = text.trim().to_owned();
+        Ok(Self { text, rules })
     }
 
     /// Returns the principal for a certificate subject. `None` means that no rule yields a name, so
     /// the certificate does not authenticate the client.
     #[must_use]
     pub fn principal(&self, subject: &str) -> Option<Principal> {
-        let name = self.0.iter().find_map(|rule| rule.apply(subject))?;
+        let name = self.rules.iter().find_map(|rule| rule.apply(subject))?;
         (!name.is_empty()).then(|| Principal::user(&name))
+    }
+}
+
+impl Default for PrincipalMapping {
+    fn default() -> Self {
+        Self {
+            text: "DEFAULT".to_owned(),
+            rules: vec![Rule::Default],
+        }
+    }
+}
+
+impl PartialEq for PrincipalMapping {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for PrincipalMapping {}
+
+impl FromStr for PrincipalMapping {
+    type Err = MappingError;
+
+    fn from_str(text: &str) -> Result<Self, MappingError> {
+        Self::parse(text)
+    }
+}
+
+impl fmt::Display for PrincipalMapping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
     }
 }
 
@@ -116,7 +155,7 @@ impl Rule {
         let compiled = compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$")));
         let compiled = compiled.map_err(|error| MappingError::Pattern {
             pattern: pattern.to_owned(),
-            why: error.to_string(),
+            why: reason(&error),
         })?;
         let rule = Self::Replace {
             pattern: compiled,
@@ -141,6 +180,21 @@ impl Rule {
             Case::Lower => name.to_lowercase(),
             Case::Upper => name.to_uppercase(),
         })
+    }
+}
+
+/// Returns the reason for a pattern's error in one line.
+fn reason(error: &regex::Error) -> String {
+    let text = error.to_string();
+    // The lines before the last one repeat the pattern.
+    let last = text.lines().last().unwrap_or_default();
+    match last.trim_start_matches("error: ") {
+        reason if reason.starts_with("look-around") => {
+            "look-ahead and look-behind are not supported; match that text outside the \
+             capture group instead, as in ^CN=([^,]*),.*$"
+                .to_owned()
+        }
+        reason => reason.to_owned(),
     }
 }
 
@@ -218,6 +272,28 @@ mod tests {
         // A partial match is not enough.
         assert_eq!(mapped("RULE:CN=a/admin/", "CN=alice"), None);
         assert_eq!(mapped("RULE:a|CN=b/admin/", "xCN=b"), None);
+    }
+
+    #[test]
+    fn look_ahead_is_refused_in_one_line_with_an_alternative() {
+        let error = PrincipalMapping::parse("RULE:^CN=(.*?)(?=,).*$/$1/").unwrap_err();
+        let error = error.to_string();
+        assert!(
+            error.contains("look-ahead") && !error.contains('\n'),
+            "{error}"
+        );
+        let alternative = error.rsplit(' ').next().unwrap();
+        let rule = format!("RULE:{alternative}/$1/");
+        assert_eq!(mapped(&rule, "CN=a,O=b").as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn mappings_are_compared_and_printed_by_their_text() {
+        let parse = |text: &str| text.parse::<PrincipalMapping>().unwrap();
+        assert_eq!(parse(" "), PrincipalMapping::default());
+        assert_eq!(parse("DEFAULT\r\n"), PrincipalMapping::default());
+        assert_ne!(parse("RULE:a/b/"), parse("RULE:a/c/"));
+        assert_eq!(parse("RULE:a/b/").to_string(), "RULE:a/b/");
     }
 
     #[test]

@@ -4,13 +4,15 @@
 //! formatted as in Java because existing rules and ACLs are written for that form.
 //! `ssl.principal.mapping.rules` can shorten it.
 //!
-//! This module does not validate certificates. The TLS layer has already checked them against the
-//! CA.
+//! This module verifies no signatures. The TLS layer does, and reads from [`Certificate`] what a
+//! certificate may be used for.
 
 mod mapping;
 mod name;
+mod usage;
 mod x509;
 
 pub use mapping::{MAX_RULES, MappingError, PrincipalMapping};
 pub use name::{NameError, distinguished_name, subject};
+pub use usage::{Certificate, EndEntity};
 pub use x509::{DerError, Validity, validity};

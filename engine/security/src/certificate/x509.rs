@@ -1,6 +1,6 @@
-//! Reads the subject and validity period of an X.509 certificate (RFC 5280, section 4.1).
+//! Reads the fields of an X.509 certificate (RFC 5280, section 4.1).
 
-use yasna::tags::{TAG_OID, TAG_SEQUENCE, TAG_SET, TAG_UTCTIME};
+use yasna::tags::{TAG_INTEGER, TAG_OID, TAG_SEQUENCE, TAG_SET, TAG_UTCTIME};
 use yasna::{ASN1Error, ASN1Result, BERReader, BERReaderSeq, Tag, TagClass};
 
 /// The validity period of a certificate, in Unix seconds. Both ends are inclusive.
@@ -18,9 +18,32 @@ pub struct Validity {
 pub struct DerError(#[from] ASN1Error);
 
 /// The DER encodings of the fields that the broker uses.
+#[derive(Debug)]
 pub(super) struct Fields<'a> {
-    validity: &'a [u8],
+    /// The `TBSCertificate`, which the issuer has signed.
+    pub(super) signed: &'a [u8],
+    /// The signature algorithm and the signature.
+    pub(super) signature: [&'a [u8]; 2],
+    /// Only version 3 has extensions.
+    pub(super) is_version_3: bool,
+    pub(super) serial_number: &'a [u8],
+    pub(super) algorithm: &'a [u8],
+    pub(super) issuer: &'a [u8],
+    pub(super) validity: &'a [u8],
     pub(super) subject: &'a [u8],
+    pub(super) public_key: &'a [u8],
+    pub(super) extensions: Vec<Extension<'a>>,
+}
+
+/// An extension of a certificate.
+#[derive(Debug)]
+pub(super) struct Extension<'a> {
+    /// The encoded object id, without tag and length.
+    pub(super) id: Vec<u8>,
+    /// The DER encoding of the value.
+    pub(super) value: Vec<u8>,
+    /// The whole extension.
+    pub(super) encoded: &'a [u8],
 }
 
 /// An attribute of a distinguished name.
@@ -53,10 +76,14 @@ pub fn validity(certificate: &[u8]) -> Result<Validity, DerError> {
 pub(super) fn fields(certificate: &[u8]) -> ASN1Result<Fields<'_>> {
     yasna::parse_der(certificate, |reader| {
         reader.read_sequence(|parts| {
-            let fields = parts.next().read_sequence(signed_fields)?;
-            let _algorithm = contents(parts.next())?;
-            let _signature = contents(parts.next())?;
-            Ok(fields)
+            let (fields, signed) = parts
+                .next()
+                .read_with_buffer(|signed| signed.read_sequence(signed_fields))?;
+            Ok(Fields {
+                signed,
+                signature: [encoded(parts.next())?, encoded(parts.next())?],
+                ..fields
+            })
         })
     })
 }
@@ -71,21 +98,48 @@ pub(super) fn components(name: &[u8]) -> ASN1Result<Vec<Vec<Attribute<'_>>>> {
     })
 }
 
-/// Reads a `TBSCertificate`.
+/// Reads a `TBSCertificate`. The caller fills in `signed` and `signature`.
 fn signed_fields<'a>(parts: &mut BERReaderSeq<'a, '_>) -> ASN1Result<Fields<'a>> {
-    // Version 1 certificates omit the version.
-    let _version = parts.read_optional(|part| part.read_tagged(Tag::context(0), contents))?;
-    let _serial_number = contents(parts.next())?;
-    let _algorithm = contents(parts.next())?;
-    let _issuer = contents(parts.next())?;
-    let (_, validity) = parts.next().read_with_buffer(contents)?;
-    let (_, subject) = parts.next().read_with_buffer(contents)?;
-    let _public_key = contents(parts.next())?;
+    // Version 1 certificates omit the version, which is counted from 0.
+    let version = parts.read_optional(|part| {
+        part.read_tagged(Tag::context(0), |version| primitive(version, TAG_INTEGER))
+    })?;
+    let mut fields = Fields {
+        signed: &[],
+        signature: [&[], &[]],
+        is_version_3: version.is_some_and(|version| version == [2]),
+        serial_number: encoded(parts.next())?,
+        algorithm: encoded(parts.next())?,
+        issuer: encoded(parts.next())?,
+        validity: encoded(parts.next())?,
+        subject: encoded(parts.next())?,
+        public_key: encoded(parts.next())?,
+        extensions: Vec::new(),
+    };
     for unique_id in [Tag::context(1), Tag::context(2)] {
         parts.read_optional(|part| primitive(part, unique_id))?;
     }
-    let _extensions = parts.read_optional(contents)?;
-    Ok(Fields { validity, subject })
+    let extensions = parts.read_optional(|part| {
+        part.read_tagged(Tag::context(3), |list| list.collect_sequence_of(extension))
+    })?;
+    fields.extensions = extensions.unwrap_or_default();
+    Ok(fields)
+}
+
+fn extension<'a>(reader: BERReader<'a, '_>) -> ASN1Result<Extension<'a>> {
+    let ((id, value), encoded) = reader.read_with_buffer(|extension| {
+        extension.read_sequence(|parts| {
+            let id = primitive(parts.next(), TAG_OID)?;
+            let _is_critical = parts.read_optional(|part| part.read_bool())?;
+            Ok((id, parts.next().read_bytes()?))
+        })
+    })?;
+    Ok(Extension { id, value, encoded })
+}
+
+/// Consumes any element and returns it with its tag and length.
+fn encoded<'a>(reader: BERReader<'a, '_>) -> ASN1Result<&'a [u8]> {
+    Ok(reader.read_with_buffer(contents)?.1)
 }
 
 fn attribute<'a>(reader: BERReader<'a, '_>) -> ASN1Result<Attribute<'a>> {
@@ -120,6 +174,6 @@ fn contents(reader: BERReader<'_, '_>) -> ASN1Result<Vec<u8>> {
     Ok(Vec::new())
 }
 
-fn primitive(reader: BERReader<'_, '_>, tag: Tag) -> ASN1Result<Vec<u8>> {
+pub(super) fn primitive(reader: BERReader<'_, '_>, tag: Tag) -> ASN1Result<Vec<u8>> {
     reader.read_tagged_implicit(tag, |reader| reader.read_bytes())
 }

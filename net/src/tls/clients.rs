@@ -1,0 +1,287 @@
+//! Verifies the certificates of TCP clients by Java's rules.
+//!
+//! webpki builds and verifies the chain. It rejects some client certificates that Java accepts,
+//! such as those of version 1, so it is given a re-encoded certificate
+//! ([`Certificate::end_entity`]). It also ignores key usages and the CA flag of a trust anchor,
+//! which are checked here.
+//!
+//! Invariant: the issuer's signature is verified over the bytes that the client sent.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use millrace_security::certificate::{Certificate, validity};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use rustls_pki_types::{
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
+    TrustAnchor, UnixTime,
+};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+
+use super::keys::KeyType;
+use super::signatures::ALGORITHMS;
+use super::validity::malformed;
+use super::{ClientAuth, TlsError};
+
+/// Maximum bytes of the CA names that are sent to a client. Java rejects a handshake message over
+/// 32 KiB. Without names a client offers any certificate that it has.
+const MAX_HINTS_LEN: usize = 30_000;
+
+/// Maximum certificates in a client's chain, as in Java.
+const MAX_CHAIN_LEN: usize = 10;
+
+/// The verifier of one listener.
+#[derive(Debug)]
+pub(super) struct ClientVerifier {
+    /// All trusted certificates. A client may present one of them itself.
+    trusted: Vec<CertificateDer<'static>>,
+    /// The trusted certificates that may sign others.
+    anchors: Vec<TrustAnchor<'static>>,
+    hints: Vec<DistinguishedName>,
+    client_auth: ClientAuth,
+    /// The latest expiry of a trusted certificate, in Unix seconds. During a CA rotation that is
+    /// the new CA's.
+    pub(super) end: i64,
+}
+
+impl ClientVerifier {
+    /// Creates a verifier for the certificates that were read from `path`.
+    pub(super) fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        path: &Path,
+        client_auth: ClientAuth,
+    ) -> Result<Self, TlsError> {
+        let (mut anchors, mut subjects, mut end) = (Vec::new(), Vec::new(), None);
+        for der in &trusted {
+            let certificate = Certificate::parse(der).map_err(malformed(path))?;
+            end = end.max(Some(validity(der).map_err(malformed(path))?.not_after));
+            subjects.push(certificate.subject().to_vec());
+            if certificate.is_authority() {
+                let anchor = webpki::anchor_from_trusted_cert(der).map_err(|error| {
+                    TlsError::content(path, format!("a CA in it cannot be used: {error}"))
+                })?;
+                anchors.push(anchor.to_owned());
+            }
+        }
+        let end = end.ok_or_else(|| TlsError::content(path, "no certificate in it"))?;
+        subjects.sort_unstable();
+        subjects.dedup();
+        // Each name has a length prefix of two bytes.
+        if subjects.iter().map(|it| it.len() + 2).sum::<usize>() > MAX_HINTS_LEN {
+            subjects.clear();
+        }
+        Ok(Self {
+            trusted,
+            anchors,
+            hints: subjects.into_iter().map(DistinguishedName::from).collect(),
+            client_auth,
+            end,
+        })
+    }
+
+    fn verify_chain(
+        &self,
+        certificate: &Certificate<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let end_entity = certificate.end_entity();
+        let der = CertificateDer::from(&end_entity.der[..]);
+        let algorithms = ALGORITHMS.all.iter().map(|algorithm| OverOriginal {
+            algorithm: *algorithm,
+            reencoded: &end_entity.signed,
+            original: certificate.signed(),
+        });
+        let algorithms: Vec<OverOriginal<'_>> = algorithms.collect();
+        let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
+            algorithms.iter().map(|it| it as _).collect();
+        let parsed = EndEntityCert::try_from(&der)?;
+        let check = |path: &VerifiedPath<'_>| check_issuers(path, certificate);
+        parsed.verify_for_usage(
+            &algorithms,
+            &self.anchors,
+            intermediates,
+            now,
+            KeyUsage::client_auth(),
+            None,
+            Some(&check),
+        )?;
+        Ok(())
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.client_auth == ClientAuth::Required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if intermediates.len() >= MAX_CHAIN_LEN {
+            return Err(refusal(format!(
+                "the chain has more than {MAX_CHAIN_LEN} certificates"
+            )));
+        }
+        let certificate = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
+        let key = KeyType::of(certificate.public_key());
+        if !key.is_verifiable() {
+            return Err(refusal(format!(
+                "the certificate is for {key}; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
+            )));
+        }
+        match self.trusted.iter().any(|trusted| trusted[..] == der[..]) {
+            true => check_period(der, now)?,
+            false => self
+                .verify_chain(&certificate, intermediates, now)
+                .map_err(chain_error)?,
+        }
+        if !certificate.allows_client_authentication() {
+            return Err(refusal(
+                "the certificate's key usage does not allow client authentication; it needs digitalSignature and clientAuth",
+            ));
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, &reencode(certificate)?, signature, &ALGORITHMS)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, &reencode(certificate)?, signature, &ALGORITHMS)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
+    }
+}
+
+/// Returns a certificate with the same key and names that webpki can parse.
+pub(super) fn reencode(der: &[u8]) -> Result<CertificateDer<'static>, Error> {
+    let certificate = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
+    Ok(certificate.end_entity().der.into())
+}
+
+/// Verifies the signature of a re-encoded certificate over the original, and all others unchanged.
+#[derive(Debug)]
+struct OverOriginal<'a> {
+    algorithm: &'static dyn SignatureVerificationAlgorithm,
+    reencoded: &'a [u8],
+    original: &'a [u8],
+}
+
+impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let message = match message == self.reencoded {
+            true => self.original,
+            false => message,
+        };
+        self.algorithm
+            .verify_signature(public_key, message, signature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.algorithm.public_key_alg_id()
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.algorithm.signature_alg_id()
+    }
+}
+
+/// Applies the checks of a chain that webpki omits.
+fn check_issuers(path: &VerifiedPath<'_>, client: &Certificate<'_>) -> Result<(), webpki::Error> {
+    let mut is_constrained = path.anchor().name_constraints.is_some();
+    for intermediate in path.intermediate_certificates() {
+        let der = intermediate.der();
+        let issuer = Certificate::parse(&der).map_err(|_| webpki::Error::BadDer)?;
+        if !issuer.is_authority() {
+            return Err(webpki::Error::EndEntityUsedAsCa);
+        }
+        is_constrained |= issuer.has_name_constraints();
+    }
+    // webpki applies name constraints to alternative names, which earlier versions cannot have.
+    match is_constrained && !client.is_version_3() {
+        true => Err(webpki::Error::NameConstraintViolation),
+        false => Ok(()),
+    }
+}
+
+fn check_period(der: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    let period = validity(der).map_err(|_| CertificateError::BadEncoding)?;
+    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
+        now if now > period.not_after => Err(CertificateError::Expired),
+        now if now < period.not_before => Err(CertificateError::NotValidYet),
+        _ => Ok(()),
+    }
+}
+
+/// Converts webpki's error. The variants of rustls select a specific alert for the client.
+fn chain_error(error: webpki::Error) -> Error {
+    use webpki::Error as Webpki;
+    match error {
+        Webpki::CertExpired { time, not_after } => {
+            CertificateError::ExpiredContext { time, not_after }.into()
+        }
+        Webpki::CertNotValidYet { time, not_before } => {
+            CertificateError::NotValidYetContext { time, not_before }.into()
+        }
+        // An intermediate of version 1 is never an issuer.
+        Webpki::UnknownIssuer | Webpki::UnsupportedCertVersion => {
+            CertificateError::UnknownIssuer.into()
+        }
+        Webpki::InvalidSignatureForPublicKey => CertificateError::BadSignature.into(),
+        Webpki::EndEntityUsedAsCa => {
+            refusal("an issuer in the chain is not a CA; it needs CA:TRUE and keyCertSign")
+        }
+        Webpki::UnsupportedSignatureAlgorithmContext(_) => refusal(
+            "the chain has a signature with SHA-1, MD5 or another unsupported algorithm; sign the certificate again with `openssl x509 -req -sha256`",
+        ),
+        other => refusal(format!("the chain is invalid: {other}")),
+    }
+}
+
+fn refusal(reason: impl Into<String>) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Refusal(reason.into())))).into()
+}
+
+/// The reason why a client certificate is refused.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+struct Refusal(String);
+
+/// rustls displays this error in its debug format.
+impl fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
