@@ -259,6 +259,7 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
     );
     let error = refused(&ours.issue(&[], Until::Later)).to_string();
     assert!(error.contains("of no broker"), "{error}");
+    assert!(error.contains("ssl.keystore.location"), "{error}");
 
     let mut without = ours.broker(broker(1));
     std::fs::write(without.certificate.with_file_name("empty.pem"), "").unwrap();
@@ -295,4 +296,57 @@ fn an_exchanged_certificate_counts_from_the_next_connection_on() {
     );
     let callers: Vec<_> = called.callers.drain().collect();
     assert_eq!(callers.last(), Some(&Some(broker(1))));
+}
+
+fn derived(cluster: ClusterId, number: u32) -> PeerIdentity {
+    PeerIdentity::derived(cluster, BrokerId(number)).unwrap()
+}
+
+#[test]
+fn derived_identities_authenticate_the_brokers_of_one_cluster() {
+    let called = Called::start(derived(CLUSTER, 2).server().clone());
+    let caller = derived(CLUSTER, 1);
+    let proved = call(&caller, called.addr, broker(2)).unwrap();
+    assert_eq!(proved, Some(broker(2)));
+    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
+    let outcome = call(&caller, called.addr, broker(3));
+    assert_eq!(fault(outcome), PeerFault::AnotherBroker);
+    let of_other_cluster = PeerName {
+        cluster: OTHER_CLUSTER,
+        ..broker(2)
+    };
+    for wanted in [broker(2), of_other_cluster] {
+        assert!(call(&derived(OTHER_CLUSTER, 1), called.addr, wanted).is_err());
+    }
+    assert!(called.callers.try_recv().is_err(), "nobody was let in");
+    let fingerprint = |number| derived(CLUSTER, number).server().fingerprint();
+    assert_eq!(fingerprint(2), fingerprint(2));
+    assert_ne!(fingerprint(2), fingerprint(1));
+}
+
+/// The certificate for peers contains the cluster id, from which the keys are derived.
+#[test]
+fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluster_id() {
+    let directory = tempfile::tempdir().unwrap();
+    let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
+    let called = Called::start(derived(CLUSTER, 2).presenting(&own).server().clone());
+    let (addr, trust) = (called.addr, own.certificate());
+    support::ClientExecutor::run(move || async move {
+        let endpoint = support::client(&trust);
+        let connection = endpoint.connect(addr, "localhost").unwrap().await.unwrap();
+        assert_eq!(support::echo_once(&connection, b"hello").await, b"hello");
+        connection.close(0_u32.into(), b"");
+        let guess = PeerName {
+            cluster: OTHER_CLUSTER,
+            ..broker(2)
+        };
+        // The client trusts the certificate that it gets, which lacks only the name.
+        let refused = endpoint.connect(addr, &guess.to_string()).unwrap().await;
+        let fault = PeerFault::of(&refused.unwrap_err());
+        assert_eq!(fault, Some(PeerFault::AnotherBroker));
+        endpoint.wait_idle().await;
+    });
+    assert_eq!(called.callers.recv().unwrap(), None);
+    call(&derived(CLUSTER, 1), called.addr, broker(2)).unwrap();
+    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
 }

@@ -81,3 +81,41 @@ fn credentials(certificate: &rcgen::Certificate, key: &KeyPair) -> Result<Creden
     let origin = Path::new(ORIGIN);
     Credentials::new(vec![certificate.der().clone()], origin, &key, origin)
 }
+
+#[cfg(test)]
+mod tests {
+    use millrace_model::BrokerId;
+    use millrace_model::text::hex;
+    use millrace_security::certificate::Certificate;
+
+    use super::*;
+
+    fn derived() -> DerivedCertificates {
+        let (broker, cluster) = (BrokerId(1), ClusterId([0xc1; 16]));
+        DerivedCertificates::of(PeerName { broker, cluster }).unwrap()
+    }
+
+    /// A change would split a cluster during a rolling upgrade.
+    #[test]
+    fn the_name_and_key_of_the_ca_are_fixed() {
+        let authority = derived().authority;
+        let authority = Certificate::parse(&authority).unwrap();
+        assert_eq!(
+            hex(authority.subject()),
+            "301e311c301a06035504030c134d696c6c726163652064657269766564204341"
+        );
+        assert_eq!(
+            hex(authority.public_key()),
+            "302a300506032b6570032100f160e9ca256d0959ff7d825278a561b872d4637fe4f509d93150be80f4640bf3"
+        );
+    }
+
+    #[test]
+    fn only_the_certificate_for_peers_contains_the_cluster_id() {
+        let derived = derived();
+        let has_id = |credentials: &Credentials| {
+            String::from_utf8_lossy(credentials.certificate()).contains("c1c1c1")
+        };
+        assert!(has_id(&derived.for_peers) && !has_id(&derived.for_clients));
+    }
+}

@@ -26,6 +26,8 @@ mod shown;
 mod signatures;
 mod store;
 mod suites;
+#[cfg(test)]
+mod tests;
 mod validity;
 
 use std::fmt;
