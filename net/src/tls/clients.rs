@@ -43,6 +43,8 @@ pub(super) struct ClientVerifier {
     trusted: Vec<CertificateDer<'static>>,
     /// The trusted certificates that may sign others.
     anchors: Vec<TrustAnchor<'static>>,
+    /// The subjects of the other trusted certificates.
+    non_issuers: Vec<Vec<u8>>,
     hints: Vec<DistinguishedName>,
     client_auth: ClientAuth,
     /// The latest expiry of a trusted certificate, in Unix seconds. During a CA rotation that is
@@ -58,6 +60,7 @@ impl ClientVerifier {
         client_auth: ClientAuth,
     ) -> Result<Self, TlsError> {
         let (mut anchors, mut subjects, mut end) = (Vec::new(), Vec::new(), None);
+        let mut non_issuers = Vec::new();
         for der in &trusted {
             let certificate = Certificate::parse(der).map_err(malformed(path))?;
             end = end.max(Some(validity(der).map_err(malformed(path))?.not_after));
@@ -67,6 +70,8 @@ impl ClientVerifier {
                     TlsError::content(path, format!("a CA in it cannot be used: {error}"))
                 })?;
                 anchors.push(anchor.to_owned());
+            } else {
+                non_issuers.push(certificate.subject().to_vec());
             }
         }
         let end = end.ok_or_else(|| TlsError::content(path, "no certificate in it"))?;
@@ -79,6 +84,7 @@ impl ClientVerifier {
         Ok(Self {
             trusted,
             anchors,
+            non_issuers,
             hints: subjects.into_iter().map(DistinguishedName::from).collect(),
             client_auth,
             end,
@@ -114,6 +120,18 @@ impl ClientVerifier {
         )?;
         Ok(())
     }
+
+    /// Converts the error of a chain, and points out a trusted issuer that is not a CA.
+    fn explain(&self, error: webpki::Error, client: &Certificate<'_>) -> Error {
+        let is_listed = client.issuer() != client.subject()
+            && self.non_issuers.iter().any(|it| it == client.issuer());
+        match error {
+            webpki::Error::UnknownIssuer if is_listed => refusal(
+                "the issuer is in the trust store but is not a CA; it needs CA:TRUE and keyCertSign",
+            ),
+            error => chain_error(error),
+        }
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -147,7 +165,7 @@ impl ClientCertVerifier for ClientVerifier {
             true => check_period(der, now)?,
             false => self
                 .verify_chain(&certificate, intermediates, now)
-                .map_err(chain_error)?,
+                .map_err(|error| self.explain(error, &certificate))?,
         }
         if !certificate.allows_client_authentication() {
             return Err(refusal(

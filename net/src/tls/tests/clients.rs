@@ -84,7 +84,7 @@ fn a_refusal_names_its_cause() {
         ("ca", &["v1-of-intermediate"], "UnknownIssuer"),
         // A client's certificate of version 1 is no CA, whether it is sent or trusted.
         ("ca", &["of-v1", "v1"], "UnknownIssuer"),
-        ("v1", &["of-v1"], "UnknownIssuer"),
+        ("v1", &["of-v1"], "not a CA"),
         ("constrained-ca", &["of-constrained-ca"], "NameConstraint"),
         ("ca", &["sha1"], "SHA-1"),
         ("ca", &["rsa1024"], "RSA key of 1024 bits"),
@@ -183,7 +183,7 @@ fn only_a_ca_can_sign() {
         let issuer = issue("issuer", Some(&root), change);
         let client = issue("client", Some(&issuer), |_| {});
         assert_says(verify(&root, &[&client, &issuer]), &["not a CA"]);
-        assert_says(verify(&issuer, &[&client]), &["UnknownIssuer"]);
+        assert_says(verify(&issuer, &[&client]), &["not a CA"]);
     }
 }
 
