@@ -19,7 +19,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
 use rustls_pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
+    AlgorithmIdentifier, CertificateDer, DnsName, InvalidSignature, SignatureVerificationAlgorithm,
     TrustAnchor, UnixTime,
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
@@ -50,6 +50,14 @@ pub(super) struct ClientVerifier {
     /// The latest expiry of a trusted certificate, in Unix seconds. During a CA rotation that is
     /// the new CA's.
     pub(super) end: i64,
+}
+
+/// The state of the name constraints of a valid chain.
+#[derive(PartialEq, Eq)]
+enum Constraints {
+    Satisfied,
+    /// There are constraints, but the certificate has no DNS name to apply them to.
+    NotApplied,
 }
 
 impl ClientVerifier {
@@ -97,7 +105,25 @@ impl ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let end_entity = certificate.end_entity();
+        // Java applies name constraints to the common name if there is no alternative DNS name.
+        if self.verify_as(certificate, None, intermediates, now)? == Constraints::NotApplied
+            && let Some(host) = certificate.common_name()
+            && DnsName::try_from(host.trim_start_matches("*.")).is_ok()
+        {
+            self.verify_as(certificate, Some(&host), intermediates, now)?;
+        }
+        Ok(())
+    }
+
+    /// Verifies the chain, with `dns_name` in place of the certificate's alternative names.
+    fn verify_as(
+        &self,
+        certificate: &Certificate<'_>,
+        dns_name: Option<&str>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Constraints, webpki::Error> {
+        let end_entity = certificate.end_entity(dns_name);
         let der = CertificateDer::from(&end_entity.der[..]);
         let algorithms = ALGORITHMS.all.iter().map(|algorithm| OverOriginal {
             algorithm: *algorithm,
@@ -108,17 +134,19 @@ impl ClientVerifier {
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             algorithms.iter().map(|it| it as _).collect();
         let parsed = EndEntityCert::try_from(&der)?;
-        let check = |path: &VerifiedPath<'_>| check_issuers(path, certificate);
-        parsed.verify_for_usage(
+        let path = parsed.verify_for_usage(
             &algorithms,
             &self.anchors,
             intermediates,
             now,
             KeyUsage::client_auth(),
             None,
-            Some(&check),
+            Some(&check_issuers),
         )?;
-        Ok(())
+        match parsed.valid_dns_names().next().is_none() && has_name_constraints(&path) {
+            true => Ok(Constraints::NotApplied),
+            false => Ok(Constraints::Satisfied),
+        }
     }
 
     /// Converts the error of a chain, and points out a trusted issuer that is not a CA.
@@ -201,7 +229,7 @@ impl ClientCertVerifier for ClientVerifier {
 /// Returns a certificate with the same key and names that webpki can parse.
 pub(super) fn reencode(der: &[u8]) -> Result<CertificateDer<'static>, Error> {
     let certificate = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
-    Ok(certificate.end_entity().der.into())
+    Ok(certificate.end_entity(None).der.into())
 }
 
 /// Verifies the signature of a re-encoded certificate over the original, and all others unchanged.
@@ -236,22 +264,19 @@ impl SignatureVerificationAlgorithm for OverOriginal<'_> {
     }
 }
 
-/// Applies the checks of a chain that webpki omits.
-fn check_issuers(path: &VerifiedPath<'_>, client: &Certificate<'_>) -> Result<(), webpki::Error> {
-    let mut is_constrained = path.anchor().name_constraints.is_some();
-    for intermediate in path.intermediate_certificates() {
-        let der = intermediate.der();
-        let issuer = Certificate::parse(&der).map_err(|_| webpki::Error::BadDer)?;
-        if !issuer.is_authority() {
-            return Err(webpki::Error::EndEntityUsedAsCa);
-        }
-        is_constrained |= issuer.has_name_constraints();
+/// Checks the key usage of the intermediate CAs, which webpki ignores.
+fn check_issuers(path: &VerifiedPath<'_>) -> Result<(), webpki::Error> {
+    let mut issuers = path.intermediate_certificates();
+    match issuers.all(|it| Certificate::parse(&it.der()).is_ok_and(|it| it.is_authority())) {
+        true => Ok(()),
+        false => Err(webpki::Error::EndEntityUsedAsCa),
     }
-    // webpki applies name constraints to alternative names, which earlier versions cannot have.
-    match is_constrained && !client.is_version_3() {
-        true => Err(webpki::Error::NameConstraintViolation),
-        false => Ok(()),
-    }
+}
+
+fn has_name_constraints(path: &VerifiedPath<'_>) -> bool {
+    let mut issuers = path.intermediate_certificates();
+    path.anchor().name_constraints.is_some()
+        || issuers.any(|it| Certificate::parse(&it.der()).is_ok_and(|it| it.has_name_constraints()))
 }
 
 fn check_period(der: &[u8], now: UnixTime) -> Result<(), CertificateError> {

@@ -7,6 +7,7 @@ use super::x509::{self, DerError, Fields, primitive};
 
 /// Encoded object ids of extensions.
 const KEY_USAGE: &[u8] = &[0x55, 29, 15];
+const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
@@ -132,9 +133,11 @@ impl<'a> Certificate<'a> {
     /// Re-encodes the certificate for a verifier that is stricter than Java about its form: as
     /// version 3, without the CA flag and without the extended usages. The caller must check
     /// [`Certificate::allows_client_authentication`] instead. The result can never act as a CA.
+    /// `dns_name`, if given, replaces the alternative names.
     #[must_use]
-    pub fn end_entity(&self) -> EndEntity {
-        let signed = yasna::construct_der(|writer| self.write_end_entity(writer));
+    pub fn end_entity(&self, dns_name: Option<&str>) -> EndEntity {
+        let names = dns_name.map(alternative_names);
+        let signed = yasna::construct_der(|writer| self.write_end_entity(writer, names.as_deref()));
         let der = yasna::construct_der(|writer| {
             writer.write_sequence(|parts| {
                 parts.next().write_der(&signed);
@@ -146,11 +149,12 @@ impl<'a> Certificate<'a> {
         EndEntity { der, signed }
     }
 
-    fn write_end_entity(&self, writer: DERWriter<'_>) {
+    fn write_end_entity(&self, writer: DERWriter<'_>, names: Option<&[u8]>) {
         let fields = &self.0;
         let extensions = fields.extensions.iter();
         let kept = extensions.filter(|it| !JUDGED_HERE.contains(&&it.id[..]));
-        let kept: Vec<&[u8]> = kept.map(|it| it.encoded).collect();
+        let kept = kept.filter(|it| names.is_none() || it.id != ALTERNATIVE_NAMES);
+        let kept: Vec<&[u8]> = kept.map(|it| it.encoded).chain(names).collect();
         writer.write_sequence(|parts| {
             parts
                 .next()
@@ -191,6 +195,23 @@ impl<'a> Certificate<'a> {
             bits.is_ok_and(|bits| bits.get(1).is_some_and(|byte| byte & bit != 0))
         })
     }
+}
+
+/// Encodes the extension for alternative names with one DNS name.
+fn alternative_names(dns_name: &str) -> Vec<u8> {
+    let names = yasna::construct_der(|writer| {
+        writer.write_sequence(|names| {
+            let name = names.next();
+            name.write_tagged_implicit(Tag::context(2), |it| it.write_bytes(dns_name.as_bytes()));
+        });
+    });
+    yasna::construct_der(|writer| {
+        writer.write_sequence(|parts| {
+            let id = parts.next();
+            id.write_tagged_implicit(TAG_OID, |it| it.write_bytes(ALTERNATIVE_NAMES));
+            parts.next().write_bytes(&names);
+        });
+    })
 }
 
 /// Reads `BasicConstraints`.

@@ -1,8 +1,8 @@
 //! Which client certificates are accepted.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls_pki_types::UnixTime;
@@ -204,4 +204,30 @@ fn intermediates_must_be_valid_and_within_the_path_length() {
     let beyond = authority("beyond", Some(&last));
     let client = issue("client", Some(&beyond), |_| {});
     assert_says(verify(&root, &[&client, &beyond, &last]), &["PathLen"]);
+}
+
+#[test]
+fn name_constraints_apply_to_the_common_name_if_there_is_no_dns_name() {
+    let root = authority("root", None);
+    let constrained = issue("constrained", Some(&root), |params| {
+        params.is_ca = CA;
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: vec![GeneralSubtree::DnsName("localhost".to_owned())],
+            excluded_subtrees: Vec::new(),
+        });
+    });
+    let without_names: Change = |params| params.subject_alt_names.clear();
+    let cases: [(&str, Change, bool); 4] = [
+        ("example.com", |_| {}, true),
+        ("example.com", without_names, false),
+        ("a.localhost", without_names, true),
+        ("Not a host", without_names, true),
+    ];
+    for (name, change, is_accepted) in cases {
+        let client = issue(name, Some(&constrained), change);
+        for trusted in [&root, &constrained] {
+            let verified = verify(trusted, &[&client, &constrained]);
+            assert_eq!(verified.is_ok(), is_accepted, "{name}: {verified:?}");
+        }
+    }
 }

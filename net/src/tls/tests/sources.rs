@@ -213,7 +213,7 @@ fn damaged_files_cause_no_panic() {
             }
             let store = Store::parse(&bytes, None).unwrap_or_default();
             for der in store.trusted {
-                let _ = Certificate::parse(&der).map(|it| it.end_entity());
+                let _ = Certificate::parse(&der).map(|it| it.end_entity(None));
             }
             for entry in store.keys {
                 if let Ok(key) = entry.key.open(Some(STORE_PASSWORD)) {
