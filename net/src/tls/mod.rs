@@ -137,7 +137,7 @@ pub enum TlsError {
         /// The file of the CA that the brokers trust.
         authority: PathBuf,
         /// The verification error.
-        source: rustls::Error,
+        source: Box<rustls::Error>,
     },
     /// The certificate could not be generated.
     #[error("cannot create a certificate: {0}")]

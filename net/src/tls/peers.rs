@@ -86,7 +86,7 @@ impl PeerIdentity {
             TlsError::Refused {
                 path: credentials.path.clone(),
                 authority: authority.to_owned(),
-                source,
+                source: Box::new(source),
             }
         })?;
         let client = client_config(&credentials, servers).map_err(credentials.unusable())?;
