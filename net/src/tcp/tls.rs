@@ -13,6 +13,7 @@ use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use rustls::CertificateError;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, WriteTraffic};
 
@@ -229,7 +230,14 @@ impl TlsLayer {
         self.is_broken = true;
         // rustls processes no input while it has output pending.
         while self.connection.wants_write() && self.step(None).is_ok() {}
-        io::Error::new(ErrorKind::InvalidData, error)
+        match error {
+            // rustls would print the reason inside the names of its wrappers.
+            rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
+                let message = format!("invalid peer certificate: {reason}");
+                io::Error::new(ErrorKind::InvalidData, message)
+            }
+            error => io::Error::new(ErrorKind::InvalidData, error),
+        }
     }
 
     /// Reads more records. Returns false if none are available or the stream has ended.
