@@ -23,11 +23,11 @@ use millrace_shard::shard::mesh::{self, Message};
 use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
 
-use super::life;
-use super::{
-    Identity, Ready, ShardListeners, SharedShardInputs, StartError, StartupInfo,
-    controller_identity,
-};
+use super::StartError;
+use super::identity::Identity;
+use super::inputs::{Ready, SharedShardInputs};
+use super::life::{self, ShardListeners};
+use super::registration::{StartupInfo, controller_identity};
 
 /// The fault point before a leader sends ISR changes to the controller.
 pub const PROPOSAL: &str = replicas::PROPOSAL;

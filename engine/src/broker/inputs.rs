@@ -1,0 +1,97 @@
+//! Builds the startup inputs of each shard from the state that all shards share.
+
+use std::sync::Arc;
+
+use millrace_config::config::Config;
+use millrace_controller::ControllerIdentity;
+use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
+use millrace_net::task_watch::TaskWatch;
+use millrace_shard::audit::Trail;
+use millrace_shard::partition::replicas::Throttle;
+use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::mesh::{self, Message};
+use millrace_shard::shard::quotas::Accounts;
+use millrace_shard::shard::{Switchboard, bound};
+
+use super::StartError;
+use super::identity::Identity;
+use super::life::{ShardInputs, ShardListeners, StartupRole};
+use crate::watchdog::{self, Watchdog};
+
+/// Startup inputs common to all shards.
+pub(super) struct SharedShardInputs {
+    pub(super) shards: ShardCount,
+    pub(super) broker: BrokerId,
+    pub(super) identity: Identity,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) cluster_id: Arc<str>,
+    pub(super) controller: ControllerIdentity,
+    pub(super) config: Arc<Config>,
+    /// The audit file.
+    pub(super) trail: Arc<Trail>,
+    pub(super) dev: Option<Arc<Switchboard>>,
+    pub(super) task_watches: Vec<Arc<TaskWatch>>,
+}
+
+pub(super) type Ready = flume::Receiver<Result<(), StartError>>;
+
+impl SharedShardInputs {
+    /// Starts the watchdog for all shards, unless it is disabled in the configuration.
+    pub(super) fn watchdog(&self) -> Result<Option<Watchdog>, StartError> {
+        let bound = self.config.shard_stall.0;
+        if bound.is_zero() {
+            return Ok(None);
+        }
+        let watchdog = Watchdog::start(self.task_watches.clone(), bound, watchdog::log);
+        watchdog.map(Some).map_err(StartError::Watchdog)
+    }
+
+    pub(super) fn all(
+        self,
+        entrances: Vec<ShardListeners>,
+    ) -> (Vec<ShardInputs>, Vec<flume::Sender<Message>>, Ready) {
+        let (say_ready, ready) = flume::unbounded();
+        let mesh_endpoints = mesh::mesh(self.shards.get());
+        let inboxes = mesh_endpoints
+            .first()
+            .map(mesh::MeshEndpoint::inboxes)
+            .unwrap_or_default();
+        let mut founding = founding_roles(self.shards, self.controller.clone());
+        let throttle = Throttle::new(None, None);
+        bound(&throttle, &self.config);
+        let throttle = Arc::new(throttle);
+        let rules = Arc::<SharedRules>::default();
+        let accounts = Arc::<Accounts>::default();
+        let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
+            |(id, (mesh_endpoint, entrance))| ShardInputs {
+                id: ShardId(id),
+                shards: self.shards,
+                broker: self.broker,
+                epoch: self.epoch,
+                cluster_id: Arc::clone(&self.cluster_id),
+                config: Arc::clone(&self.config),
+                mesh_endpoint,
+                entrance,
+                identity: self.identity.server().clone(),
+                peer: self.identity.peer().cloned(),
+                founding: founding.remove(0),
+                throttle: Arc::clone(&throttle),
+                rules: Arc::clone(&rules),
+                accounts: Arc::clone(&accounts),
+                trail: Arc::clone(&self.trail),
+                dev: self.dev.clone(),
+                task_watch: Arc::clone(&self.task_watches[usize::from(id)]),
+                ready: say_ready.clone(),
+            },
+        );
+        (all_inputs.collect(), inboxes, ready)
+    }
+}
+
+fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<StartupRole> {
+    let (tell, told): (Vec<_>, Vec<_>) = (1..shards.get()).map(|_| flume::bounded(1)).unzip();
+    let members = told.into_iter().map(StartupRole::Member);
+    std::iter::once(StartupRole::Founder(Box::new(identity), tell))
+        .chain(members)
+        .collect()
+}

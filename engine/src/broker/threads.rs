@@ -1,0 +1,95 @@
+//! The threads on which the shards run.
+//!
+//! **Invariant:** a broker never runs with some shards missing. A panic on a shard aborts the
+//! process after the panic message is printed. Otherwise that shard's partitions would be
+//! unavailable while the broker appeared to be up.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::sync::Once;
+
+use millrace_model::ShardId;
+use millrace_runtime::{Kind, Running, Start};
+
+use super::life::{self, ShardInputs};
+use super::{StartError, slice};
+
+/// The shard threads, each with a channel that disconnects when the shard exits. Each thread
+/// returns the number of logs that failed to write accepted records.
+#[derive(Default)]
+pub(super) struct Threads(Vec<(Running<usize>, flume::Receiver<Infallible>)>);
+
+impl Threads {
+    /// Starts the shards, pinned to `cores` if given.
+    pub(super) fn start(
+        &mut self,
+        all_inputs: Vec<ShardInputs>,
+        kind: Kind,
+        cores: Option<&[usize]>,
+    ) -> Result<(), StartError> {
+        for inputs in all_inputs {
+            let id = inputs.id;
+            let how = Start {
+                name: format!("shard-{id}"),
+                core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
+                kind,
+            };
+            let (alive, ended) = flume::bounded(0);
+            let started = millrace_runtime::start(&how, move || async move {
+                SHARD.set(Some(id));
+                let _alive: flume::Sender<Infallible> = alive;
+                if let Err(error) = slice::shorten() {
+                    tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
+                }
+                life::run(inputs, None, |_| {}).await
+            });
+            let started = started.map_err(|error| StartError::Executor {
+                shard: id,
+                reason: error.to_string(),
+            });
+            // On error, dropping the remaining inputs closes the channels that started shards wait
+            // on.
+            self.0.push((started?, ended));
+        }
+        Ok(())
+    }
+
+    pub(super) fn have_ended(&self) -> bool {
+        self.0.iter().all(|(_, ended)| ended.is_disconnected())
+    }
+
+    pub(super) fn join(self) -> Vec<String> {
+        let failed = self
+            .0
+            .into_iter()
+            .filter_map(|(thread, _)| match thread.join() {
+                Ok(0) => None,
+                Ok(logs) => Some(format!(
+                    "{logs} logs have records that could not be written"
+                )),
+                Err(reason) => Some(reason),
+            });
+        failed.collect()
+    }
+}
+
+thread_local! {
+    /// The shard running on this thread, if any.
+    static SHARD: Cell<Option<ShardId>> = const { Cell::new(None) };
+}
+
+/// Installs a panic hook that aborts the process after a shard's panic message is printed. A hook
+/// is needed because an executor may catch a task's panic and continue without the task.
+pub(super) fn end_process_on_panic_of_a_shard() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let say = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            say(panic);
+            if let Some(shard) = SHARD.get() {
+                tracing::error!(%shard, "a shard has panicked; aborting the broker");
+                std::process::abort();
+            }
+        }));
+    });
+}
