@@ -4,12 +4,16 @@
 //! executor per core. It keeps only a [`RunningBroker`] handle. The only global state is the logger
 //! and the adjustable clock of `millrace dev`, so several brokers can run in one process.
 
+mod certificates;
 pub(crate) mod cores;
 mod error;
+mod file_watch;
 mod identity;
 mod inputs;
 mod life;
+pub(crate) mod opening;
 mod registration;
+mod renewal;
 mod running;
 #[cfg(feature = "simulated")]
 pub mod simulated;
@@ -21,17 +25,17 @@ use std::sync::Arc;
 
 use millrace_config::checks;
 use millrace_config::config::Config;
-use millrace_config::data_dir::DataDir;
 use millrace_model::BrokerId;
 use millrace_shard::audit::Trail;
 use millrace_shard::shard::Switchboard;
 use millrace_shard::shard::mesh::Message;
 
 use crate::reader_memory::ReaderMemory;
+use certificates::CertificateLoader;
 pub use error::{ShutdownError, StartError};
-use identity::Identity;
 use inputs::SharedShardInputs;
 use registration::{StartupInfo, controller_identity};
+use renewal::Renewal;
 pub use running::RunningBroker;
 use sockets::Sockets;
 use threads::{Threads, end_process_on_panic_of_a_shard};
@@ -41,7 +45,8 @@ use threads::{Threads, end_process_on_panic_of_a_shard};
 pub struct Broker;
 
 impl Broker {
-    /// Starts a broker and returns when all shards are serving.
+    /// Starts a broker and returns when all shards are running. Kafka clients can connect at once,
+    /// and are served when the broker has joined its cluster and has its users and token keys.
     ///
     /// # Errors
     /// [`StartError`]. No shard is left running.
@@ -65,22 +70,23 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         end_process_on_panic_of_a_shard();
         let broker = BrokerId(config.node_id);
-        let cluster = config.cluster().map(|cluster| cluster.id);
-        let data_dir = DataDir::open_in(&config.data_dir, broker, cluster)?;
+        let data_dir = config.open_data_dir()?;
         let cores = cores::allowed().map_err(StartError::Cores)?;
         let shards = config.cores.shards(cores.len());
         let sockets = Sockets::bind(&config, shards)?;
-        let (quic, kafka, http) = (sockets.quic, sockets.kafka_addr, sockets.http_addr);
-        let identity = Identity::of(&config)?;
+        let addresses = sockets.addresses.clone();
+        let endpoints = registration::endpoints(&config, &addresses)?;
+        let certificates = CertificateLoader::load(&config)?;
         let trail = Arc::new(Trail::new(broker));
         let all_inputs = SharedShardInputs {
             shards,
             broker,
             controller: controller_identity(
                 &config,
-                &StartupInfo::of(&data_dir, &sockets, shards)?,
+                &StartupInfo::of(&data_dir, endpoints, shards)?,
             ),
-            identity: identity.clone(),
+            identity: certificates.identity().clone(),
+            certificates: certificates.for_shards(),
             epoch: data_dir.epoch(),
             cluster_id: data_dir.cluster_id().into(),
             config: Arc::new(config),
@@ -106,21 +112,26 @@ impl Broker {
                 Err(_) => return Err(give_up(threads, inboxes, StartError::FounderFailed, &ready)),
             }
         }
-        let reader_memory = match ReaderMemory::start(&config, &inboxes) {
-            Ok(reader_memory) => reader_memory,
-            Err(error) => {
-                let error = StartError::ReaderMemory(error);
-                return Err(give_up(threads, inboxes, error, &ready));
-            }
+        let beside_shards = || {
+            let memory =
+                ReaderMemory::start(&config, &inboxes).map_err(StartError::ReaderMemory)?;
+            let renewal = Renewal::start(certificates, inboxes.clone(), Arc::clone(&trail));
+            Ok((memory, renewal.map_err(StartError::CertificateWatch)?))
         };
-        tracing::info!(%quic, kafka = kafka.map(tracing::field::display), shards, %io, epoch = data_dir.epoch().0, "serving");
+        let (reader_memory, renewal) = match beside_shards() {
+            Ok(started) => started,
+            Err(error) => return Err(give_up(threads, inboxes, error, &ready)),
+        };
+        registration::log_listeners(&config, &addresses);
+        let kafka = addresses
+            .kafka
+            .first()
+            .map(|it| tracing::field::display(it.address));
+        tracing::info!(quic = %addresses.quic, kafka, shards, %io, epoch = data_dir.epoch().0, "serving");
         Ok(RunningBroker {
-            quic,
-            kafka,
-            http,
+            addresses,
             shards,
-            config,
-            identity,
+            renewal,
             data_dir,
             inboxes,
             threads,

@@ -2,14 +2,16 @@
 //!
 //! Startup order: signals are blocked before any thread is spawned. Limits are raised and the host
 //! is checked before the data directory is locked. The data directory is locked before any socket
-//! is bound. The `ready` line is printed once every shard is serving.
+//! is bound. The `ready` line is printed once the broker serves clients; see [`serving`].
 //!
 //! Standard output carries only the requested result: the `ready` line, the configuration, the
 //! findings of `check` and `tune`, the version, or the JSON line of `dev`.
 
+mod announce;
+mod serving;
+
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -21,8 +23,10 @@ use millrace_config::checks::kernel::Kernel;
 use millrace_config::checks::{self, Facts, Finding, Severity};
 use millrace_config::command_line::{DevOptions, Invocation, Task, environment};
 use millrace_config::config::{Config, Effective, Resources};
-use millrace_config::signals::{SignalAction, Signals};
+use millrace_config::signals::Signals;
 use millrace_config::{command_line, tune};
+use millrace_http_server::otlp;
+use serving::Event;
 
 /// Exit code of `tune` when a host setting limits performance.
 const LACKING: u8 = 1;
@@ -63,6 +67,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(effective) => effective,
         Err(error) => return complain(&error.to_string(), MISCONFIGURED),
     };
+    if matches!(invocation.task, Task::Serve | Task::Check)
+        && let Err(error) = otlp::check(&effective.config)
+    {
+        return complain(&error, MISCONFIGURED);
+    }
     if invocation.task != Task::Serve {
         for remark in &effective.remarks {
             write_error(&format!("warning: {remark}\n"));
@@ -108,7 +117,7 @@ fn health(config: &Config) -> ExitCode {
         let text = "the http setting has no port to query; use the same value as the broker";
         return complain(text, MISCONFIGURED);
     };
-    let address = reachable(address);
+    let address = announce::reachable(address);
     match health::ask(address) {
         Ok(health::Readiness { ready: true, text }) => print(text),
         Ok(health::Readiness { text, .. }) => complain(text.trim_end(), UNHEALTHY),
@@ -170,31 +179,21 @@ fn is_fit(findings: &[Finding]) -> bool {
 fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let begun = Instant::now();
     let resources = resources();
-    let started = prepare(&mut effective, &resources).and_then(|prepared| {
-        let broker = Broker::start(effective.config.clone())
-            .map_err(|error| complain(&error.to_string(), UNFIT))?;
-        Ok((prepared, broker))
+    let (sender, events) = flume::unbounded();
+    let started = prepare(&mut effective, &resources, sender.clone()).and_then(|()| {
+        Broker::start(effective.config.clone()).map_err(|error| complain(&error.to_string(), UNFIT))
     });
-    let (signals, broker) = match started {
-        Ok(started) => started,
+    let broker = match started {
+        Ok(broker) => broker,
         Err(code) => return code,
     };
-    let listening = Listening {
-        quic: broker.quic(),
-        kafka: broker.kafka(),
-        http: broker.http(),
-    };
-    announce(&effective.config, listening);
-    supervisor::tell("READY=1");
-    tracing::debug!(ready_ms = begun.elapsed().as_millis(), "ready");
-    let mut reloader = Reloader::new(invocation, effective.config, resources);
-    let signal = loop {
-        let asked = signals.recv();
-        match asked.expect("the thread that waits for signals never ends") {
-            SignalAction::Reload => reloader.reload(&broker),
-            SignalAction::Stop(signal) => break signal,
-        }
-    };
+    broker.once_open(move || {
+        // The send fails only if the process is already exiting.
+        let _ = sender.send(Event::Open);
+    });
+    let config = effective.config;
+    let reloader = Reloader::new(invocation, config.clone(), resources);
+    let signal = serving::until_stopped(&broker, &config, reloader, &events, begun);
     tracing::info!(signal, "shutting down; a second signal stops at once");
     supervisor::tell("STOPPING=1");
     match broker.shutdown() {
@@ -206,17 +205,16 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     }
 }
 
-/// Sets up logging, signals and limits, and runs the host checks. Returns the channel on which
-/// signals arrive.
+/// Sets up logging, signals and limits, and runs the host checks. Signals are sent to `events`.
 fn prepare(
     effective: &mut Effective,
     resources: &Resources,
-) -> Result<flume::Receiver<SignalAction>, ExitCode> {
+    events: flume::Sender<Event>,
+) -> Result<(), ExitCode> {
     millrace_config::logging::start(effective);
-    let (sender, signals) = flume::unbounded();
     let tell = move |asked| {
         // The channel buffers signals that arrive before the broker is running.
-        let _ = sender.send(asked);
+        let _ = events.send(Event::Signal(asked));
     };
     Signals::block()
         .and_then(|signals| signals.log_fatal(millrace_config::logging::crash_format(effective)))
@@ -234,7 +232,7 @@ fn prepare(
         return Err(complain("this machine cannot serve; see above", UNFIT));
     }
     log_fitted(&configured, &effective.config, resources);
-    Ok(signals)
+    Ok(())
 }
 
 /// Logs the settings whose defaults were adjusted to the available resources.
@@ -252,64 +250,6 @@ fn log_fitted(configured: &Config, fitted: &Config, resources: &Resources) {
             changed.join(", ")
         );
     }
-}
-
-/// The listener addresses of a broker.
-#[derive(Clone, Copy)]
-struct Listening {
-    quic: SocketAddr,
-    kafka: Option<SocketAddr>,
-    http: Option<SocketAddr>,
-}
-
-fn announce(config: &Config, listening: Listening) {
-    write_error(&banner(config, listening));
-    // Ignore errors: a supervisor that closed the pipe does not need the line.
-    let _ = writeln!(io::stdout(), "{}", ready_line(listening));
-    let _ = io::stdout().flush();
-}
-
-/// Formats the `ready` line, which gives scripts the addresses of the enabled listeners.
-fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
-    let named = |name: &str, address: Option<SocketAddr>| {
-        address.map_or_else(String::new, |address| format!(" {name}={address}"))
-    };
-    let (kafka, http) = (named("kafka", kafka), named("http", http));
-    format!("ready quic={quic}{kafka}{http}")
-}
-
-/// Returns the address at which a local client reaches a listener.
-fn reachable(mut listener: SocketAddr) -> SocketAddr {
-    if listener.ip().is_unspecified() {
-        listener.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
-    }
-    listener
-}
-
-/// Formats the startup banner with example commands.
-fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String {
-    let local = reachable(quic);
-    let broker = if local.port() == millrace_wire::DEFAULT_PORT {
-        String::new()
-    } else {
-        format!(" --broker {local}")
-    };
-    let (version, data) = (env!("CARGO_PKG_VERSION"), config.data_dir.display());
-    let watch = http.map_or_else(String::new, |http| {
-        let console = reachable(http);
-        format!("  watch    curl http://{http}/metrics\n  console  http://{console}/\n")
-    });
-    let kafka = kafka.map_or_else(String::new, |kafka| {
-        let kafka = reachable(kafka);
-        format!("  kafka    echo world | kcat -b {kafka} -P -t hello\n")
-    });
-    format!(
-        "\nmillrace {version} on {quic}, data in {data}\n\
-         \x20 create   millctl{broker} topic create hello\n\
-         \x20 produce  echo world | millctl{broker} produce hello\n\
-         \x20 consume  millctl{broker} consume hello\n\
-         {kafka}{watch}\n"
-    )
 }
 
 fn print(text: impl AsRef<[u8]>) -> ExitCode {
@@ -330,53 +270,4 @@ fn complain(text: &str, code: u8) -> ExitCode {
 fn write_error(text: &str) {
     // A failure to write to standard error cannot be reported.
     let _ = io::stderr().write_all(text.as_bytes());
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-    use super::*;
-    use millrace_config::config::Layers;
-
-    fn on(quic: &str) -> Listening {
-        Listening {
-            quic: quic.parse().unwrap(),
-            kafka: None,
-            http: None,
-        }
-    }
-
-    #[test]
-    fn the_ready_line_leaves_out_what_does_not_listen() {
-        let mut listening = on("127.0.0.1:4000");
-        assert_eq!(ready_line(listening), "ready quic=127.0.0.1:4000");
-        listening.http = Some("[::1]:5000".parse().unwrap());
-        assert_eq!(
-            ready_line(listening),
-            "ready quic=127.0.0.1:4000 http=[::1]:5000"
-        );
-        listening.kafka = Some("127.0.0.1:9092".parse().unwrap());
-        assert_eq!(
-            ready_line(listening),
-            "ready quic=127.0.0.1:4000 kafka=127.0.0.1:9092 http=[::1]:5000"
-        );
-    }
-
-    #[test]
-    fn the_banner_names_the_broker_where_it_is_not_the_default() {
-        let config = Layers::default().build().unwrap().config;
-        let mut usual = on("0.0.0.0:9644");
-        usual.kafka = Some("0.0.0.0:9092".parse().unwrap());
-        usual.http = Some("0.0.0.0:9645".parse().unwrap());
-        let usual = banner(&config, usual);
-        assert!(usual.contains("console  http://127.0.0.1:9645/"), "{usual}");
-        assert!(usual.contains("millctl produce hello"), "{usual}");
-        assert!(usual.contains("kcat -b 127.0.0.1:9092 -P"), "{usual}");
-        let other = banner(&config, on("0.0.0.0:4000"));
-        assert!(!other.contains("kcat"), "{other}");
-        assert!(
-            other.contains("millctl --broker 127.0.0.1:4000 produce hello"),
-            "{other}"
-        );
-    }
 }

@@ -62,30 +62,15 @@ impl Reloader {
         }
         logging::configure(&next);
         let mut updated = self.in_force.updated(&next.config);
-        match broker.renew_certificates(&next.config) {
-            Ok(certificate) => {
-                tracing::info!(certificate = %certificate.display(), "SIGHUP: the certificates were reloaded");
-            }
-            Err(error) => {
-                tracing::error!(%error, "SIGHUP: the new certificate cannot be used; the old one remains in use");
-                let Config {
-                    tls_certificate,
-                    tls_key,
-                    tls_ca,
-                    ..
-                } = self.in_force.clone();
-                updated = Config {
-                    tls_certificate,
-                    tls_key,
-                    tls_ca,
-                    ..updated
-                };
-            }
+        // Changing how brokers authenticate each other requires a restart, and so do its files.
+        let peers = |config: &Config| (config.cluster().is_some(), config.derives_peer_keys);
+        if peers(&next.config) != peers(&self.in_force) {
+            updated.tls_certificate = self.in_force.tls_certificate.clone();
+            updated.tls_key = self.in_force.tls_key.clone();
+            updated.tls_ca = self.in_force.tls_ca.clone();
         }
         self.take_up(broker, updated);
-        let mut left = differences(&self.in_force, &next.config);
-        // A certificate failure has already been logged.
-        left.retain(|name| !name.starts_with("tls."));
+        let left = differences(&self.in_force, &next.config);
         if !left.is_empty() {
             let names = left.join(", ");
             tracing::warn!("these changed settings take effect only after a restart: {names}");

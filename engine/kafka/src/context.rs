@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use millrace_controller::KAFKA_LISTENER;
 use millrace_operations::operations::{Caller, CallerIdentity, Intent, Protocol, Rights};
 use millrace_replication::Refusal;
 use millrace_security::Principal;
@@ -16,6 +15,7 @@ use millrace_shard::partition::ValidationSampler;
 
 use super::charge::Charge;
 use super::connection::LaterRequests;
+use super::listener::ServedListener;
 
 /// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub(crate) struct RequestContext {
     pub(crate) client_id: Option<String>,
     /// Name and version of the client's library. Set for telemetry requests only.
     pub(crate) software: Option<Arc<(String, String)>>,
+    /// The listener on which the request arrived.
+    pub(crate) listener: Rc<ServedListener>,
     /// The client's address.
     pub peer: SocketAddr,
     /// The TLS server name that the client connected to.
@@ -94,7 +96,7 @@ impl RequestContext {
             client_id: self.client_id.as_deref(),
             address: self.peer.ip(),
             protocol: Protocol::Kafka,
-            listener: KAFKA_LISTENER,
+            listener: self.listener.name(),
             rights: self.rules.as_deref().map(|rules| Rights {
                 rules,
                 remembered: Some(&self.rights),

@@ -11,7 +11,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_shard::shard::Shard;
 
-use super::cluster::{KnownBroker, known_brokers, signed_epoch, signed_id};
+use super::cluster::{KnownBroker, WithoutListener, known_brokers, signed_epoch, signed_id};
 use super::context::RequestContext;
 
 /// The leader hints of one response.
@@ -20,6 +20,8 @@ pub(super) struct Leaders<'a> {
     context: &'a RequestContext,
     are_told: bool,
     named: BTreeSet<BrokerId>,
+    /// Computed for the first hint, because most responses have none.
+    without_listener: Option<WithoutListener>,
 }
 
 /// A leader and its epoch in wire format.
@@ -37,6 +39,7 @@ impl<'a> Leaders<'a> {
             context,
             are_told: context.version >= first,
             named: BTreeSet::new(),
+            without_listener: None,
         }
     }
 
@@ -62,7 +65,7 @@ impl<'a> Leaders<'a> {
             // This broker is about to gain or give up leadership, so the client has to wait.
             return None;
         }
-        Some(self.name(leader, partition.leader_epoch))
+        self.name(leader, partition.leader_epoch)
     }
 
     /// Returns the next leader of a partition, if this broker is shutting down.
@@ -74,15 +77,24 @@ impl<'a> Leaders<'a> {
         let (log, cluster) = (log.ok()?, self.shard.metadata().cluster());
         let successor = cluster.successor(log)?;
         let LeaderEpoch(epoch) = cluster.partition(log)?.leader_epoch;
-        Some(self.name(successor, LeaderEpoch(epoch.saturating_add(1))))
+        self.name(successor, LeaderEpoch(epoch.saturating_add(1)))
     }
 
-    fn name(&mut self, leader: BrokerId, epoch: LeaderEpoch) -> Leader {
+    /// Returns the hint for `leader`, unless it lacks the client's listener.
+    fn name(&mut self, leader: BrokerId, epoch: LeaderEpoch) -> Option<Leader> {
+        let find = || WithoutListener::of(self.shard, self.context);
+        if self
+            .without_listener
+            .get_or_insert_with(find)
+            .contains(leader)
+        {
+            return None;
+        }
         self.named.insert(leader);
-        Leader {
+        Some(Leader {
             id: signed_id(Some(leader)),
             epoch: signed_epoch(epoch),
-        }
+        })
     }
 
     /// Returns the addresses of the hinted leaders.

@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | `listener` | accepts connections on every shard, enforces limits, closes idle ones |
+//! | `listener` | accepts connections on every listener and shard, enforces limits, closes idle ones |
 //! | `connection` | reads pipelined requests and writes responses in request order |
 //! | `issuer` | the keys that verify OAUTHBEARER tokens |
 //! | `charge` | quota accounting |
@@ -59,7 +59,7 @@ mod transactions;
 
 use millrace_operations::operations::logins;
 
-pub use listener::serve;
+pub use listener::{ListenerUsage, serve};
 pub use state::KafkaShard;
 
 /// See `millrace_log`.

@@ -1,5 +1,8 @@
 //! Accepts connections on a shard, enforces connection limits, and closes idle connections.
 
+mod served;
+mod usage;
+
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -10,6 +13,7 @@ use futures_lite::future::or;
 use millrace_config::config::ByteSize;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::{Stint, TcpAcceptor, TcpConnection};
+use millrace_operations::operations::until_secured;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
@@ -20,6 +24,9 @@ use super::connection::{Connection, Handoff, MovingConnection};
 use super::socket_buffers::{BufferShare, SocketBuffers};
 use super::{issuer, openness};
 use crate::KafkaShard;
+pub(crate) use served::{ServedListener, TlsMismatch};
+use usage::ListenerSlot;
+pub use usage::ListenerUsage;
 
 /// Pause after a failed `accept`, for example when file descriptors run out. The client stays in
 /// the backlog, so an immediate retry would be a busy loop.
@@ -35,15 +42,18 @@ const LOOKS: u32 = 8;
 /// Minimum interval between idle checks.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves the Kafka protocol until the shard drains.
-pub fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
+/// Serves the Kafka protocol until the shard drains. Each acceptor comes with the index of its
+/// listener. Call this even without listeners, because the other protocols need the token keys.
+pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
     let connections = Rc::clone(shard.service::<KafkaShard>().connections());
     let shards = u64::from(shard.shards().get());
     // `max.connections` is dynamic, so it is checked for each connection instead of here.
     let most = millrace_config::checks::kafka_connections(&shard.config(), shards, usize::MAX);
     connections.limit.set(most);
-    shard.service::<KafkaShard>().renew_identity(shard);
-    shard.spawn(accept(Rc::clone(shard), acceptor));
+    for (index, acceptor) in acceptors {
+        let listener = Rc::clone(shard.service::<KafkaShard>().listener(index));
+        shard.spawn(accept(Rc::clone(shard), listener, acceptor));
+    }
     shard.spawn(close_idle(Rc::clone(shard), connections));
     if shard.id().0 == 0 {
         shard.spawn(openness::tell(Rc::clone(shard)));
@@ -65,10 +75,12 @@ pub struct Connections {
     first_opened: Notice,
 }
 
-/// A slot in the accepting shard's connection limit. It is released on drop, on any shard.
+/// A slot in the connection limits of the accepting shard and of the listener. It is released on
+/// drop, on any shard.
 pub(crate) struct ConnectionPermit {
     permits: Arc<AtomicUsize>,
     buffers: Option<BufferShare>,
+    _listener: ListenerSlot,
 }
 
 impl Drop for ConnectionPermit {
@@ -78,16 +90,23 @@ impl Drop for ConnectionPermit {
 }
 
 impl Connections {
-    fn permit(&self, wanted: usize, buffers: Option<ByteSize>) -> Option<ConnectionPermit> {
+    fn permit(
+        &self,
+        listener: &ServedListener,
+        wanted: usize,
+        buffers: Option<ByteSize>,
+    ) -> Option<ConnectionPermit> {
         // Allow at least one connection, so that a limit of 0 can be reverted.
         let limit = wanted.max(1).min(self.limit.get());
         if self.permits.load(Ordering::Relaxed) >= limit {
             return None;
         }
+        let slot = listener.take_slot()?;
         self.permits.fetch_add(1, Ordering::Relaxed);
         Some(ConnectionPermit {
             permits: Arc::clone(&self.permits),
             buffers: buffers.map(|budget| self.buffers.share(budget.as_usize(), limit)),
+            _listener: slot,
         })
     }
 
@@ -138,20 +157,29 @@ impl Connections {
     }
 }
 
-async fn accept(shard: Rc<Shard>, acceptor: TcpAcceptor) {
-    // Kafka clients treat metadata as complete, so accept none until the broker has joined the
-    // cluster.
-    or(shard.joined().wait(), shard.draining().wait()).await;
+async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcceptor) {
+    // Kafka clients treat metadata as complete and a failed login as final, so they wait in the
+    // backlog until the broker has joined the cluster and has its users, ACLs and token keys.
+    or(until_secured(&shard), shard.draining().wait()).await;
     let mut stint = Stint::default();
     loop {
         stint.go_on().await;
-        let accepted = async { Some(acceptor.accept().await) };
+        let accepted = async {
+            let accepted = acceptor.accept().await;
+            if accepted.is_ok()
+                && let Some(delay) = listener.creation_delay()
+            {
+                // Further clients wait in the backlog meanwhile, as in Kafka.
+                sleep(delay).await;
+            }
+            Some(accepted)
+        };
         let draining = async {
             shard.draining().wait().await;
             None
         };
         match stint.awaiting(or(draining, accepted)).await {
-            Some(Ok(socket)) => admit(&shard, socket),
+            Some(Ok(socket)) => admit(&shard, &listener, socket),
             Some(Err(error)) => {
                 millrace_log::warn!(%error, "accepting a Kafka connection failed");
                 sleep(ACCEPT_PAUSE).await;
@@ -161,17 +189,17 @@ async fn accept(shard: Rc<Shard>, acceptor: TcpAcceptor) {
     }
 }
 
-fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
+fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     let metrics = shard.metrics();
     let wanted = shard.connections_limit();
     let buffers = shard.config().budgets.buffers;
     let Some(permit) = shard
         .service::<KafkaShard>()
         .connections()
-        .permit(wanted, buffers)
+        .permit(listener, wanted, buffers)
     else {
         metrics.count(Counter::KafkaConnectionsRefused);
-        millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds the connection limit");
+        millrace_log::debug!(listener = listener.name(), peer = %socket.peer(), "closed a Kafka connection that exceeds the connection limit");
         return;
     };
     let account = shard.quotas().of_address(socket.peer().ip());
@@ -195,11 +223,13 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
         millrace_log::debug!(%error, "cannot limit the socket buffers of a Kafka connection");
     }
     metrics.count(Counter::KafkaConnectionsOpened);
-    begin(shard, socket, Handoff::new(permit));
+    begin(shard, socket, Handoff::new(listener.index(), permit));
 }
 
 /// Takes over a connection from another shard.
-pub(crate) fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
+pub(crate) async fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
+    // This shard may learn of the first user a moment later than the one that accepted.
+    until_secured(shard).await;
     match TcpConnection::join(moving.socket, shard.spinner()) {
         Ok(socket) => {
             shard.metrics().count(Counter::KafkaConnectionsMoved);

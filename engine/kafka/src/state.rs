@@ -1,16 +1,16 @@
 //! The per-shard state of the Kafka protocol.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use millrace_config::config::Config;
 use millrace_latency::ClientEntry;
-use millrace_net::tls::{TcpIdentity, TlsError};
 use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::refused_sequences::RefusedSequences;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::certificates::CertificateFiles;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 
 use super::appends::Appends;
@@ -18,7 +18,7 @@ use super::connection::connected;
 use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
-use super::listener::Connections;
+use super::listener::{Connections, ListenerUsage, ServedListener};
 use super::telemetry::Telemetry;
 
 /// Maximum frames waiting for the overdraft; further connections are closed. Large enough for all
@@ -33,6 +33,8 @@ const PAGE: usize = 4096;
 
 /// The state shared by all Kafka connections of a shard.
 pub struct KafkaShard {
+    /// In the order of [`Config::kafka_listeners`].
+    listeners: Vec<Rc<ServedListener>>,
     connections: Rc<Connections>,
     overdraft: MemoryBudget,
     appends: Appends,
@@ -40,17 +42,22 @@ pub struct KafkaShard {
     fetch_sessions: Sessions,
     issuer: Issuer,
     telemetry: Telemetry,
-    /// The TLS server configuration. `None` while the client CA file is unusable.
-    identity: RefCell<Option<TcpIdentity>>,
     /// Producers with batches rejected for an unknown partition, by topic and partition index.
     unplaced: RefusedSequences<(String, i32)>,
     /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
 }
 
-impl Default for KafkaShard {
-    fn default() -> Self {
+impl KafkaShard {
+    /// Creates the state of one shard. `usages` has one entry per listener, shared by all shards.
+    pub fn new(config: &Config, usages: &[Arc<ListenerUsage>]) -> Self {
+        let listeners = config.kafka_listeners().into_iter().enumerate();
+        let served = |(index, settings): (usize, _)| {
+            let usage = Arc::clone(&usages[index]);
+            Rc::new(ServedListener::new(index, settings, usage))
+        };
         Self {
+            listeners: listeners.map(served).collect(),
             connections: Rc::default(),
             overdraft: MemoryBudget::new(1, MAX_OVERDRAFT_WAITERS),
             appends: Appends::default(),
@@ -58,7 +65,6 @@ impl Default for KafkaShard {
             fetch_sessions: Sessions::default(),
             issuer: Issuer::default(),
             telemetry: Telemetry::default(),
-            identity: RefCell::default(),
             unplaced: RefusedSequences::default(),
             last_frame: Cell::default(),
         }
@@ -74,8 +80,9 @@ impl Service for KafkaShard {
     }
 
     fn configured(&self, shard: &Rc<Shard>) {
-        // The client CA path, or the contents of the file, may have changed.
-        self.renew_identity(shard);
+        for (listener, settings) in self.listeners.iter().zip(shard.config().kafka_listeners()) {
+            listener.configure(settings);
+        }
         self.issuer.configured();
     }
 
@@ -96,12 +103,12 @@ impl Service for KafkaShard {
     }
 }
 
-fn new_identity(shard: &Shard) -> Result<TcpIdentity, TlsError> {
-    let authority = shard.config().tls_client_ca.0.clone();
-    shard.certificates().over_tcp(authority.as_deref())
-}
-
 impl KafkaShard {
+    /// Returns the listener at this position of [`Config::kafka_listeners`].
+    pub(crate) fn listener(&self, index: usize) -> &Rc<ServedListener> {
+        &self.listeners[index]
+    }
+
     /// The connections that this shard serves.
     pub fn connections(&self) -> &Rc<Connections> {
         &self.connections
@@ -137,38 +144,6 @@ impl KafkaShard {
         if frame.len() <= SPARE_LEN {
             self.last_frame.set(frame.clone());
         }
-    }
-
-    /// Builds the TLS configuration before any client connects, so that a file that is later half
-    /// written has no effect.
-    pub(super) fn renew_identity(&self, shard: &Shard) {
-        let new = new_identity(shard);
-        let refused = new.as_ref().err().map(ToString::to_string);
-        shard
-            .certificates()
-            .note(CertificateFiles::OfClients, refused);
-        match new {
-            Ok(new) => drop(self.identity.replace(Some(new))),
-            Err(error) if self.identity.borrow().is_some() => {
-                millrace_log::error!(%error, "cannot load the CA for client certificates; the previous CA remains in use");
-            }
-            Err(error) => {
-                millrace_log::error!(%error, "cannot load the CA for client certificates; TLS clients cannot connect");
-            }
-        }
-    }
-
-    /// Returns the TLS server configuration.
-    ///
-    /// # Errors
-    /// A certificate file is unusable.
-    pub(super) fn identity(&self, shard: &Shard) -> Result<TcpIdentity, TlsError> {
-        if let Some(known) = &*self.identity.borrow() {
-            return Ok(known.clone());
-        }
-        let new = new_identity(shard)?;
-        self.identity.replace(Some(new.clone()));
-        Ok(new)
     }
 
     pub(super) fn listings(&self) -> &Listings {

@@ -7,6 +7,7 @@ use millrace_controller::ControllerError;
 use millrace_model::ShardId;
 use millrace_net::BindError;
 use millrace_net::tls::TlsError;
+use millrace_operations::operations::bootstrap::BootstrapError;
 use millrace_shard::shard::journal::JournalError;
 use millrace_storage::disk::DiskError;
 
@@ -19,6 +20,25 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The key or the trusted certificates of a TCP port cannot be used.
+    #[error("{port}: {source}")]
+    PortTls {
+        /// The listener, or `http`.
+        port: String,
+        /// The cause.
+        source: TlsError,
+    },
+    /// A named listener cannot be bound.
+    #[error("listener {name}: {source}")]
+    Listener {
+        /// The listener's name.
+        name: String,
+        /// The cause.
+        source: BindError,
+    },
+    /// The listeners exceed a limit of the cluster metadata.
+    #[error("listeners: {0}")]
+    Registration(String),
     /// The native or Kafka port cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
@@ -40,6 +60,9 @@ pub enum StartError {
     /// The thread that distributes reader memory cannot be spawned.
     #[error("cannot start the reader memory thread: {0}")]
     ReaderMemory(std::io::Error),
+    /// The thread that watches the certificate files cannot be spawned.
+    #[error("cannot start the certificate thread: {0}")]
+    CertificateWatch(std::io::Error),
     /// The audit file's writer thread cannot be spawned.
     #[error("cannot start the audit file thread: {0}")]
     Audit(std::io::Error),
@@ -66,6 +89,9 @@ pub enum StartError {
     /// its shard.
     #[error("{0}")]
     Metadata(String),
+    /// The file of the first user is unusable.
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
     /// A journal cannot be read.
     #[error(transparent)]
     Journal(#[from] JournalError),

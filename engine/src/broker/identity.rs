@@ -1,4 +1,5 @@
-//! The broker's own TLS identity.
+//! The broker's own TLS identity: the certificate of the QUIC port, and of every TCP port that has
+//! none of its own.
 
 use millrace_config::config::Config;
 use millrace_net::tls::TlsError;
@@ -8,8 +9,7 @@ use millrace_shard::peers;
 /// The TLS identity that the broker presents.
 #[derive(Clone)]
 pub(super) enum Identity {
-    /// A cluster member presents the same certificate to peers and clients, and requests a client
-    /// certificate.
+    /// A cluster member, which also requests certificates from its peers.
     Member(PeerIdentity),
     Alone(ServerIdentity),
 }
@@ -17,14 +17,32 @@ pub(super) enum Identity {
 impl Identity {
     /// Loads the identity from the configured files, or else from the data directory.
     pub(super) fn of(config: &Config) -> Result<Self, TlsError> {
-        if let Some(peer) = peers::identity(config)? {
-            return Ok(Self::Member(peer));
+        let standalone = || ServerIdentity::standalone(config.own_key().as_ref(), &config.data_dir);
+        Ok(match peers::identity(config)? {
+            // Clients must not be shown a certificate whose key can be derived.
+            Some(peer) if config.derives_peer_keys => Self::Member(peer.presenting(&standalone()?)),
+            Some(peer) => Self::Member(peer),
+            None => Self::Alone(standalone()?),
+        })
+    }
+
+    /// Reloads the identity and switches all clones to it. Returns whether the certificate has
+    /// changed.
+    ///
+    /// # Errors
+    /// The new certificate is invalid, expired, or belongs to another broker. Nothing has changed.
+    pub(super) fn renew(&self, config: &Config) -> Result<bool, TlsError> {
+        let new = Self::of(config)?;
+        let has_changed = new.server().fingerprint() != self.server().fingerprint();
+        // The certificate in use is not rejected for having expired: there is no alternative.
+        if has_changed {
+            new.server().check_time()?;
         }
-        match (&config.tls_certificate.0, &config.tls_key.0) {
-            (Some(certificate), Some(key)) => ServerIdentity::from_files(certificate, key),
-            _ => ServerIdentity::in_data_dir(&config.data_dir),
+        match (self, &new) {
+            (Self::Member(own), Self::Member(new)) => own.exchange(new),
+            (own, new) => own.server().exchange(new.server()),
         }
-        .map(Self::Alone)
+        Ok(has_changed)
     }
 
     pub(super) fn server(&self) -> &ServerIdentity {

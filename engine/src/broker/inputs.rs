@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use millrace_config::config::Config;
 use millrace_controller::ControllerIdentity;
+use millrace_kafka_server::ListenerUsage;
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
 use millrace_shard::audit::Trail;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::{self, Message};
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::{Switchboard, bound};
@@ -23,6 +25,7 @@ pub(super) struct SharedShardInputs {
     pub(super) shards: ShardCount,
     pub(super) broker: BrokerId,
     pub(super) identity: Identity,
+    pub(super) certificates: LoadedCertificates,
     pub(super) epoch: LeaderEpoch,
     pub(super) cluster_id: Arc<str>,
     pub(super) controller: ControllerIdentity,
@@ -62,6 +65,8 @@ impl SharedShardInputs {
         let throttle = Arc::new(throttle);
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
+        let listeners = self.config.kafka_listeners();
+        let usages: Vec<Arc<ListenerUsage>> = listeners.iter().map(|_| Arc::default()).collect();
         let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
             |(id, (mesh_endpoint, entrance))| ShardInputs {
                 id: ShardId(id),
@@ -73,6 +78,8 @@ impl SharedShardInputs {
                 mesh_endpoint,
                 entrance,
                 identity: self.identity.server().clone(),
+                certificates: self.certificates.clone(),
+                usages: usages.clone(),
                 peer: self.identity.peer().cloned(),
                 founding: founding.remove(0),
                 throttle: Arc::clone(&throttle),

@@ -12,7 +12,7 @@ use millrace_controller::{
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
-use millrace_kafka_server::{self as kafka, KafkaShard};
+use millrace_kafka_server::{self as kafka, KafkaShard, ListenerUsage};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_native_server::{self as native, NativeConnections};
 use millrace_net::task_watch::{self, TaskWatch, Work, named};
@@ -29,6 +29,7 @@ use millrace_shard::clock;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
@@ -66,6 +67,9 @@ pub(crate) struct ShardInputs {
     pub(crate) mesh_endpoint: MeshEndpoint,
     pub(crate) entrance: ShardListeners,
     pub(crate) identity: ServerIdentity,
+    pub(crate) certificates: LoadedCertificates,
+    /// The connections of each Kafka listener, shared by all shards.
+    pub(crate) usages: Vec<Arc<ListenerUsage>>,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
     /// The shard's role in distributing the metadata that shard 0 loads.
@@ -104,8 +108,8 @@ pub(crate) enum ShardListeners {
 pub(crate) struct ShardSockets {
     pub(crate) quic: std::net::UdpSocket,
     pub(crate) forwarding: Forwarding,
-    /// The Kafka listener, if enabled.
-    pub(crate) kafka: Option<TcpListener>,
+    /// The Kafka sockets, each with the index of its listener.
+    pub(crate) kafka: Vec<(usize, TcpListener)>,
     /// The HTTP listener, on shard 0 only.
     pub(crate) http: Option<TcpListener>,
 }
@@ -191,6 +195,7 @@ fn compose(
 ) -> (Rc<Shard>, ShardListeners) {
     let entrance = inputs.entrance;
     let [groups, transactions] = coordinator::services();
+    let kafka = KafkaShard::new(&inputs.config, &inputs.usages);
     let shard = Shard::begin(ShardParts {
         id: inputs.id,
         shards: inputs.shards,
@@ -198,7 +203,7 @@ fn compose(
         cluster_id: inputs.cluster_id,
         config: inputs.config,
         mesh_endpoint: inputs.mesh_endpoint,
-        identity: inputs.identity,
+        certificates: inputs.certificates,
         peer: inputs.peer,
         throttle: inputs.throttle,
         rules: inputs.rules,
@@ -210,7 +215,7 @@ fn compose(
         published: founding.published,
         controller: founding.controller,
         services: Services::new(vec![
-            Box::new(KafkaShard::default()),
+            Box::new(kafka),
             Box::new(NativeConnections::default()),
             Box::new(Logins::default()),
             groups,
@@ -233,7 +238,10 @@ fn open_to_clients(
             let name = shard.peers().map(|peers| peers.own_name().to_string());
             let endpoint = ShardEndpoint::simulated(quic, name.as_deref());
             shard.reached_by(endpoint.clone());
-            kafka::serve(shard, TcpAcceptor::simulated(kafka, shard.spinner()));
+            kafka::serve(
+                shard,
+                vec![(0, TcpAcceptor::simulated(kafka, shard.spinner()))],
+            );
             return Ok(endpoint);
         }
     };
@@ -251,14 +259,14 @@ fn open_to_clients(
     })
     .map_err(|source| StartError::Endpoint { source })?;
     shard.reached_by(endpoint.clone());
-    match sockets
-        .kafka
-        .map(|listener| TcpAcceptor::new(listener, shard.spinner()))
-    {
-        Some(Ok(acceptor)) => kafka::serve(shard, acceptor),
-        Some(Err(error)) => tracing::error!(%error, "cannot serve Kafka clients"),
-        None => {}
+    let mut acceptors = Vec::new();
+    for (index, socket) in sockets.kafka {
+        match TcpAcceptor::new(socket, shard.spinner()) {
+            Ok(acceptor) => acceptors.push((index, acceptor)),
+            Err(error) => tracing::error!(%error, "cannot serve Kafka clients"),
+        }
     }
+    kafka::serve(shard, acceptors);
     if let Some(listener) = sockets.http {
         http::serve(shard, listener, dev);
     }
@@ -307,6 +315,7 @@ async fn found(
                 published: Arc::new(controller.published()),
                 controller: controller.client(),
             };
+            bootstrap::check(&inputs.config, &founding.published.cluster).await?;
             // No shard has opened a log yet.
             journal::drain_others(storage, inputs.shards).await?;
             for member in members {

@@ -1,7 +1,6 @@
 //! The handle of a running broker: its addresses, reconfiguration and shutdown.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +8,15 @@ use std::time::Duration;
 use millrace_config::config::Config;
 use millrace_config::data_dir::DataDir;
 use millrace_model::ShardCount;
-use millrace_net::tls::TlsError;
 use millrace_shard::audit::{ChangeKind, Origin, Trail};
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::certificates::CertificateFiles;
 use millrace_shard::shard::mesh::{Message, ask_blocking};
 
-use super::ShutdownError;
-use super::identity::Identity;
+use super::renewal::Renewal;
+use super::sockets::Addresses;
 use super::threads::Threads;
+use super::{ShutdownError, opening};
 use crate::reader_memory::ReaderMemory;
 use crate::watchdog::Watchdog;
 
@@ -28,12 +26,9 @@ const STOP_INTERVAL: Duration = Duration::from_millis(2);
 /// A running broker. Dropping it without [`RunningBroker::shutdown`] also shuts it down.
 #[must_use = "the broker shuts down when this is dropped"]
 pub struct RunningBroker {
-    pub(super) quic: SocketAddr,
-    pub(super) kafka: Option<SocketAddr>,
-    pub(super) http: Option<SocketAddr>,
+    pub(super) addresses: Addresses,
     pub(super) shards: ShardCount,
-    pub(super) config: Arc<Config>,
-    pub(super) identity: Identity,
+    pub(super) renewal: Renewal,
     pub(super) data_dir: DataDir,
     pub(super) inboxes: Vec<flume::Sender<Message>>,
     pub(super) threads: Threads,
@@ -46,19 +41,27 @@ impl RunningBroker {
     /// Returns the address of the native protocol listener.
     #[must_use]
     pub fn quic(&self) -> SocketAddr {
-        self.quic
+        self.addresses.quic
     }
 
-    /// Returns the address of the Kafka protocol listener.
+    /// Returns the address of the first Kafka listener.
     #[must_use]
     pub fn kafka(&self) -> Option<SocketAddr> {
-        self.kafka
+        self.addresses.kafka.first().map(|it| it.address)
+    }
+
+    /// Returns the address of the Kafka listener with this name.
+    #[must_use]
+    pub fn kafka_listener(&self, name: &str) -> Option<SocketAddr> {
+        let mut listeners = self.addresses.kafka.iter();
+        let listener = listeners.find(|it| it.settings.name.eq_ignore_ascii_case(name));
+        listener.map(|it| it.address)
     }
 
     /// Returns the address of the HTTP listener (metrics and health).
     #[must_use]
     pub fn http(&self) -> Option<SocketAddr> {
-        self.http
+        self.addresses.http
     }
 
     /// Runs `work` on shard 0 and blocks until it completes. Returns `None` if the shard has
@@ -77,6 +80,21 @@ impl RunningBroker {
                 shard.spawn(async move { reply.send(work.await) });
             }))
         })
+    }
+
+    /// Completes startup in the background ([`opening::open`]) and then calls `then` on shard 0.
+    pub(crate) fn once_open(&self, then: impl FnOnce() + Send + 'static) {
+        let open = move |shard: &Rc<Shard>| {
+            let opening = opening::open(Rc::clone(shard));
+            shard.spawn(async move {
+                opening.await;
+                then();
+            });
+        };
+        if let Some(inbox) = self.inboxes.first() {
+            // Ignoring the error is safe: the broker stops if a shard has exited.
+            let _ = inbox.send(Message::Work(Box::new(open)));
+        }
     }
 
     /// Returns the sum of a counter over all shards, without the cost of a full scrape.
@@ -98,68 +116,11 @@ impl RunningBroker {
         self.shards
     }
 
-    /// Reloads the certificates from the files named in `config` and returns the certificate's
-    /// path. New connections use the new certificates, and existing connections stay open.
-    ///
-    /// # Errors
-    /// The certificates are invalid, expired, or belong to another broker. The old ones remain in
-    /// use, and `/troubles` reports the reason.
-    pub fn renew_certificates(&self, config: &Config) -> Result<PathBuf, TlsError> {
-        let renewed = self.exchange_certificates(config);
-        let refused = renewed.as_ref().err().map(ToString::to_string);
-        for inbox in &self.inboxes {
-            let refused = refused.clone();
-            // Ignoring the result is safe: the broker stops if a shard has exited.
-            ask_blocking(inbox, |reply| {
-                Message::Work(Box::new(move |shard| {
-                    shard.certificates().note(CertificateFiles::Own, refused);
-                    reply.send(());
-                }))
-            });
-        }
-        renewed
-    }
-
-    fn exchange_certificates(&self, config: &Config) -> Result<PathBuf, TlsError> {
-        let running = &*self.config;
-        // Switching between cluster and standalone mode requires a restart.
-        let files = match config.cluster().is_some() == running.cluster().is_some() {
-            true => Config {
-                tls_certificate: config.tls_certificate.clone(),
-                tls_key: config.tls_key.clone(),
-                tls_ca: config.tls_ca.clone(),
-                ..running.clone()
-            },
-            false => running.clone(),
-        };
-        let before = self.identity.server().fingerprint();
-        match (&self.identity, Identity::of(&files)?) {
-            (Identity::Member(own), Identity::Member(new)) => own.exchange(&new),
-            (own, new) => {
-                let new = new.server();
-                // Do not reject the certificate already in use for having expired: there is no
-                // alternative.
-                if new.fingerprint() != before {
-                    new.check_time()?;
-                }
-                own.server().exchange(new);
-            }
-        }
-        let certificate = self.identity.server().certificate();
-        if self.identity.server().fingerprint() != before {
-            let deed = ChangeKind {
-                message: "certificate changed",
-                operation: "Alter",
-                resource: "certificate",
-            };
-            self.changed_by_signal(deed, &certificate.display());
-        }
-        Ok(certificate)
-    }
-
-    /// Applies a configuration produced by [`Config::updated`]. Returns the changed settings that
-    /// have no effect because a dynamic setting overrides them.
+    /// Applies a configuration produced by [`Config::updated`], and reloads the certificates that it
+    /// names. If one is unusable, the old one remains in use and `/troubles` reports the reason.
+    /// Returns the changed settings that have no effect because a dynamic setting overrides them.
     pub fn reconfigure(&self, config: &Config) -> Vec<&'static str> {
+        self.renewal.reconfigure(config);
         let mut outranked = Vec::new();
         for inbox in &self.inboxes {
             let config = config.clone();
@@ -221,6 +182,7 @@ impl RunningBroker {
     }
 
     fn end(&mut self) -> Result<(), ShutdownError> {
+        self.renewal.stop();
         // Drain all shards concurrently, because a stream can span two of them.
         std::thread::scope(|scope| {
             for inbox in &self.inboxes {
@@ -248,7 +210,7 @@ impl Drop for RunningBroker {
 impl std::fmt::Debug for RunningBroker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RunningBroker")
-            .field("quic", &self.quic)
+            .field("quic", &self.addresses.quic)
             .finish_non_exhaustive()
     }
 }

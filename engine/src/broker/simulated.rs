@@ -19,6 +19,7 @@ use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 use millrace_shard::partition::replicas;
 use millrace_shard::partition::troubles::TroubleKind;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::{self, Message};
 use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
@@ -27,7 +28,8 @@ use super::StartError;
 use super::identity::Identity;
 use super::inputs::{Ready, SharedShardInputs};
 use super::life::{self, ShardListeners};
-use super::registration::{StartupInfo, controller_identity};
+use super::registration::{StartupInfo, controller_identity, endpoints};
+use super::sockets::{Addresses, BoundListener};
 
 /// The fault point before a leader sends ISR changes to the controller.
 pub const PROPOSAL: &str = replicas::PROPOSAL;
@@ -87,12 +89,20 @@ impl SimulatedBroker {
             config.quic.port(),
             config.kafka.0.map_or(0, |kafka| kafka.port()),
         );
+        let listener = |settings| BoundListener {
+            settings,
+            address: at(kafka),
+        };
+        let addresses = Addresses {
+            quic: at(quic),
+            kafka: config.kafka_listeners().into_iter().map(listener).collect(),
+            http: None,
+        };
         let startup = StartupInfo {
             cluster_id: setup.identity.name().cluster,
             clean_from: setup.clean_from,
             shards,
-            quic: at(quic),
-            kafka: Some(at(kafka)),
+            endpoints: endpoints(&config, &addresses).expect("a simulated broker has one listener"),
             incarnation: setup.incarnation,
         };
         let all_inputs = SharedShardInputs {
@@ -100,6 +110,7 @@ impl SimulatedBroker {
             broker: BrokerId(config.node_id),
             controller: controller_identity(&config, &startup),
             identity: Identity::Member(setup.identity),
+            certificates: LoadedCertificates::default(),
             epoch: setup.epoch,
             cluster_id: startup.cluster_id.to_string().into(),
             config: Arc::new(config),

@@ -2,22 +2,36 @@
 
 use std::net::{SocketAddr, TcpListener};
 
-use millrace_config::config::Config;
+use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
 use millrace_model::ShardCount;
-use millrace_net::{Forwarding, SocketOptions, Steering, bind_group, bind_tcp_group};
+use millrace_net::{Forwarding, SocketOptions, Steering, TcpGroup, bind_group, bind_tcp_group};
 
 use super::StartError;
 use super::life::{ShardListeners, ShardSockets};
 
 /// All listening sockets of a broker.
 pub(super) struct Sockets {
+    pub(super) addresses: Addresses,
+    quic: Vec<std::net::UdpSocket>,
+    /// For each shard, its sockets with the index of their listener.
+    kafka: Vec<Vec<(usize, TcpListener)>>,
+    http: Option<TcpListener>,
+}
+
+/// The bound addresses of a broker, with their actual ports.
+#[derive(Clone, Debug)]
+pub(super) struct Addresses {
     pub(super) quic: SocketAddr,
-    pub(super) shards: Vec<std::net::UdpSocket>,
-    /// One listener per shard, or empty if the Kafka protocol is disabled.
-    pub(super) kafka: Vec<TcpListener>,
-    pub(super) kafka_addr: Option<SocketAddr>,
-    pub(super) http: Option<TcpListener>,
-    pub(super) http_addr: Option<SocketAddr>,
+    /// In the order of [`Config::kafka_listeners`].
+    pub(super) kafka: Vec<BoundListener>,
+    pub(super) http: Option<SocketAddr>,
+}
+
+/// A Kafka listener and the first address that it is bound to.
+#[derive(Clone, Debug)]
+pub(super) struct BoundListener {
+    pub(super) settings: KafkaListener,
+    pub(super) address: SocketAddr,
 }
 
 impl Sockets {
@@ -26,37 +40,73 @@ impl Sockets {
         if let Steering::Refused(error) = &group.steering {
             tracing::warn!(%error, "the kernel does not steer datagrams; shards forward them");
         }
-        let kafka = match config.kafka.0 {
-            Some(addr) => Some(bind_tcp_group(addr, shards)?),
-            None => None,
+        let mut sockets = Self {
+            addresses: Addresses {
+                quic: group.addr,
+                kafka: Vec::new(),
+                http: None,
+            },
+            quic: group.sockets,
+            kafka: (0..shards.get()).map(|_| Vec::new()).collect(),
+            http: None,
         };
-        let kafka_addr = kafka.as_ref().map(|group| group.addr);
-        let mut http = None;
-        let mut http_addr = None;
+        let listeners = config.kafka_listeners();
+        let all: Vec<_> = listeners.iter().flat_map(|it| it.bind.clone()).collect();
+        for listener in listeners {
+            sockets.bind_listener(listener, &all, shards)?;
+        }
         if let Some(addr) = config.http.0 {
             let group = bind_tcp_group(addr, ShardCount::MIN).map_err(StartError::Http)?;
-            http_addr = Some(group.addr);
-            http = group.listeners.into_iter().next();
+            sockets.addresses.http = Some(group.addr);
+            sockets.http = group.listeners.into_iter().next();
         }
-        Ok(Self {
-            quic: group.addr,
-            shards: group.sockets,
-            kafka: kafka.map_or_else(Vec::new, |group| group.listeners),
-            kafka_addr,
-            http,
-            http_addr,
-        })
+        Ok(sockets)
+    }
+
+    /// Binds a listener on every shard. `all` has the addresses of all listeners.
+    fn bind_listener(
+        &mut self,
+        settings: KafkaListener,
+        all: &[SocketAddr],
+        shards: ShardCount,
+    ) -> Result<(), StartError> {
+        let (index, mut first) = (self.addresses.kafka.len(), None);
+        for &address in &settings.bind {
+            let shares_port = |other: &SocketAddr| {
+                other.port() == address.port() && other.is_ipv4() != address.is_ipv4()
+            };
+            // A wildcard address serves both IP versions, unless the other one is configured too.
+            let group = match address.port() != 0 && all.iter().any(shares_port) {
+                true => TcpGroup::bind_one_family(address, shards),
+                false => bind_tcp_group(address, shards),
+            };
+            let group = group.map_err(|source| match settings.protocol {
+                ListenerProtocol::Adaptive => StartError::Bind(source),
+                _ => StartError::Listener {
+                    name: settings.name.to_string(),
+                    source,
+                },
+            })?;
+            first.get_or_insert(group.addr);
+            for (of_shard, socket) in self.kafka.iter_mut().zip(group.listeners) {
+                of_shard.push((index, socket));
+            }
+        }
+        let address = first.expect("a listener has an address");
+        let bound = BoundListener { settings, address };
+        self.addresses.kafka.push(bound);
+        Ok(())
     }
 
     /// Distributes the sockets among the shards.
     pub(super) fn entrances(self, shards: ShardCount) -> Vec<ShardListeners> {
-        let (mut kafka, mut http) = (self.kafka.into_iter(), self.http);
-        let sockets = self.shards.into_iter().zip(Forwarding::between(shards));
-        let entrances = sockets.map(|(quic, forwarding)| {
+        let mut http = self.http;
+        let sockets = self.quic.into_iter().zip(Forwarding::between(shards));
+        let entrances = sockets.zip(self.kafka).map(|((quic, forwarding), kafka)| {
             ShardListeners::Sockets(ShardSockets {
                 quic,
                 forwarding,
-                kafka: kafka.next(),
+                kafka,
                 http: http.take(),
             })
         });

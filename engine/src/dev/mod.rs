@@ -26,16 +26,19 @@ use millrace_config::config::{Effective, Layers, Listener};
 use millrace_config::signals::Signals;
 use millrace_config::{checks, logging};
 use millrace_controller::random_cluster_id;
+use millrace_http_server::otlp;
 use millrace_model::BrokerId;
 use millrace_operations::operations::topics::NewTopic;
-use millrace_operations::operations::{Caller, Intent, topics as of_topics};
+use millrace_operations::operations::{
+    Caller, Intent, awaited_security, is_secured, topics as of_topics,
+};
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::shard::{Shard, Switchboard};
 use serde::Serialize;
 
-use crate::broker::{Broker, RunningBroker, StartError};
+use crate::broker::{Broker, RunningBroker, StartError, opening};
 use directory::Directory;
 
 /// Number of attempts to start a cluster if another process takes one of its ports.
@@ -98,6 +101,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     let layers = invocation.layers_over(defaults).map_err(misconfigured)?;
     let effective = layers.clone().build().map_err(misconfigured)?;
     settings::check(&effective, options.nodes).map_err(misconfigured)?;
+    otlp::check(&effective.config).map_err(misconfigured)?;
     let topics = wanted_topics(options).map_err(misconfigured)?;
     let (sender, ended) = flume::unbounded();
     let told = sender.clone();
@@ -117,7 +121,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     let directory = Directory::make().map_err(unfit)?;
     let brokers = Brokers::start(&layers, &effective, options.nodes, directory.path())?;
     brokers.create(topics)?;
-    brokers.announce();
+    brokers.announce(effective.config.https().map_or("http", |_| "https"));
     let is_terminal = io::stdin().is_terminal();
     if !options.keep && !is_terminal {
         if std::fs::read_link("/proc/self/fd/0").is_ok_and(|input| input == Path::new("/dev/null"))
@@ -202,6 +206,14 @@ impl Brokers {
             if is_formed != Some(true) {
                 return Err(unfit("the brokers did not form a cluster"));
             }
+            let secured = |shard: Rc<Shard>| async move {
+                comes_true(Rc::clone(&shard), is_secured).await;
+                awaited_security(&shard)
+            };
+            if let Some(awaited) = broker.on_first_shard(secured).flatten() {
+                return Err(unfit(awaited));
+            }
+            broker.on_first_shard(opening::open);
         }
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let made = self.0[0].on_first_shard(move |shard| make(shard, topics));
@@ -219,7 +231,7 @@ impl Brokers {
     }
 
     /// Prints the listener addresses.
-    fn announce(&self) {
+    fn announce(&self, scheme: &str) {
         let addresses = self.0.iter().map(|broker| Addresses {
             kafka: broker.kafka(),
             http: broker.http(),
@@ -235,7 +247,7 @@ impl Brokers {
         };
         say(&line);
         if io::stdin().is_terminal() {
-            let _ = io::stderr().write_all(for_people(first).as_bytes());
+            let _ = io::stderr().write_all(for_people(first, scheme).as_bytes());
         }
     }
 }
@@ -250,12 +262,12 @@ pub(crate) fn say(line: &impl Serialize) {
     let _ = output.flush();
 }
 
-fn for_people(Addresses { kafka, http, quic }: Addresses) -> String {
+fn for_people(Addresses { kafka, http, quic }: Addresses, scheme: &str) -> String {
     let kafka = kafka.map_or_else(String::new, |kafka| {
         format!("  kafka    bootstrap.servers={kafka}\n")
     });
     let clock = http.map_or_else(String::new, |http| {
-        format!("  a week   curl -d '{{\"advance_ms\": 604800000}}' http://{http}/dev/clock\n")
+        format!("  a week   curl -d '{{\"advance_ms\": 604800000}}' {scheme}://{http}/dev/clock\n")
     });
     format!(
         "\nTest broker: all data is deleted on exit. Press Ctrl-C to stop it.\n{kafka}\x20 millctl  export MILLRACE_BROKER={quic}\n{clock}\n"

@@ -3,7 +3,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use millrace_config::config::{Config, Effective};
+use millrace_config::config::{Config, Effective, ListenerProtocol};
 
 /// Defaults that differ from those of `millrace serve`. Flags and the configuration file override
 /// them.
@@ -68,6 +68,20 @@ pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
         if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
             return Err(format!(
                 "{key} = {address}: `millrace dev` listens on this machine only; use 127.0.0.1:{}",
+                address.port()
+            ));
+        }
+    }
+    for listener in effective.config.kafka_listeners() {
+        let name = &listener.name;
+        if nodes > 1 && listener.protocol != ListenerProtocol::Adaptive {
+            return Err(format!(
+                "listener {name}: `millrace dev` supports named listeners only with one broker; use `millrace serve`"
+            ));
+        }
+        if let Some(address) = listener.bind.iter().find(|it| !it.ip().is_loopback()) {
+            return Err(format!(
+                "listener {name} on {address}: `millrace dev` listens on this machine only; use {name}://127.0.0.1:{}",
                 address.port()
             ));
         }

@@ -17,8 +17,8 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, partition_count};
 
 use crate::cluster::{
-    controller_id, known_brokers, leader_error, living_brokers, offline_replicas, signed_epoch,
-    signed_id, signed_ids,
+    PartitionFields, WithoutListener, cluster_id, controller_id, known_brokers, leader_error,
+    living_brokers, offline_replicas, signed_epoch, signed_id, signed_ids,
 };
 use crate::context::RequestContext;
 use crate::operations;
@@ -73,7 +73,7 @@ pub(crate) async fn describe_cluster(
     });
     DescribeClusterResponse {
         endpoint_type: ENDPOINT_BROKERS,
-        cluster_id: shard.cluster_id().to_owned(),
+        cluster_id: cluster_id(shard),
         controller_id: controller_id(shard),
         brokers: brokers.collect(),
         cluster_authorized_operations: operations::told(
@@ -102,6 +102,7 @@ pub(crate) async fn describe_topic_partitions(
     let mut answer = TopicPage {
         shard,
         caller: &caller,
+        without_listener: WithoutListener::of(shard, context),
         room: limit.clamp(1, MAX_PARTITIONS_AN_ANSWER),
         topics: Vec::new(),
         next: None,
@@ -165,6 +166,7 @@ fn refused_pages(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
 struct TopicPage<'a> {
     shard: &'a Shard,
     caller: &'a Caller<'a>,
+    without_listener: WithoutListener,
     room: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
     next: Option<Cursor>,
@@ -218,7 +220,9 @@ impl TopicPage<'_> {
                 .zip(&topic.partitions)
                 .skip(first as usize)
                 .take(taken as usize)
-                .map(|(index, partition)| described(&cluster, index, partition))
+                .map(|(index, partition)| {
+                    described(&cluster, &self.without_listener, index, partition)
+                })
                 .collect(),
             topic_authorized_operations,
             ..DescribeTopicPartitionsResponseTopic::default()
@@ -228,11 +232,12 @@ impl TopicPage<'_> {
 
 fn described(
     cluster: &Cluster,
+    without_listener: &WithoutListener,
     index: i32,
     partition: &Partition,
 ) -> DescribeTopicPartitionsResponsePartition {
     let last_leader = partition.last_leader.into_iter();
-    DescribeTopicPartitionsResponsePartition {
+    let mut described = DescribeTopicPartitionsResponsePartition {
         error_code: leader_error(partition),
         partition_index: index,
         leader_id: signed_id(partition.leader),
@@ -242,5 +247,13 @@ fn described(
         eligible_leader_replicas: Some(signed_ids(&partition.eligible)),
         last_known_elr: Some(last_leader.map(|id| signed_id(Some(id))).collect()),
         offline_replicas: offline_replicas(cluster, partition),
-    }
+    };
+    let fields = PartitionFields {
+        error_code: &mut described.error_code,
+        leader: &mut described.leader_id,
+        replicas: &described.replica_nodes,
+        offline: &mut described.offline_replicas,
+    };
+    without_listener.hide(fields, ErrorCode::ListenerNotFound);
+    described
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_controller::QUIC_LISTENER;
 use millrace_kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumResponsePartition,
     DescribeQuorumResponseTopic, QuorumListener, QuorumNode, QuorumReplicaState,
@@ -10,13 +11,12 @@ use millrace_kafka::{
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_operations::operations::cluster;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::Cluster;
 use millrace_replication::quorum::{MemberReport, QuorumReport};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
 use super::told;
-use crate::cluster::signed_id;
+use crate::cluster::{address_of, signed_id};
 use crate::context::RequestContext;
 
 /// The name of the metadata log for Kafka clients. Its only partition is 0.
@@ -64,7 +64,7 @@ pub(crate) async fn describe_quorum(
             topic_name: METADATA_TOPIC.to_owned(),
             partitions: vec![partition],
         }],
-        nodes: nodes(&shard.metadata().cluster(), &report),
+        nodes: nodes(shard, context, &report),
         ..DescribeQuorumResponse::default()
     }
 }
@@ -131,19 +131,27 @@ fn state(member: &MemberReport, now: i64) -> QuorumReplicaState {
     }
 }
 
-fn nodes(cluster: &Cluster, report: &QuorumReport) -> Vec<QuorumNode> {
+/// Lists each member with the QUIC endpoint, which the quorum uses, and the request's listener.
+fn nodes(shard: &Shard, context: &RequestContext, report: &QuorumReport) -> Vec<QuorumNode> {
+    let cluster = shard.metadata().cluster();
     let node = |member: &MemberReport| {
-        let endpoints = cluster.broker(member.id).into_iter();
-        let endpoints = endpoints.flat_map(|broker| &broker.endpoints);
+        let quic = cluster.broker(member.id);
+        let quic = quic.and_then(|broker| broker.endpoint(QUIC_LISTENER));
+        let quic = quic.map(|endpoint| QuorumListener {
+            name: endpoint.listener.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        });
+        let kafka = address_of(shard, context, member.id).and_then(|(host, port)| {
+            Some(QuorumListener {
+                name: context.listener.endpoint().to_string(),
+                host,
+                port: u16::try_from(port).ok()?,
+            })
+        });
         QuorumNode {
             node_id: signed_id(Some(member.id)),
-            listeners: endpoints
-                .map(|endpoint| QuorumListener {
-                    name: endpoint.listener.clone(),
-                    host: endpoint.host.clone(),
-                    port: endpoint.port,
-                })
-                .collect(),
+            listeners: quic.into_iter().chain(kafka).collect(),
         }
     };
     report.members.iter().map(node).collect()

@@ -19,14 +19,17 @@ use super::super::context::RequestContext;
 use super::super::distinct::distinct;
 use super::super::operations;
 use super::{
-    controller_id, leader_error, listed_brokers, offline_replicas, signed_epoch, signed_id,
-    signed_ids,
+    PartitionFields, WithoutListener, cluster_id, controller_id, leader_error, listed_brokers,
+    offline_replicas, signed_epoch, signed_id, signed_ids,
 };
 use crate::KafkaShard;
 
 /// Maximum topics created by one request, because each needs a durable write. Further topics get a
 /// retriable error.
 const MAX_CREATED: usize = 100;
+
+/// The first version whose clients know `LISTENER_NOT_FOUND`.
+const FIRST_WITH_LISTENER_ERROR: i16 = 6;
 
 /// The first version in which a topic name may be null.
 const FIRST_WITHOUT_NAMES: i16 = 12;
@@ -58,14 +61,16 @@ pub(crate) async fn metadata(
         let asked = request.topics.unwrap_or_default();
         named(shard, context, asked, may_create).await
     };
-    let with_operations = |topic: MetadataResponseTopic| {
+    let without_listener = WithoutListener::of(shard, context);
+    let for_caller = |mut topic: MetadataResponseTopic| {
+        hide_brokers(&without_listener, context.version, &mut topic);
         let name = Resource::topic(topic.name.as_deref().unwrap_or_default());
         MetadataResponseTopic {
             topic_authorized_operations: operations::told(&caller, name, tells_operations),
             ..topic
         }
     };
-    let topics = shard.pace().map(topics, with_operations).await;
+    let topics = shard.pace().map(topics, for_caller).await;
     let brokers = listed_brokers(shard, context).into_iter();
     let brokers = brokers.map(|broker| MetadataResponseBroker {
         node_id: broker.id,
@@ -75,7 +80,7 @@ pub(crate) async fn metadata(
     });
     MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(shard.cluster_id().to_owned()),
+        cluster_id: Some(cluster_id(shard)),
         controller_id: controller_id(shard),
         topics,
         cluster_authorized_operations: operations::told(
@@ -84,6 +89,22 @@ pub(crate) async fn metadata(
             request.include_cluster_authorized_operations,
         ),
         ..Default::default()
+    }
+}
+
+fn hide_brokers(brokers: &WithoutListener, version: i16, topic: &mut MetadataResponseTopic) {
+    let error = match version >= FIRST_WITH_LISTENER_ERROR {
+        true => ErrorCode::ListenerNotFound,
+        false => ErrorCode::LeaderNotAvailable,
+    };
+    for partition in &mut topic.partitions {
+        let fields = PartitionFields {
+            error_code: &mut partition.error_code,
+            leader: &mut partition.leader_id,
+            replicas: &partition.replica_nodes,
+            offline: &mut partition.offline_replicas,
+        };
+        brokers.hide(fields, error);
     }
 }
 

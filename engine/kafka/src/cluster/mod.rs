@@ -1,11 +1,10 @@
 //! Cluster discovery: ApiVersions, Metadata and FindCoordinator.
 
+mod addresses;
 mod metadata;
 
-use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
-use millrace_controller::KAFKA_LISTENER;
 use millrace_kafka::{
     ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Coordinator,
     FindCoordinatorRequest, FindCoordinatorResponse,
@@ -15,7 +14,7 @@ use millrace_operations::coordinator::groups::Groups;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::transactions;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Broker, BrokerState, Cluster, Operation, Partition};
+use millrace_replication::cluster::{BrokerState, Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
@@ -24,6 +23,10 @@ use super::apis::OFFERED;
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use super::telemetry;
+pub(crate) use addresses::{
+    KnownBroker, PartitionFields, WithoutListener, address_of, known_brokers, listed_brokers,
+    living_brokers,
+};
 pub(super) use metadata::metadata;
 
 /// Maximum length of a client's software name or version.
@@ -87,28 +90,6 @@ fn is_software(name: &str) -> bool {
             .all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
 }
 
-/// Returns this broker's advertised address: the configured one, or else the one that the client
-/// connected to.
-pub(crate) fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
-    match &shard.config().advertised_listeners.0 {
-        Some((host, port)) => (host.clone(), i32::from(*port)),
-        // Prefer the TLS server name: certificates rarely contain IP addresses.
-        None => match &context.called {
-            Some(name) => (name.to_string(), i32::from(context.local.port())),
-            None => reached(context.local),
-        },
-    }
-}
-
-/// Returns host and port. An IPv4-mapped IPv6 address is converted to IPv4.
-fn reached(local: SocketAddr) -> (String, i32) {
-    let ip = match local.ip() {
-        IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(IpAddr::V6(v6), IpAddr::V4),
-        v4 @ IpAddr::V4(_) => v4,
-    };
-    (ip.to_string(), i32::from(local.port()))
-}
-
 /// Returns this broker's id in wire format.
 pub(crate) fn node_id(shard: &Shard) -> i32 {
     i32::try_from(shard.broker().0).unwrap_or(i32::MAX)
@@ -158,61 +139,11 @@ pub(crate) fn signed_epoch(epoch: LeaderEpoch) -> i32 {
     i32::try_from(epoch.0).unwrap_or(i32::MAX)
 }
 
-/// Returns a broker's Kafka address, if it has registered one. For this broker, it is the
-/// advertised address or else the one that the client connected to.
-pub(crate) fn address_of(
-    shard: &Shard,
-    context: &RequestContext,
-    broker: BrokerId,
-) -> Option<(String, i32)> {
-    if broker == shard.broker() {
-        return Some(advertised(shard, context));
-    }
-    let cluster = shard.metadata().cluster();
-    let kafka = cluster.broker(broker)?.endpoint(KAFKA_LISTENER)?;
-    Some((kafka.host.clone(), i32::from(kafka.port)))
-}
-
-/// A broker with its address for Kafka clients.
-pub(crate) struct KnownBroker {
-    pub id: i32,
-    pub host: String,
-    pub port: i32,
-    pub rack: Option<String>,
-    pub(crate) is_fenced: bool,
-    pub(crate) has_just_gone: bool,
-}
-
-/// Returns the unfenced brokers and this broker.
-pub(crate) fn living_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
-    let mut brokers = known_brokers(shard, context);
-    brokers.retain(|broker| !broker.is_fenced || broker.id == node_id(shard));
-    brokers
-}
-
-/// Like `living_brokers`, but includes recently fenced brokers: see [`millrace_shard::shard::presence`].
-pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
-    let mut brokers = known_brokers(shard, context);
-    brokers
-        .retain(|broker| !broker.is_fenced || broker.has_just_gone || broker.id == node_id(shard));
-    brokers
-}
-
-/// Returns every registered broker that has an address for Kafka clients.
-pub(crate) fn known_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
-    let cluster = shard.metadata().cluster();
-    let known = |broker: &Broker| {
-        let (host, port) = address_of(shard, context, broker.id)?;
-        Some(KnownBroker {
-            id: signed_id(Some(broker.id)),
-            host,
-            port,
-            rack: broker.rack.clone(),
-            is_fenced: broker.state == BrokerState::Fenced,
-            has_just_gone: shard.presence().has_just_gone(broker.id),
-        })
-    };
-    cluster.brokers().filter_map(known).collect()
+/// Returns the cluster id in the form in which it was configured.
+pub(crate) fn cluster_id(shard: &Shard) -> String {
+    let config = shard.config();
+    let id = config.cluster_id_for_kafka_clients(shard.cluster_id());
+    id.to_owned()
 }
 
 /// Returns the controller id reported to clients: this broker, because any broker forwards changes.
@@ -305,7 +236,10 @@ fn at(
     let broker = found
         .map_err(|refusal| Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message))?;
     let unknown = || {
-        let message = format!("broker {broker} has no address for Kafka clients");
+        let message = format!(
+            "broker {broker} has no listener {}",
+            context.listener.name()
+        );
         Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
     };
     let address = address_of(shard, context, broker).ok_or_else(unknown)?;
@@ -374,13 +308,5 @@ mod tests {
             assert!(!is_software(name), "{name:?}");
         }
         assert!(!is_software(&"a".repeat(MAX_SOFTWARE_LEN + 1)));
-    }
-
-    #[test]
-    fn a_client_is_told_the_address_that_it_has_reached() {
-        let told = |local: &str| reached(local.parse().unwrap());
-        assert_eq!(told("10.0.0.1:9092"), ("10.0.0.1".to_owned(), 9092));
-        assert_eq!(told("[::ffff:10.0.0.1]:1"), ("10.0.0.1".to_owned(), 1));
-        assert_eq!(told("[::1]:9092"), ("::1".to_owned(), 9092));
     }
 }

@@ -28,7 +28,9 @@ const MOST_MOVES: u8 = 4;
 
 /// The state that moves with a connection.
 pub(crate) struct Handoff {
-    /// Its slot in the broker's connection limit. Taken when the connection moves.
+    /// The index of the listener that accepted the connection.
+    pub(super) listener: usize,
+    /// Its slots in the connection limits. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
     /// Bytes read but not yet processed.
     pub(super) unserved: BytesMut,
@@ -46,8 +48,9 @@ pub(crate) struct Handoff {
 
 impl Handoff {
     /// Creates the state of a newly accepted connection.
-    pub(crate) fn new(permit: ConnectionPermit) -> Self {
+    pub(crate) fn new(listener: usize, permit: ConnectionPermit) -> Self {
         Self {
+            listener,
             permit: Some(permit),
             unserved: BytesMut::new(),
             is_patient: false,
@@ -65,6 +68,7 @@ impl Handoff {
     /// Takes the state for a move to another shard.
     pub(super) fn pack(&mut self, unserved: BytesMut, socket: &TcpConnection) -> Self {
         Self {
+            listener: self.listener,
             permit: self.permit.take(),
             unserved,
             is_patient: self.is_patient,

@@ -26,12 +26,14 @@ mod throttle;
 mod writer;
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::{or, poll_once};
+use millrace_config::config::KafkaListener;
 use millrace_kafka::{ApiKey, Request, Response};
 use millrace_model::ShardId;
 use millrace_net::TcpConnection;
@@ -49,7 +51,8 @@ use millrace_shard::shard::Shard;
 use super::charge::{Charge, Timed};
 use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
-use super::{fetch, groups, guard, large, listener};
+use super::listener::{self, ServedListener};
+use super::{fetch, groups, guard, large};
 use crate::KafkaShard;
 pub(crate) use account::connected;
 use arrivals::Arrivals;
@@ -84,6 +87,7 @@ const LEAVE_TIME: Duration = Duration::from_millis(200);
 pub(super) struct Connection {
     shard: Rc<Shard>,
     socket: TcpConnection,
+    listener: Rc<ServedListener>,
     answers: Lane<EncodedResponse>,
     in_flight: Cell<usize>,
     /// Fetch requests whose response is not yet written.
@@ -144,6 +148,7 @@ impl Connection {
         Rc::new(Self {
             shard: Rc::clone(shard),
             socket,
+            listener: Rc::clone(shard.service::<KafkaShard>().listener(handoff.listener)),
             answers: Lane::new(MAX_IN_FLIGHT),
             in_flight: Cell::new(0),
             fetches: Cell::new(0),
@@ -174,6 +179,11 @@ impl Connection {
         }
     }
 
+    /// Returns the current settings of the listener that accepted the connection.
+    pub(crate) fn listener(&self) -> Rc<KafkaListener> {
+        self.listener.settings()
+    }
+
     /// Ends the connection at once.
     pub(super) fn end(&self) {
         self.ended.raise(());
@@ -198,7 +208,7 @@ impl Connection {
     /// Reads and starts requests. Returns when the connection is to be closed.
     async fn read(self: &Rc<Self>) {
         let unserved = std::mem::take(&mut self.handoff.borrow_mut().unserved);
-        let mut frames = Frames::new(&self.shard, &self.socket, unserved);
+        let mut frames = Frames::new(&self.shard, &self.socket, &self.listener, unserved);
         let reading = async {
             loop {
                 self.room().await;
@@ -262,7 +272,7 @@ impl Connection {
             handoff,
         };
         let taken = self.shard.on(to, move |shard| async move {
-            listener::take_over(&shard, moving);
+            listener::take_over(&shard, moving).await;
         });
         // If the target shard has ended, it has dropped and thereby closed the socket.
         let _ = taken.await;
@@ -307,6 +317,15 @@ impl Connection {
     fn explain(&self, end: &ReadEnd) {
         let peer = self.socket.peer();
         millrace_log::debug!(%peer, error = %end, "closed a Kafka connection");
+        let is_tls_failure = match end {
+            ReadEnd::Broken(error) => {
+                self.socket.has_tls() && error.kind() == ErrorKind::InvalidData
+            }
+            end => matches!(end, ReadEnd::Tls(_)),
+        };
+        if is_tls_failure {
+            self.listener.log_tls_failure(peer, end);
+        }
         if !matches!(end, ReadEnd::Broken(_)) {
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
         }
@@ -394,6 +413,7 @@ impl Connection {
                 _ => None,
             },
             client_id: header.client_id,
+            listener: Rc::clone(&self.listener),
             peer: self.socket.peer(),
             local: self.socket.local(),
             version: header.version,

@@ -14,6 +14,7 @@ mod session;
 
 use millrace_config::config::ReplicaSelector;
 use millrace_operations::operations::Caller;
+use millrace_operations::operations::fetch::ConsumerLocation;
 use millrace_operations::operations::names::{self, Operation};
 use millrace_operations::operations::readers::{Isolation, ReadSource};
 use millrace_runtime::collections::HashSet;
@@ -183,7 +184,7 @@ struct FetchState<'a> {
     found: Vec<Option<PartitionResult>>,
     reads: ReadSource,
     isolation: Isolation,
-    rack: Option<Arc<str>>,
+    location: Option<ConsumerLocation>,
     max_bytes: usize,
     min_bytes: usize,
     until: Instant,
@@ -235,7 +236,7 @@ impl<'a> FetchState<'a> {
                 false => ReadSource::Leader,
             },
             isolation: isolation(request.isolation_level),
-            rack: rack(shard, context.version, &request.rack_id),
+            location: location(shard, context, &request.rack_id),
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
             until: context.whole + Duration::from_millis(wait).min(MAX_WAIT),
@@ -354,7 +355,7 @@ impl<'a> FetchState<'a> {
             waits,
             reads: self.reads,
             isolation: self.isolation,
-            rack: self.rack.clone(),
+            location: self.location.clone(),
         }
     }
 
@@ -471,10 +472,13 @@ pub(crate) fn isolation(level: i8) -> Isolation {
     }
 }
 
-/// Returns the client's rack if the client may be redirected to a follower.
-fn rack(shard: &Shard, version: i16, rack: &str) -> Option<Arc<str>> {
+/// Returns the client's rack and listener if the client may be redirected to a follower.
+fn location(shard: &Shard, context: &RequestContext, rack: &str) -> Option<ConsumerLocation> {
     let selects = shard.config().replica_selector == ReplicaSelector::Rack;
-    (version >= FIRST_WITH_RACK && selects && !rack.is_empty()).then(|| rack.into())
+    (context.version >= FIRST_WITH_RACK && selects && !rack.is_empty()).then(|| ConsumerLocation {
+        rack: rack.into(),
+        endpoint: Arc::clone(context.listener.endpoint()),
+    })
 }
 
 fn locate(

@@ -4,14 +4,13 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_lite::future::{or, poll_fn};
 use millrace_kafka::RecordSet;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
 use millrace_operations::operations::fetch::{
-    Fetch, Fetched, Portion, fetch, record_delivery, unread_len,
+    ConsumerLocation, Fetch, Fetched, Portion, fetch, record_delivery, unread_len,
 };
 use millrace_operations::operations::readers::{Isolation, ReadSource};
 use millrace_runtime::across;
@@ -123,8 +122,8 @@ pub(super) struct ReadOptions {
     pub(super) waits: bool,
     pub(super) reads: ReadSource,
     pub(super) isolation: Isolation,
-    /// The client's rack. The leader redirects the client to a replica in it.
-    pub(super) rack: Option<Arc<str>>,
+    /// The leader redirects the client to a replica at this location.
+    pub(super) location: Option<ConsumerLocation>,
 }
 
 /// Reads the partitions that changed since the previous read. Runs on the shard that owns them.
@@ -170,7 +169,7 @@ pub(super) async fn read_changed(
                 at_least_one,
                 leader_epoch: epoch(wanted.leader_epoch),
                 last_fetched_epoch: epoch(wanted.last_fetched_epoch),
-                rack: terms.rack.as_deref(),
+                location: terms.location.as_ref(),
                 reader: wanted.reader,
             };
             let (mut one, next) = match fetch(&shard, partition, one).await {

@@ -57,6 +57,10 @@ impl Rig {
         self.broker.as_ref().unwrap()
     }
 
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
     pub fn addr(&self) -> SocketAddr {
         self.broker().quic()
     }

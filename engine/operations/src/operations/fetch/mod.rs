@@ -30,6 +30,7 @@ use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, ReadError};
 
 pub use cursor::{Cursor, Opened, open};
+pub use nearest::ConsumerLocation;
 pub use request::{Fetch, Fetched, Portion, fetch, unread_len};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.

@@ -10,7 +10,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
-use super::nearest::nearer;
+use super::nearest::{ConsumerLocation, nearer};
 use super::{Source, aborted_in, check_offset, read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
@@ -30,8 +30,8 @@ pub struct Fetch<'a> {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The epoch of its last fetched record.
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// The consumer's rack. The leader redirects it to a replica there.
-    pub rack: Option<&'a str>,
+    /// The leader redirects the consumer to a replica at this location.
+    pub location: Option<&'a ConsumerLocation>,
     /// Identifies the consumer, so that lost records are reported once to each.
     pub reader: u64,
 }
@@ -124,8 +124,8 @@ async fn portion(
     if is_ahead {
         return Ok(Portion::Nothing);
     }
-    if let Some(rack) = wanted.rack
-        && let Some(nearer) = nearer(shard, partition, rack, offset)
+    if let Some(location) = wanted.location
+        && let Some(nearer) = nearer(shard, partition, location, offset)
     {
         return Ok(Portion::Nearer(nearer));
     }

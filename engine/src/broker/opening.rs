@@ -1,0 +1,78 @@
+//! The last steps of startup, which may wait for other brokers and for the token issuer: securing
+//! the broker and creating the configured topics.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::ErrorCode;
+use millrace_operations::operations::topics::{self, NewTopic, Placement};
+use millrace_operations::operations::{Caller, Intent, until_secured};
+use millrace_runtime::sleep;
+use millrace_shard::shard::Shard;
+
+/// Delay between attempts to create a topic while the cluster is not ready for it.
+const CREATE_PAUSE: Duration = Duration::from_millis(500);
+
+/// Resolves once all shards serve clients. A standalone broker has also created the configured
+/// topics by then. A cluster member creates them afterwards, because it may need further brokers.
+pub(crate) async fn open(shard: Rc<Shard>) {
+    let secured = async |shard: Rc<Shard>| until_secured(&shard).await;
+    // A shard fails to answer only if the broker is stopping.
+    let _ = shard.on_all(secured).await;
+    create_topics(shard).await;
+}
+
+/// Creates the topics of `bootstrap.topics` that do not exist yet.
+async fn create_topics(shard: Rc<Shard>) {
+    for wanted in &shard.config().create_topics.0 {
+        let policy = wanted.cleanup_policy.clone();
+        let policy = policy.map(|policy| ("cleanup.policy".to_owned(), policy));
+        let topic = NewTopic {
+            name: wanted.name.clone(),
+            placement: Placement::Counted {
+                partitions: Some(wanted.partitions.get()),
+                replication: Some(usize::from(wanted.replicas.get())),
+            },
+            settings: policy.into_iter().collect(),
+        };
+        // In a cluster, a topic that waits for more brokers must not delay the others.
+        match shard.peers() {
+            None => create_topic(Rc::clone(&shard), topic).await,
+            Some(_) => shard.spawn(create_topic(Rc::clone(&shard), topic)),
+        }
+    }
+}
+
+async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
+    let caller = Caller::of_broker(shard.broker(), shard.audit());
+    let (name, mut has_logged) = (topic.name.as_str(), false);
+    while shard.metadata().cluster().topic_named(name).is_none() {
+        let Err(refusal) = topics::create(&shard, &caller, topic.clone(), Intent::Make).await
+        else {
+            return;
+        };
+        let lacks_brokers = refusal.code == ErrorCode::InvalidReplicationFactor;
+        match refusal.code {
+            // Another broker with the same configuration was faster.
+            ErrorCode::TopicAlreadyExists => return,
+            code if shard.peers().is_some() && (lacks_brokers || code.is_retriable()) => {
+                if !std::mem::replace(&mut has_logged, true) {
+                    tracing::info!(
+                        topic = name,
+                        reason = refusal.message,
+                        "waiting to create a configured topic"
+                    );
+                }
+                sleep(CREATE_PAUSE).await;
+            }
+            _ => {
+                tracing::error!(
+                    topic = name,
+                    error = refusal.message,
+                    "cannot create a configured topic"
+                );
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Reloads the certificates when their files change or on SIGHUP, and sends them to the shards.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use millrace_config::config::Config;
+use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_shard::shard::mesh::{Message, ask_blocking};
+
+use super::certificates::CertificateLoader;
+use super::file_watch::{FileWatch, Outcome};
+
+const CERTIFICATE_CHANGED: ChangeKind = ChangeKind {
+    message: "certificate changed",
+    operation: "Alter",
+    resource: "certificate",
+};
+
+/// Keeps the certificates of a running broker current.
+pub(super) struct Renewal {
+    reloader: Arc<Mutex<CertificateReloader>>,
+    /// `None` if no file is configured.
+    watch: Mutex<Option<(Vec<PathBuf>, FileWatch)>>,
+}
+
+struct CertificateReloader {
+    loader: CertificateLoader,
+    inboxes: Vec<flume::Sender<Message>>,
+    trail: Arc<Trail>,
+}
+
+/// The reason for a reload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Signal,
+    File,
+}
+
+impl Renewal {
+    /// Starts watching the configured files, if there are any.
+    ///
+    /// # Errors
+    /// The thread cannot be spawned.
+    pub(super) fn start(
+        loader: CertificateLoader,
+        inboxes: Vec<flume::Sender<Message>>,
+        trail: Arc<Trail>,
+    ) -> io::Result<Self> {
+        let reloader = CertificateReloader {
+            loader,
+            inboxes,
+            trail,
+        };
+        let renewal = Self {
+            reloader: Arc::new(Mutex::new(reloader)),
+            watch: Mutex::default(),
+        };
+        renewal.watch_files()?;
+        Ok(renewal)
+    }
+
+    /// Loads the files that `config` names, and watches these from now on.
+    pub(super) fn reconfigure(&self, config: &Config) {
+        {
+            let mut reloader = lock(&self.reloader);
+            reloader.loader.configure(config);
+            reloader.reload(Trigger::Signal);
+        }
+        if let Err(error) = self.watch_files() {
+            tracing::error!(%error, "cannot watch the certificate files; send SIGHUP after changing them");
+        }
+    }
+
+    /// Stops watching. Call this before the shards stop, because a reload waits for them.
+    pub(super) fn stop(&self) {
+        lock(&self.watch).take();
+    }
+
+    fn watch_files(&self) -> io::Result<()> {
+        let files = lock(&self.reloader).loader.files();
+        let mut watch = lock(&self.watch);
+        watch.take_if(|(watched, _)| *watched != files);
+        if watch.is_none() && !files.is_empty() {
+            let reloader = Arc::clone(&self.reloader);
+            let started = FileWatch::start(files.clone(), move || lock(&reloader).check())?;
+            *watch = Some((files, started));
+        }
+        Ok(())
+    }
+}
+
+impl CertificateReloader {
+    /// Reloads after a change, and also after a failure: a certificate may have become valid since.
+    fn check(&mut self) -> Outcome {
+        if self.loader.is_outdated() || !self.loader.refused().is_empty() {
+            self.reload(Trigger::File);
+        }
+        match self.loader.refused().is_empty() {
+            true => Outcome::Loaded,
+            false => Outcome::Failed,
+        }
+    }
+
+    fn reload(&mut self, trigger: Trigger) {
+        let known_errors = self.loader.refused().to_vec();
+        let changed = self.loader.reload();
+        let loaded = self.loader.for_shards();
+        for inbox in &self.inboxes {
+            let loaded = loaded.clone();
+            // Ignoring the result is safe: the broker stops if a shard has exited.
+            ask_blocking(inbox, |reply| {
+                Message::Work(Box::new(move |shard| {
+                    shard.certificates().replace(loaded);
+                    reply.send(());
+                }))
+            });
+        }
+        let (cause, protocol) = match trigger {
+            Trigger::Signal => ("SIGHUP", "signal"),
+            Trigger::File => ("a file has changed", "file"),
+        };
+        for name in &changed {
+            let origin = Origin {
+                protocol: Some(protocol),
+                ..Origin::default()
+            };
+            self.trail.changed(origin, CERTIFICATE_CHANGED, name);
+        }
+        let is_news = |error: &&String| trigger == Trigger::Signal || !known_errors.contains(error);
+        for error in loaded.refused.iter().filter(is_news) {
+            tracing::error!(%error, "{cause}: the new certificate cannot be used; the old one remains in use");
+        }
+        if loaded.refused.is_empty() {
+            let certificate = self.loader.identity().server().certificate();
+            tracing::info!(certificate = %certificate.display(), "{cause}: the certificates were reloaded");
+        }
+    }
+}
+
+/// A reload that panicked has left each certificate either old or new, so its state is still usable.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,139 @@
+//! Announces that the broker is ready: to scripts, to people, to a supervisor and to Testcontainers.
+
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+
+use millrace_config::config::Config;
+
+use super::write_error;
+use crate::supervisor;
+
+/// The listener addresses of a broker.
+#[derive(Clone, Copy)]
+pub(super) struct Listening {
+    pub(super) quic: SocketAddr,
+    pub(super) kafka: Option<SocketAddr>,
+    pub(super) http: Option<SocketAddr>,
+}
+
+/// Prints the banner and the `ready` line, and notifies the supervisor.
+pub(super) fn ready(config: &Config, listening: Listening) {
+    write_error(&banner(config, listening));
+    // Ignore errors: a supervisor that closed the pipe does not need the line.
+    let _ = writeln!(io::stdout(), "{}", ready_line(listening));
+    let _ = io::stdout().flush();
+    supervisor::tell("READY=1");
+}
+
+/// Logs the lines by which Testcontainers recognizes that Kafka serves clients, at any log level.
+pub(super) fn kafka_ready_lines(node_id: u32) {
+    for line in [
+        format!("[BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING"),
+        format!("[KafkaRaftServer nodeId={node_id}] Kafka Server started"),
+        format!("[KafkaServer id={node_id}] started"),
+    ] {
+        match tracing::enabled!(tracing::Level::INFO) {
+            true => tracing::info!("{line}"),
+            false => write_error(&format!("{line}\n")),
+        }
+    }
+}
+
+/// Formats the `ready` line, which gives scripts the addresses of the enabled listeners.
+fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
+    let named = |name: &str, address: Option<SocketAddr>| {
+        address.map_or_else(String::new, |address| format!(" {name}={address}"))
+    };
+    let (kafka, http) = (named("kafka", kafka), named("http", http));
+    format!("ready quic={quic}{kafka}{http}")
+}
+
+/// Returns the address at which a local client reaches a listener.
+pub(super) fn reachable(mut listener: SocketAddr) -> SocketAddr {
+    if listener.ip().is_unspecified() {
+        listener.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
+    }
+    listener
+}
+
+/// Formats the startup banner with example commands.
+fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String {
+    let local = reachable(quic);
+    let broker = if local.port() == millrace_wire::DEFAULT_PORT {
+        String::new()
+    } else {
+        format!(" --broker {local}")
+    };
+    let (version, data) = (env!("CARGO_PKG_VERSION"), config.data_dir.display());
+    let watch = http.map_or_else(String::new, |http| {
+        let console = reachable(http);
+        let scheme = config.https().map_or("http", |_| "https");
+        format!("  watch    curl {scheme}://{http}/metrics\n  console  {scheme}://{console}/\n")
+    });
+    // The example would fail on a listener that needs credentials.
+    let first = config.kafka_listeners().into_iter().next();
+    let needs_more =
+        first.is_some_and(|it| it.protocol.requires_tls() || it.protocol.requires_sasl());
+    let kafka = kafka
+        .filter(|_| !needs_more)
+        .map_or_else(String::new, |kafka| {
+            let kafka = reachable(kafka);
+            format!("  kafka    echo world | kcat -b {kafka} -P -t hello\n")
+        });
+    format!(
+        "\nmillrace {version} on {quic}, data in {data}\n\
+         \x20 create   millctl{broker} topic create hello\n\
+         \x20 produce  echo world | millctl{broker} produce hello\n\
+         \x20 consume  millctl{broker} consume hello\n\
+         {kafka}{watch}\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+    use millrace_config::config::Layers;
+
+    fn on(quic: &str) -> Listening {
+        Listening {
+            quic: quic.parse().unwrap(),
+            kafka: None,
+            http: None,
+        }
+    }
+
+    #[test]
+    fn the_ready_line_leaves_out_what_does_not_listen() {
+        let mut listening = on("127.0.0.1:4000");
+        assert_eq!(ready_line(listening), "ready quic=127.0.0.1:4000");
+        listening.http = Some("[::1]:5000".parse().unwrap());
+        assert_eq!(
+            ready_line(listening),
+            "ready quic=127.0.0.1:4000 http=[::1]:5000"
+        );
+        listening.kafka = Some("127.0.0.1:9092".parse().unwrap());
+        assert_eq!(
+            ready_line(listening),
+            "ready quic=127.0.0.1:4000 kafka=127.0.0.1:9092 http=[::1]:5000"
+        );
+    }
+
+    #[test]
+    fn the_banner_names_the_broker_where_it_is_not_the_default() {
+        let config = Layers::default().build().unwrap().config;
+        let mut usual = on("0.0.0.0:9644");
+        usual.kafka = Some("0.0.0.0:9092".parse().unwrap());
+        usual.http = Some("0.0.0.0:9645".parse().unwrap());
+        let usual = banner(&config, usual);
+        assert!(usual.contains("console  http://127.0.0.1:9645/"), "{usual}");
+        assert!(usual.contains("millctl produce hello"), "{usual}");
+        assert!(usual.contains("kcat -b 127.0.0.1:9092 -P"), "{usual}");
+        let other = banner(&config, on("0.0.0.0:4000"));
+        assert!(!other.contains("kcat"), "{other}");
+        assert!(
+            other.contains("millctl --broker 127.0.0.1:4000 produce hello"),
+            "{other}"
+        );
+    }
+}

@@ -1,0 +1,167 @@
+//! Tests TLS by listener, and the renewal of certificates without a signal.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::sync::Arc;
+
+use millrace_engine::config::{KafkaListener, ListenerProtocol};
+use millrace_engine::{Broker, StartError};
+use millrace_kafka::MetadataRequest;
+use millrace_net::tls::{ClientAuth, KeySource};
+use millrace_testkit::certificates::{Authority, Files, Until};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use super::{connect, eventually, is_served, listener, start};
+use crate::metrics::metrics;
+use crate::rig::Rig;
+
+fn ssl(name: &str, certificate: &Path, key: &Path) -> KafkaListener {
+    let mut listener = listener(name, ListenerProtocol::Ssl);
+    listener.tls.key = Some(KeySource::PemFiles {
+        certificate: certificate.to_owned(),
+        key: key.to_owned(),
+        key_password: None,
+    });
+    listener
+}
+
+/// Returns whether a TLS client that trusts only `authority` gets a response.
+fn is_served_by_tls(rig: &Rig, name: &str, authority: &Path) -> bool {
+    let mut roots = RootCertStore::empty();
+    let root = CertificateDer::from_pem_file(authority).unwrap();
+    roots.add(root).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap());
+    let mut kafka = connect(rig, name);
+    let (_, frame) = kafka.frame(12, &MetadataRequest::default().into());
+    let mut stream = StreamOwned::new(session.unwrap(), kafka.stream());
+    stream.write_all(&frame).is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
+}
+
+fn troubles(rig: &Rig) -> String {
+    let mut http = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
+    let request = b"GET /troubles HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    http.write_all(request).unwrap();
+    let mut text = String::new();
+    http.read_to_string(&mut text).unwrap();
+    text
+}
+
+#[test]
+fn each_listener_has_its_own_protocol_and_certificate() {
+    let authorities = [Authority::new("one"), Authority::new("two")];
+    let [one, two] = [0, 1].map(|at| authorities[at].issue(&[], Until::Later));
+    let rig = start(vec![
+        listener("PLAIN", ListenerProtocol::Plaintext),
+        listener("OWN", ListenerProtocol::Ssl),
+        ssl("ONE", &one.certificate, &one.key),
+        ssl("TWO", &two.certificate, &two.key),
+    ]);
+    let own = rig.data_dir().join("tls/cert.pem");
+    let trusted = [
+        ("OWN", &own),
+        ("ONE", &one.authority),
+        ("TWO", &two.authority),
+    ];
+    for name in ["PLAIN", "OWN", "ONE", "TWO"] {
+        assert_eq!(is_served(&mut connect(&rig, name)), name == "PLAIN");
+        for (owner, authority) in trusted {
+            let is_served = is_served_by_tls(&rig, name, authority);
+            assert_eq!(is_served, name == owner, "{name}, trusting {owner}");
+        }
+    }
+    let metrics = metrics(&rig);
+    for label in ["server", "listener:ONE", "listener:TWO"] {
+        let sample = format!("millrace_certificate_remaining_seconds{{certificate=\"{label}\"}}");
+        assert!(metrics.contains(&sample), "{label}");
+    }
+}
+
+#[test]
+fn a_required_client_certificate_makes_tls_mandatory_on_the_default_port() {
+    let authority = Authority::new("clients");
+    let rig = Rig::start_with(|config| {
+        config.tls_client_ca.0 = Some(authority.file());
+        config.adaptive_listener.tls.client_auth = ClientAuth::Required;
+    });
+    assert!(!is_served(&mut connect(&rig, "KAFKA")));
+    let own = rig.data_dir().join("tls/cert.pem");
+    assert!(!is_served_by_tls(&rig, "KAFKA", &own));
+}
+
+#[test]
+fn an_unusable_key_prevents_the_start() {
+    let authority = Authority::new("one");
+    let [one, other] = [(); 2].map(|()| authority.issue(&[], Until::Later));
+    let mut rig = Rig::start();
+    rig.shut_down();
+    let mut config = rig.config().clone();
+    config.named_listeners = vec![ssl("OUTSIDE", &one.certificate, &other.key)];
+    let error = Broker::start(config).unwrap_err();
+    assert!(
+        matches!(&error, StartError::PortTls { port, .. } if port == "listener OUTSIDE"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
+    let secret = tempfile::tempdir().unwrap();
+    let at = |name: &str| secret.path().join(name);
+    // Kubernetes replaces one link to a directory that has all files.
+    let mount = |files: &Files| {
+        symlink(files.key.parent().unwrap(), at("..data_tmp")).unwrap();
+        fs::rename(at("..data_tmp"), at("..data")).unwrap();
+    };
+    symlink("..data/cert.pem", at("tls.crt")).unwrap();
+    symlink("..data/key.pem", at("tls.key")).unwrap();
+    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    mount(&old.issue(&[], Until::Later));
+    let rig = start(vec![ssl("OUTSIDE", &at("tls.crt"), &at("tls.key"))]);
+    let is_trusted = |by: &Authority| is_served_by_tls(&rig, "OUTSIDE", &by.file());
+    assert!(is_trusted(&old) && !is_trusted(&new));
+
+    mount(&new.issue(&[], Until::LongAgo));
+    eventually("a report", || troubles(&rig).contains("has expired"));
+    assert!(is_trusted(&old));
+
+    let renewed = new.issue(&[], Until::Later);
+    let whole = fs::read(&renewed.certificate).unwrap();
+    fs::write(&renewed.certificate, &whole[..whole.len() / 2]).unwrap();
+    mount(&renewed);
+    eventually("another report", || {
+        let troubles = troubles(&rig);
+        troubles.contains("listener OUTSIDE") && !troubles.contains("has expired")
+    });
+    assert!(is_trusted(&old));
+
+    fs::write(&renewed.certificate, whole).unwrap();
+    eventually("no report", || !troubles(&rig).contains("listener OUTSIDE"));
+    eventually("the new certificate", || is_trusted(&new));
+}
+
+#[test]
+fn the_brokers_own_certificate_is_renewed_without_a_signal() {
+    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (files, renewed) = (old.issue(&[], Until::Later), new.issue(&[], Until::Later));
+    let rig = Rig::start_with(|config| {
+        config.tls_certificate.0 = Some(files.certificate.clone());
+        config.tls_key.0 = Some(files.key.clone());
+    });
+    assert!(is_served_by_tls(&rig, "KAFKA", &old.file()));
+    fs::rename(&renewed.certificate, &files.certificate).unwrap();
+    fs::rename(&renewed.key, &files.key).unwrap();
+    eventually("the new certificate", || {
+        is_served_by_tls(&rig, "KAFKA", &new.file())
+    });
+}
