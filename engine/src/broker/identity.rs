@@ -33,7 +33,9 @@ impl Identity {
     /// The new certificate is invalid, expired, or belongs to another broker. Nothing has changed.
     pub(super) fn renew(&self, config: &Config) -> Result<bool, TlsError> {
         let new = Self::of(config)?;
-        let has_changed = new.server().fingerprint() != self.server().fingerprint();
+        // The fingerprint alone would miss a certificate that is presented only over TCP.
+        let version = |it: &Self| (it.server().fingerprint(), it.server().end());
+        let has_changed = version(&new) != version(self);
         // The certificate in use is not rejected for having expired: there is no alternative.
         if has_changed {
             new.server().check_time()?;
