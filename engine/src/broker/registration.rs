@@ -104,8 +104,8 @@ pub(super) fn endpoints(config: &Config, bound: &Addresses) -> Result<Vec<Endpoi
             bound.kafka.len()
         )));
     }
-    let mut names = endpoints.iter().flat_map(|it| [&it.listener, &it.host]);
-    if let Some(name) = names.find(|name| name.len() > MAX_NAME_LEN) {
+    let names = || endpoints.iter().flat_map(|it| [&it.listener, &it.host]);
+    if let Some(name) = names().find(|name| name.len() > MAX_NAME_LEN) {
         return Err(StartError::Registration(format!(
             "the name `{name}` is longer than {MAX_NAME_LEN} bytes"
         )));
