@@ -62,7 +62,7 @@ impl CertificateLoader {
         };
         for port in tls_ports(config) {
             let identity = loader.load_port(&port).map_err(|source| {
-                let port = port.title.clone();
+                let (port, source) = (port.title.clone(), Box::new(source));
                 StartError::PortTls { port, source }
             })?;
             if let Err(error) = identity.check_time() {

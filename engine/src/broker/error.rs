@@ -26,7 +26,7 @@ pub enum StartError {
         /// The listener, or `http`.
         port: String,
         /// The cause.
-        source: TlsError,
+        source: Box<TlsError>,
     },
     /// A named listener cannot be bound.
     #[error("listener {name}: {source}")]
