@@ -132,8 +132,8 @@ impl CertificateReloader {
             tracing::error!(%error, "{cause}: the new certificate cannot be used; the old one remains in use");
         }
         if loaded.refused.is_empty() {
-            let certificate = self.loader.identity().server().certificate();
-            tracing::info!(certificate = %certificate.display(), "{cause}: the certificates were reloaded");
+            let changed = (!changed.is_empty()).then(|| changed.join(", "));
+            tracing::info!(changed, "{cause}: the certificates were reloaded");
         }
     }
 }
