@@ -1,0 +1,63 @@
+//! The broker's own TLS identity: the certificate of the QUIC port, and of every TCP port that has
+//! none of its own.
+
+use millrace_config::config::Config;
+use millrace_net::tls::TlsError;
+use millrace_net::{PeerIdentity, ServerIdentity};
+use millrace_shard::peers;
+
+/// The TLS identity that the broker presents.
+#[derive(Clone)]
+pub(super) enum Identity {
+    /// A cluster member, which also requests certificates from its peers.
+    Member(PeerIdentity),
+    Alone(ServerIdentity),
+}
+
+impl Identity {
+    /// Loads the identity from the configured files, or else from the data directory.
+    pub(super) fn of(config: &Config) -> Result<Self, TlsError> {
+        let standalone = || ServerIdentity::standalone(config.own_key().as_ref(), &config.data_dir);
+        Ok(match peers::identity(config)? {
+            // Clients must not be shown a certificate whose key can be derived.
+            Some(peer) if config.derives_peer_keys => Self::Member(peer.presenting(&standalone()?)),
+            Some(peer) => Self::Member(peer),
+            None => Self::Alone(standalone()?),
+        })
+    }
+
+    /// Reloads the identity and switches all clones to it. Returns whether the certificate has
+    /// changed.
+    ///
+    /// # Errors
+    /// The new certificate is invalid, expired, or belongs to another broker. Nothing has changed.
+    pub(super) fn renew(&self, config: &Config) -> Result<bool, TlsError> {
+        let new = Self::of(config)?;
+        // The fingerprint alone would miss a certificate that is presented only over TCP.
+        let version = |it: &Self| (it.server().fingerprint(), it.server().end());
+        let has_changed = version(&new) != version(self);
+        // The certificate in use is not rejected for having expired: there is no alternative.
+        if has_changed {
+            new.server().check_time()?;
+        }
+        match (self, &new) {
+            (Self::Member(own), Self::Member(new)) => own.exchange(new),
+            (own, new) => own.server().exchange(new.server()),
+        }
+        Ok(has_changed)
+    }
+
+    pub(super) fn server(&self) -> &ServerIdentity {
+        match self {
+            Self::Member(peer) => peer.server(),
+            Self::Alone(server) => server,
+        }
+    }
+
+    pub(super) fn peer(&self) -> Option<&PeerIdentity> {
+        match self {
+            Self::Member(peer) => Some(peer),
+            Self::Alone(_) => None,
+        }
+    }
+}
