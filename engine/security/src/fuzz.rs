@@ -6,7 +6,8 @@ use millrace_replication::cluster::Cluster;
 use crate::certificate::{PrincipalMapping, distinguished_name, subject};
 use crate::rules::{Host, Policy};
 use crate::sasl::{
-    Decoy, GoodPasswords, Mechanism, NONCE_LEN, Progress, SaslSettings, Session, Verifiers,
+    Decoy, GoodPasswords, JaasUsers, Mechanism, NONCE_LEN, Progress, SaslSettings, Session,
+    Verifiers,
 };
 use crate::token::{KeySet, TokenRules, TokenVerifier};
 use crate::{Now, Principal, Secret};
@@ -29,13 +30,13 @@ pub fn login(data: &[u8]) {
         steady_ms: 0,
         unix_ms: 0,
     };
-    let settings =
-        SaslSettings::new(Mechanism::ALL.to_vec(), 0).expect("the mechanism list is not empty");
+    let settings = SaslSettings::new(0).expect("an unlimited lifetime is valid");
     let secret = Secret::default();
     let tokens = verifier(KEYS);
     let by = Verifiers {
         settings: &settings,
         users: &Cluster::default(),
+        jaas_users: &JaasUsers::default(),
         passwords: &mut GoodPasswords::new(&secret),
         decoy: &Decoy::new(&secret),
         tokens: tokens.as_ref(),

@@ -6,6 +6,7 @@
 //!
 //! | module | decides |
 //! | --- | --- |
+//! | [`enforcement`] | who must log in, and whether access rules apply |
 //! | [`sasl`] | which requests a connection may send, and whether a login succeeds |
 //! | [`credentials`] | what is stored for a password, and which changes are valid |
 //! | [`native`] | how users and rules are represented in the native protocol |
@@ -21,11 +22,11 @@
 //! **Invariant:** an unreadable rule never grants access: it applies if it denies, and is ignored
 //! if it allows.
 //!
-//! This crate does not handle sockets, TLS or files, or decide whether a cluster requires
-//! authentication.
+//! This crate does not handle sockets, TLS or files.
 
 pub mod certificate;
 pub mod credentials;
+pub mod enforcement;
 pub mod fuzz;
 pub mod native;
 mod principal;

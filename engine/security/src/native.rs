@@ -120,7 +120,7 @@ pub fn asked_right(operation: i8, resource: i8) -> Result<(Operation, ResourceTy
     })
 }
 
-/// Converts an explanation to its wire form. `rules_hold` is true if clients must log in.
+/// Converts an explanation to its wire form. `rules_hold` is true if ACLs are enforced.
 #[must_use]
 pub fn told_explanation(explanation: Explanation, rules_hold: bool) -> Explained {
     let (mut in_the_way, mut missing) = (Vec::new(), Vec::new());

@@ -18,8 +18,8 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::Index;
 use millrace_security::credentials::{SALT_LEN, for_every_mechanism};
 use millrace_security::sasl::{
-    Admission, AuthenticateAnswer, Decoy, GoodPasswords, LoginFailure, Mechanism, NONCE_LEN,
-    Progress, SaslSettings, Session, Verifiers, WhyClosed,
+    Admission, AuthenticateAnswer, Decoy, GoodPasswords, JaasUsers, LoginFailure, Mechanism,
+    NONCE_LEN, Progress, SaslSettings, Session, Verifiers, WhyClosed,
 };
 use millrace_security::token::{KeySet, TokenRules, TokenVerifier};
 use millrace_security::{Now, Principal, Secret};
@@ -39,6 +39,7 @@ const PASSWORD: &str = "pä ss,=\"";
 struct Broker {
     settings: SaslSettings,
     users: Cluster,
+    jaas_users: JaasUsers,
     passwords: GoodPasswords,
     decoy: Decoy,
     tokens: TokenVerifier,
@@ -59,8 +60,9 @@ impl Broker {
         };
         let keys = KeySet::from_json(keys.as_bytes()).unwrap();
         let mut broker = Self {
-            settings: SaslSettings::new(Mechanism::ALL.to_vec(), max_reauth_ms).unwrap(),
+            settings: SaslSettings::new(max_reauth_ms).unwrap(),
             users: Cluster::default(),
+            jaas_users: JaasUsers::default(),
             passwords: GoodPasswords::new(&Secret::from("of the process".to_owned())),
             decoy: Decoy::new(&Secret::from("of the cluster".to_owned())),
             tokens: TokenVerifier::new(rules, keys).unwrap(),
@@ -100,6 +102,7 @@ impl Broker {
         Verifiers {
             settings: &self.settings,
             users: &self.users,
+            jaas_users: &self.jaas_users,
             passwords: &mut self.passwords,
             decoy: &self.decoy,
             tokens: Some(&self.tokens),
@@ -423,11 +426,56 @@ fn a_client_may_try_another_mechanism() {
         session.handshake(1, "SCRAM-SHA-256", &SCRAM).code,
         ErrorCode::None
     );
-    let old = Session::new().handshake(0, "SCRAM-SHA-256", &SCRAM);
+}
+
+#[test]
+fn handshake_version_0_is_followed_by_unframed_messages() {
+    let mut broker = Broker::new(60_000);
+    let mut session = Session::new();
+    let unknown = session.handshake(0, "GSSAPI", &Mechanism::ALL);
+    assert_eq!(unknown.code, ErrorCode::UnsupportedSaslMechanism);
+    assert!(!session.expects_unframed());
+    let answer = session.handshake(0, "PLAIN", &Mechanism::ALL);
+    assert_eq!((answer.code, answer.closes), (ErrorCode::None, false));
+    assert!(session.expects_unframed());
+    broker.say(&mut session, format!("\0{ALICE}\0{PASSWORD}").as_bytes());
+    assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
+    assert!(!session.expects_unframed());
+    let again = session.handshake(0, "PLAIN", &Mechanism::ALL);
     assert_eq!(
-        (old.code, old.closes),
+        (again.code, again.closes),
         (ErrorCode::UnsupportedVersion, true)
     );
+}
+
+#[test]
+fn jaas_users_log_in_beside_stored_users_or_instead_of_them() {
+    let mut broker = Broker::new(0);
+    let jaas_users = || JaasUsers::new([("app", "secret")]);
+    broker.jaas_users = jaas_users();
+    let mut app = Session::new();
+    broker.plain(&mut app, "app", "secret");
+    assert_eq!(app.principal(), Some(&Principal::user("app")));
+    assert!(!app.is_revoked(&Cluster::default(), |name| name == "app"));
+    assert!(app.is_revoked(&broker.users, |_| false));
+    let (wrong, _) = broker.plain(&mut Session::new(), "app", PASSWORD);
+    assert_eq!(refused(&wrong), Some(&LoginFailure::WrongPassword));
+    let (stored, _) = broker.plain(&mut Session::new(), ALICE, PASSWORD);
+    assert_eq!(stored.code, ErrorCode::None);
+    for mechanism in SCRAM {
+        let mut session = Session::new();
+        broker
+            .scram(&mut session, mechanism, "app", "secret")
+            .unwrap();
+        assert!(session.is_revoked(&broker.users, |_| false));
+        for (user, password) in [("app", "guessed"), ("nobody", "secret"), ("nobody", "")] {
+            let refused = broker.scram(&mut Session::new(), mechanism, user, password);
+            assert!(refused.is_err(), "{user}:{password}");
+        }
+    }
+    broker.jaas_users = jaas_users().exclusive();
+    let (stored, _) = broker.plain(&mut Session::new(), ALICE, PASSWORD);
+    assert_eq!(refused(&stored), Some(&LoginFailure::UnknownUser));
 }
 
 #[test]
@@ -508,7 +556,7 @@ fn the_end_of_a_token_is_the_end_of_the_session() {
     );
     assert_eq!(session.principal(), Some(&Principal::user("alice")));
     assert!(
-        !session.is_revoked(&broker.users),
+        !session.is_revoked(&broker.users, |_| false),
         "she has no password, and needs none"
     );
     broker.steady_ms += 60_000;
@@ -537,14 +585,14 @@ fn a_user_who_is_deleted_loses_his_sessions() {
     broker
         .scram(&mut session, SCRAM[0], ALICE, PASSWORD)
         .unwrap();
-    assert!(!session.is_revoked(&broker.users));
+    assert!(!session.is_revoked(&broker.users, |_| false));
     broker.set_password(ALICE, "another");
     assert!(
-        !session.is_revoked(&broker.users),
+        !session.is_revoked(&broker.users, |_| false),
         "it goes on until its lifetime ends"
     );
-    assert!(session.is_revoked(&Cluster::default()));
-    assert!(!Session::known(Principal::user(ALICE)).is_revoked(&Cluster::default()));
+    assert!(session.is_revoked(&Cluster::default(), |_| true));
+    assert!(!Session::known(Principal::user(ALICE)).is_revoked(&Cluster::default(), |_| true));
 }
 
 #[test]
@@ -555,6 +603,7 @@ fn nothing_of_a_login_is_in_its_text() {
     let by = Verifiers {
         settings: &broker.settings,
         users: &broker.users,
+        jaas_users: &broker.jaas_users,
         passwords: &mut broker.passwords,
         decoy: &broker.decoy,
         tokens: Some(&broker.tokens),

@@ -9,7 +9,7 @@ use millrace_replication::cluster::{Cluster, ScramMechanism};
 use millrace_wire::{LOGIN_HEADER, LOGIN_KEY_LEN};
 
 use super::scram::{AwaitsProof, NONCE_LEN};
-use super::{ClientFirst, Decoy, LoginFailure};
+use super::{ClientFirst, Decoy, JaasCheck, JaasUsers, LoginFailure};
 
 /// A channel-bound login in which the broker has sent the salt and awaits the client's proof.
 #[derive(Debug)]
@@ -93,6 +93,19 @@ impl BoundLogin {
             answer,
             name: self.awaits.user().to_owned(),
         })
+    }
+
+    /// Returns the check against JAAS users that follows a failure of [`Self::finish`].
+    ///
+    /// # Errors
+    /// Returns `failure` if there are no JAAS users, or if another password would not help.
+    pub fn check_jaas(
+        &self,
+        message: &[u8],
+        failure: LoginFailure,
+        users: &JaasUsers,
+    ) -> Result<JaasCheck, LoginFailure> {
+        JaasCheck::after(failure, &self.awaits, message, users)
     }
 }
 

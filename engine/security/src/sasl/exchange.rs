@@ -1,9 +1,10 @@
 //! One SASL exchange, from the client's first message to the result.
 
+use super::check::{Check, JaasCheck, PasswordCheck};
 use super::oauth_bearer::{REFUSAL, SEPARATOR};
-use super::password::PasswordCheck;
+use super::password::PlainCheck;
 use super::scram::{AwaitsProof, NONCE_LEN};
-use super::{BearerMessage, CheckedPassword, ClientFirst, Mechanism, PlainMessage, Verifiers};
+use super::{BearerMessage, ClientFirst, Mechanism, PlainMessage, Verifiers};
 use crate::Now;
 use crate::token::TokenError;
 
@@ -79,6 +80,18 @@ pub(super) struct Authenticated {
     pub(super) answer: Vec<u8>,
     /// The credential's remaining lifetime, if it expires.
     pub(super) left_ms: Option<u64>,
+    pub(super) source: UserSource,
+}
+
+/// Where a user is defined, which decides what revokes a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UserSource {
+    /// The cluster stores the user.
+    Cluster,
+    /// A JAAS configuration lists the user.
+    Jaas,
+    /// A token or a certificate names the user.
+    External,
 }
 
 impl LoginFailure {
@@ -92,11 +105,12 @@ impl LoginFailure {
 }
 
 impl Authenticated {
-    fn by_password(user: String) -> Self {
+    pub(super) fn by_password(user: String, source: UserSource) -> Self {
         Self {
             user,
             answer: Vec::new(),
             left_ms: None,
+            source,
         }
     }
 }
@@ -112,16 +126,7 @@ impl Exchange {
         by: &Verifiers<'_>,
     ) -> Result<Outcome, LoginFailure> {
         match (self, mechanism) {
-            (Self::Fresh, Mechanism::Plain) => {
-                let message = PlainMessage::parse(message)?;
-                let check = PasswordCheck::new(message, by.users, by.decoy);
-                Ok(match check.is_remembered(by.passwords) {
-                    true => {
-                        Outcome::Authenticated(Authenticated::by_password(check.user().to_owned()))
-                    }
-                    false => Outcome::Check(check),
-                })
-            }
+            (Self::Fresh, Mechanism::Plain) => plain(PlainMessage::parse(message)?, by),
             (Self::Fresh, Mechanism::Scram(scram)) => {
                 let first = ClientFirst::parse(message)?;
                 let known = |user: &str| by.users.credential(user, scram);
@@ -133,15 +138,7 @@ impl Exchange {
                 Ok(proven) => Outcome::Authenticated(proven),
                 Err(failure) => Outcome::Continue(Self::TokenRefused(failure), REFUSAL.to_vec()),
             }),
-            (Self::Scram(awaits), _) => {
-                let answer = awaits.finish(message)?;
-                awaits.check_still_known(by.users)?;
-                Ok(Outcome::Authenticated(Authenticated {
-                    answer,
-                    user: awaits.user().to_owned(),
-                    left_ms: None,
-                }))
-            }
+            (Self::Scram(awaits), _) => proof(&awaits, message, by),
             (Self::TokenRefused(failure), _) if message == [SEPARATOR] => Err(failure),
             (Self::TokenRefused(_), _) => Err(LoginFailure::Malformed("one ^A")),
             (Self::Password, _) => Err(LoginFailure::Malformed("waited for the password check")),
@@ -149,13 +146,39 @@ impl Exchange {
     }
 }
 
-/// Completes a login after its password check.
-pub(super) fn checked(
-    password: CheckedPassword,
-    by: &mut Verifiers<'_>,
-) -> Result<Authenticated, LoginFailure> {
-    let verdict = password.verdict(by.users, by.passwords);
-    verdict.map(Authenticated::by_password)
+fn plain(message: PlainMessage, by: &Verifiers<'_>) -> Result<Outcome, LoginFailure> {
+    let accepted = |user, source| Outcome::Authenticated(Authenticated::by_password(user, source));
+    if by.jaas_users.accepts(&message.user, &message.password) {
+        return Ok(accepted(message.user, UserSource::Jaas));
+    }
+    if by.jaas_users.is_exclusive() {
+        return Err(LoginFailure::wrong(by.jaas_users.contains(&message.user)));
+    }
+    let check = PlainCheck::new(message, by.users, by.decoy);
+    Ok(match check.is_remembered(by.passwords) {
+        true => accepted(check.user().to_owned(), UserSource::Cluster),
+        false => Outcome::Check(PasswordCheck(Check::Plain(check))),
+    })
+}
+
+fn proof(
+    awaits: &AwaitsProof,
+    message: &[u8],
+    by: &Verifiers<'_>,
+) -> Result<Outcome, LoginFailure> {
+    match awaits.finish(message) {
+        Ok(answer) => {
+            awaits.check_still_known(by.users)?;
+            Ok(Outcome::Authenticated(Authenticated {
+                answer,
+                ..Authenticated::by_password(awaits.user().to_owned(), UserSource::Cluster)
+            }))
+        }
+        Err(failure) => {
+            let check = JaasCheck::after(failure, awaits, message, by.jaas_users)?;
+            Ok(Outcome::Check(PasswordCheck(Check::Jaas(Box::new(check)))))
+        }
+    }
 }
 
 fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Authenticated, LoginFailure> {
@@ -169,5 +192,6 @@ fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Authenticated, 
         user: verified.subject,
         answer: Vec::new(),
         left_ms: Some(verified.left_ms),
+        source: UserSource::External,
     })
 }

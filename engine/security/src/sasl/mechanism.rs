@@ -22,16 +22,12 @@ pub enum Mechanism {
 /// The SASL settings of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslSettings {
-    mechanisms: Vec<Mechanism>,
     max_lifetime_ms: Option<u64>,
 }
 
 /// An error in the SASL settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// No mechanism is enabled.
-    #[error("at least one SASL mechanism must be enabled")]
-    NoMechanism,
     /// The session lifetime is so short that clients would re-authenticate constantly.
     #[error("connections.max.reauth.ms={0}: must be 0 (no limit) or at least {LEAST_LIFETIME_MS}")]
     ShortLifetime(u64),
@@ -63,8 +59,8 @@ impl Mechanism {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// Returns whether an eavesdropper could reuse the credential. Such mechanisms must be offered
-    /// only over TLS or on loopback.
+    /// Returns whether an eavesdropper could reuse the credential. By default, such mechanisms are
+    /// offered only over TLS or on loopback.
     #[must_use]
     pub const fn sends_secret(self) -> bool {
         matches!(self, Self::Plain | Self::OauthBearer)
@@ -82,25 +78,14 @@ impl SaslSettings {
     /// connection if that is 0.
     ///
     /// # Errors
-    /// There is no mechanism, or the lifetime is too short.
-    pub fn new(mechanisms: Vec<Mechanism>, max_reauth_ms: u64) -> Result<Self, SettingsError> {
-        if mechanisms.is_empty() {
-            return Err(SettingsError::NoMechanism);
-        }
+    /// The lifetime is too short.
+    pub fn new(max_reauth_ms: u64) -> Result<Self, SettingsError> {
         if (1..LEAST_LIFETIME_MS).contains(&max_reauth_ms) {
             return Err(SettingsError::ShortLifetime(max_reauth_ms));
         }
         Ok(Self {
-            mechanisms,
             max_lifetime_ms: Some(max_reauth_ms).filter(|lifetime| *lifetime > 0),
         })
-    }
-
-    /// Returns the mechanisms to offer. Unless the connection is private, those that send a secret
-    /// are omitted.
-    pub fn offered(&self, is_private: bool) -> impl Iterator<Item = Mechanism> {
-        let all = self.mechanisms.iter().copied();
-        all.filter(move |mechanism| is_private || !mechanism.sends_secret())
     }
 
     /// Returns the session lifetime: the shorter of the setting and the credential's remaining
@@ -124,12 +109,8 @@ mod tests {
 
     #[test]
     fn lifetimes_that_clients_could_not_bear_are_refused() {
-        let with = |ms| SaslSettings::new(Mechanism::ALL.to_vec(), ms);
+        let with = SaslSettings::new;
         assert_eq!(with(59_999), Err(SettingsError::ShortLifetime(59_999)));
-        assert_eq!(
-            SaslSettings::new(Vec::new(), 0),
-            Err(SettingsError::NoMechanism)
-        );
         assert_eq!(with(0).unwrap().lifetime_ms(None), None);
         assert_eq!(with(0).unwrap().lifetime_ms(Some(5)), Some(5));
         let bounded = with(60_000).unwrap();
@@ -138,10 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_asked_for_only_where_nobody_listens() {
-        let settings = SaslSettings::new(Mechanism::ALL.to_vec(), 0).unwrap();
-        assert_eq!(settings.offered(true).count(), 4);
-        let open: Vec<_> = settings.offered(false).map(Mechanism::name).collect();
-        assert_eq!(open, ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+    fn only_scram_keeps_the_secret_from_an_eavesdropper() {
+        let safe = Mechanism::ALL.into_iter().filter(|it| !it.sends_secret());
+        let safe: Vec<_> = safe.map(Mechanism::name).collect();
+        assert_eq!(safe, ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A [`Session`] belongs to a connection and moves with it. It checks each request before decoding
 //! ([`Session::admit`]) and handles the login requests itself. Credentials are checked with
-//! [`Verifiers`]: the cluster's users, an issuer's keys and a cache of verified passwords.
+//! [`Verifiers`]: the cluster's users, JAAS users, an issuer's keys and a cache of verified
+//! passwords.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -11,6 +12,8 @@
 //! | `scram`, `scram_message` | SCRAM (RFC 5802, RFC 7677): the proof and the message format |
 //! | `bound` | SCRAM with channel binding, for the native protocol |
 //! | `plain`, `oauth_bearer` | the messages of PLAIN and OAUTHBEARER |
+//! | `check` | the slow steps, which run off the shards |
+//! | `jaas` | the users in the broker's configuration |
 //! | `password` | checking of clear-text passwords against SCRAM credentials |
 //!
 //! **Invariant:** a failed login reports the mechanism, but never whether the user exists. An
@@ -19,7 +22,9 @@
 //! thread, as a [`PasswordCheck`].
 
 mod bound;
+mod check;
 mod exchange;
+mod jaas;
 mod mechanism;
 mod oauth_bearer;
 mod password;
@@ -29,9 +34,11 @@ mod scram_message;
 mod session;
 
 pub use bound::{BoundLogin, BoundUser};
+pub use check::{CheckedPassword, JaasCheck, PasswordCheck};
 pub use exchange::LoginFailure;
+pub use jaas::JaasUsers;
 pub use mechanism::{Mechanism, SaslSettings, SettingsError};
-pub use password::{CheckedPassword, GoodPasswords, PasswordCheck};
+pub use password::GoodPasswords;
 pub use scram::{Decoy, NONCE_LEN};
 pub use session::{
     Admission, AuthenticateAnswer, HandshakeAnswer, Progress, Session, Verifiers, WhyClosed,

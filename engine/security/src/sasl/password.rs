@@ -32,19 +32,19 @@ pub struct GoodPasswords {
     marks: HashMap<String, Mark>,
 }
 
-/// A pending password check, which is too slow to run on a shard.
+/// A pending check of a clear-text password against a stored credential.
 #[derive(Debug)]
-pub struct PasswordCheck {
+pub(super) struct PlainCheck {
     message: PlainMessage,
     mechanism: ScramMechanism,
     credential: ScramCredential,
     exists: bool,
 }
 
-/// The result of a password check.
+/// The result of a [`PlainCheck`].
 #[derive(Debug)]
-pub struct CheckedPassword {
-    check: PasswordCheck,
+pub(super) struct CheckedPlain {
+    check: PlainCheck,
     is_good: bool,
 }
 
@@ -58,12 +58,12 @@ impl GoodPasswords {
         }
     }
 
-    fn remembers(&self, check: &PasswordCheck) -> bool {
+    fn remembers(&self, check: &PlainCheck) -> bool {
         let known = self.marks.get(&check.message.user);
         known.is_some_and(|known| known.ct_eq(&self.mark(check)).into())
     }
 
-    fn remember(&mut self, check: &PasswordCheck) {
+    fn remember(&mut self, check: &PlainCheck) {
         if self.marks.len() >= MAX_REMEMBERED {
             self.marks.clear();
         }
@@ -71,7 +71,7 @@ impl GoodPasswords {
         self.marks.insert(check.message.user.clone(), mark);
     }
 
-    fn mark(&self, check: &PasswordCheck) -> Mark {
+    fn mark(&self, check: &PlainCheck) -> Mark {
         let mut context = hmac::Context::with_key(&self.key);
         let PlainMessage { user, password } = &check.message;
         for part in [
@@ -93,7 +93,7 @@ impl fmt::Debug for GoodPasswords {
     }
 }
 
-impl PasswordCheck {
+impl PlainCheck {
     pub(super) fn new(message: PlainMessage, users: &Cluster, decoy: &Decoy) -> Self {
         let user = &message.user;
         let stored = ScramMechanism::ALL.into_iter().find_map(|mechanism| {
@@ -122,8 +122,7 @@ impl PasswordCheck {
 
     /// Runs the check, which takes a few milliseconds. Call it off the shards, with limited
     /// concurrency. An unknown user takes as long as a real one.
-    #[must_use]
-    pub fn run(self) -> CheckedPassword {
+    pub(super) fn run(self) -> CheckedPlain {
         let Self {
             message,
             mechanism,
@@ -134,14 +133,18 @@ impl PasswordCheck {
         let found = from_password(*mechanism, &message.password, &credential.salt, rounds);
         let is_same = found.stored_key.ct_eq(&credential.stored_key);
         let is_good = (is_same & Choice::from(u8::from(*exists))).into();
-        CheckedPassword {
+        CheckedPlain {
             check: self,
             is_good,
         }
     }
 }
 
-impl CheckedPassword {
+impl CheckedPlain {
+    pub(super) fn user(&self) -> &str {
+        self.check.user()
+    }
+
     /// Returns the user if the password matched and the credential is still current, and caches the
     /// password.
     pub(super) fn verdict(
@@ -149,7 +152,7 @@ impl CheckedPassword {
         users: &Cluster,
         passwords: &mut GoodPasswords,
     ) -> Result<String, LoginFailure> {
-        let PasswordCheck {
+        let PlainCheck {
             message,
             mechanism,
             credential,

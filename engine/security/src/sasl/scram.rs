@@ -1,6 +1,7 @@
 //! The broker's side of SCRAM (RFC 5802, section 3).
 
 use std::fmt;
+use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -10,7 +11,7 @@ use subtle::{Choice, ConstantTimeEq};
 
 use super::{ClientFinal, ClientFirst, LoginFailure};
 use crate::Secret;
-use crate::credentials::{DEFAULT_ITERATIONS, Functions, SALT_LEN};
+use crate::credentials::{DEFAULT_ITERATIONS, Functions, SALT_LEN, from_password};
 
 /// Random bytes in the broker's part of a nonce. They are sent in base64, which has no commas, and
 /// are never reused.
@@ -21,7 +22,7 @@ pub const NONCE_LEN: usize = 24;
 pub struct Decoy(hmac::Key);
 
 /// A SCRAM exchange in which the broker has sent the salt and awaits the client's proof.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct AwaitsProof {
     mechanism: ScramMechanism,
     user: String,
@@ -104,6 +105,18 @@ impl AwaitsProof {
         Self { header, ..self }
     }
 
+    /// Returns the same exchange for a user with this password. Without a password no proof is
+    /// valid, but the time is the same. This runs PBKDF2.
+    pub(super) fn with_password(&self, password: Option<&Secret>) -> Self {
+        let rounds = NonZeroU32::new(self.credential.iterations).unwrap_or(NonZeroU32::MIN);
+        let secret = password.cloned().unwrap_or_default();
+        Self {
+            credential: from_password(self.mechanism, &secret, &self.credential.salt, rounds),
+            exists: password.is_some(),
+            ..self.clone()
+        }
+    }
+
     /// Returns the challenge to send to the client.
     pub(super) fn challenge(&self) -> &[u8] {
         self.told.as_bytes()
@@ -158,10 +171,7 @@ impl AwaitsProof {
 
 #[cfg(test)]
 mod tests {
-    use std::num::NonZeroU32;
-
     use super::*;
-    use crate::credentials::from_password;
 
     /// A test vector from an RFC or another implementation.
     struct TestVector {

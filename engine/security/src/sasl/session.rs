@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | new | ApiVersions once, or again after an unsupported version; SaslHandshake | closed without a response |
 //! | after SaslHandshake | SaslAuthenticate, as often as the mechanism needs | `ILLEGAL_SASL_STATE`, then closed |
+//! | after SaslHandshake version 0 | the mechanism's messages, with a length but no header | |
 //! | authenticated | all non-SASL requests | `ILLEGAL_SASL_STATE`; the connection stays open |
 //! | authenticated, with an expiry | also SaslHandshake to re-authenticate, at most once a second | the same |
 //! | expired | SaslHandshake | closed without a response |
@@ -12,10 +13,10 @@ use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::Cluster;
 
-use super::exchange::{Authenticated, Exchange, Outcome, checked};
+use super::exchange::{Authenticated, Exchange, Outcome, UserSource};
 use super::{
-    CheckedPassword, ClientFirst, Decoy, GoodPasswords, LoginFailure, Mechanism, NONCE_LEN,
-    PasswordCheck, PlainMessage, SaslSettings,
+    CheckedPassword, ClientFirst, Decoy, GoodPasswords, JaasUsers, LoginFailure, Mechanism,
+    NONCE_LEN, PasswordCheck, PlainMessage, SaslSettings,
 };
 use crate::token::TokenVerifier;
 use crate::{Now, Principal};
@@ -30,6 +31,8 @@ pub struct Verifiers<'a> {
     pub settings: &'a SaslSettings,
     /// The metadata with the users' credentials.
     pub users: &'a Cluster,
+    /// The users in the listener's JAAS configuration.
+    pub jaas_users: &'a JaasUsers,
     /// The cache of verified passwords.
     pub passwords: &'a mut GoodPasswords,
     /// The source of fake credentials for unknown users.
@@ -42,6 +45,8 @@ pub struct Verifiers<'a> {
 #[derive(Debug)]
 pub struct Session {
     state: State,
+    /// Whether the last accepted SaslHandshake had version 0.
+    is_unframed: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +69,7 @@ struct Login {
     principal: Principal,
     /// `None` if the client did not authenticate by SASL.
     mechanism: Option<Mechanism>,
+    source: UserSource,
     began_ms: u64,
     ends_ms: Option<u64>,
 }
@@ -137,7 +143,10 @@ impl Session {
         let state = State::Begun {
             has_versions: false,
         };
-        Self { state }
+        Self {
+            state,
+            is_unframed: false,
+        }
     }
 
     /// Creates a session that needs no SASL, because it has a client certificate or authentication
@@ -148,9 +157,11 @@ impl Session {
             state: State::Open(Login {
                 principal,
                 mechanism: None,
+                source: UserSource::External,
                 began_ms: 0,
                 ends_ms: None,
             }),
+            is_unframed: false,
         }
     }
 
@@ -207,10 +218,9 @@ impl Session {
                 };
             }
         };
-        // Version 0, used by clients from 2016 and earlier, sends SASL messages without request
-        // framing.
         let (code, closes) = match chosen {
-            _ if version < 1 => (ErrorCode::UnsupportedVersion, true),
+            // Re-authentication needs SaslAuthenticate (KIP-368).
+            _ if version < 1 && former.is_some() => (ErrorCode::UnsupportedVersion, true),
             None => (ErrorCode::UnsupportedSaslMechanism, false),
             Some(mechanism) => {
                 self.state = State::LoggingIn {
@@ -218,6 +228,7 @@ impl Session {
                     exchange: Exchange::Fresh,
                     former,
                 };
+                self.is_unframed = version < 1;
                 (ErrorCode::None, false)
             }
         };
@@ -226,6 +237,13 @@ impl Session {
             mechanisms,
             closes,
         }
+    }
+
+    /// Returns whether the next frame is a message of the mechanism instead of a request, as after
+    /// SaslHandshake version 0. Pass such a frame to [`Self::authenticate`], not to [`Self::admit`].
+    #[must_use]
+    pub const fn expects_unframed(&self) -> bool {
+        self.is_unframed && matches!(self.state, State::LoggingIn { .. })
     }
 
     /// Returns the mechanism of the login in progress, if any.
@@ -315,7 +333,7 @@ impl Session {
                 mechanism,
                 exchange: Exchange::Password,
                 former,
-            } => match checked(password, by) {
+            } => match password.verdict(by) {
                 Ok(proven) => self.open(now, mechanism, former, proven, by.settings),
                 Err(failure) => AuthenticateAnswer::refusal(mechanism, failure),
             },
@@ -335,16 +353,15 @@ impl Session {
         self.login()?.mechanism
     }
 
-    /// Returns whether the client logged in by password and its user no longer has one. The
-    /// connection must then be closed.
+    /// Returns whether the client logged in by password, and its user has since been removed from
+    /// the cluster or from the JAAS configuration. The connection must then be closed.
     #[must_use]
-    pub fn is_revoked(&self, users: &Cluster) -> bool {
-        let by_password = matches!(
-            self.mechanism(),
-            Some(Mechanism::Plain | Mechanism::Scram(_))
-        );
-        let has_password = |user: &Principal| !users.credentials(user.name()).is_empty();
-        by_password && !self.principal().is_some_and(has_password)
+    pub fn is_revoked(&self, users: &Cluster, is_jaas_user: impl FnOnce(&str) -> bool) -> bool {
+        self.login().is_some_and(|login| match login.source {
+            UserSource::Cluster => users.credentials(login.principal.name()).is_empty(),
+            UserSource::Jaas => !is_jaas_user(login.principal.name()),
+            UserSource::External => false,
+        })
     }
 
     fn login(&self) -> Option<&Login> {
@@ -371,6 +388,7 @@ impl Session {
         self.state = State::Open(Login {
             principal,
             mechanism: Some(mechanism),
+            source: proven.source,
             began_ms: now.steady_ms,
             ends_ms: lifetime_ms.map(|lifetime| now.steady_ms.saturating_add(lifetime)),
         });

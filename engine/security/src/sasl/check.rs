@@ -1,0 +1,121 @@
+//! The steps of a login that run PBKDF2, and therefore run off the shards.
+
+use super::exchange::{Authenticated, UserSource};
+use super::password::{CheckedPlain, PlainCheck};
+use super::scram::AwaitsProof;
+use super::{BoundUser, JaasUsers, LoginFailure, Verifiers};
+use crate::Secret;
+
+/// A pending password check, which is too slow to run on a shard.
+#[derive(Debug)]
+pub struct PasswordCheck(pub(super) Check);
+
+#[derive(Debug)]
+pub(super) enum Check {
+    Plain(PlainCheck),
+    Jaas(Box<JaasCheck>),
+}
+
+/// The result of a password check.
+#[derive(Debug)]
+pub struct CheckedPassword(Checked);
+
+#[derive(Debug)]
+enum Checked {
+    Plain(CheckedPlain),
+    Jaas(Result<BoundUser, LoginFailure>),
+}
+
+/// A pending check of a SCRAM proof against JAAS passwords. The keys are derived with the salt that
+/// the client already has, so the challenge does not reveal which JAAS users exist.
+#[derive(Debug)]
+pub struct JaasCheck {
+    awaits: AwaitsProof,
+    message: Vec<u8>,
+    passwords: Vec<Secret>,
+    /// The failure of the check against the cluster's users.
+    failure: LoginFailure,
+}
+
+impl PasswordCheck {
+    /// Runs the check, which takes a few milliseconds. Call it off the shards, with limited
+    /// concurrency. An unknown user takes as long as a real one.
+    #[must_use]
+    pub fn run(self) -> CheckedPassword {
+        CheckedPassword(match self.0 {
+            Check::Plain(check) => Checked::Plain(check.run()),
+            Check::Jaas(check) => Checked::Jaas(check.run()),
+        })
+    }
+}
+
+impl CheckedPassword {
+    /// Returns the user if the password matched and the user still exists.
+    pub(super) fn verdict(self, by: &mut Verifiers<'_>) -> Result<Authenticated, LoginFailure> {
+        match self.0 {
+            Checked::Plain(checked) => {
+                let is_jaas_user = by.jaas_users.contains(checked.user());
+                match checked.verdict(by.users, by.passwords) {
+                    Ok(user) => Ok(Authenticated::by_password(user, UserSource::Cluster)),
+                    Err(_) if is_jaas_user => Err(LoginFailure::WrongPassword),
+                    Err(failure) => Err(failure),
+                }
+            }
+            Checked::Jaas(checked) => {
+                let BoundUser { name, answer } = checked?;
+                if !by.jaas_users.contains(&name) {
+                    return Err(LoginFailure::UnknownUser);
+                }
+                Ok(Authenticated {
+                    answer,
+                    ..Authenticated::by_password(name, UserSource::Jaas)
+                })
+            }
+        }
+    }
+}
+
+impl JaasCheck {
+    /// Creates the check for a final message that the cluster's users rejected with `failure`.
+    /// Returns `failure` if there are no JAAS users, or if another password would not help.
+    pub(super) fn after(
+        failure: LoginFailure,
+        awaits: &AwaitsProof,
+        message: &[u8],
+        users: &JaasUsers,
+    ) -> Result<Self, LoginFailure> {
+        let is_wrong_proof = matches!(
+            failure,
+            LoginFailure::UnknownUser | LoginFailure::WrongPassword
+        );
+        if users.is_empty() || !is_wrong_proof {
+            return Err(failure);
+        }
+        Ok(Self {
+            awaits: awaits.clone(),
+            message: message.to_vec(),
+            passwords: users.passwords_of(awaits.user()),
+            failure,
+        })
+    }
+
+    /// Runs the check, which takes a few milliseconds, also for an unknown user.
+    ///
+    /// # Errors
+    /// The proof matches none of the user's passwords.
+    pub fn run(self) -> Result<BoundUser, LoginFailure> {
+        if self.passwords.is_empty() {
+            std::hint::black_box(self.awaits.with_password(None));
+            return Err(self.failure);
+        }
+        let finish = |password: &Secret| {
+            let awaits = self.awaits.with_password(Some(password));
+            awaits.finish(&self.message).ok()
+        };
+        let answer = self.passwords.iter().find_map(finish);
+        Ok(BoundUser {
+            answer: answer.ok_or(LoginFailure::WrongPassword)?,
+            name: self.awaits.user().to_owned(),
+        })
+    }
+}

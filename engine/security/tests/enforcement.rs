@@ -1,0 +1,207 @@
+//! Tests who must log in and whether ACLs apply, by a table and over all combinations.
+
+#![allow(clippy::panic, reason = "a test fails by panicking")]
+
+use millrace_security::enforcement::{AccessSetup, LastUser, Listeners, Mode, NewUser};
+
+const FLAGS: [&str; 8] = [
+    "authorizer",
+    "issuer",
+    "jaas",
+    "ca",
+    "bootstrap",
+    "super",
+    "users",
+    "acls",
+];
+
+/// Builds a setup from words. The defaults are `security=auto` and the default port.
+fn setup(words: &str) -> AccessSetup {
+    words.split_whitespace().fold(AccessSetup::default(), with)
+}
+
+fn with(mut setup: AccessSetup, word: &str) -> AccessSetup {
+    match word {
+        "auto" => setup.mode = Mode::Auto,
+        "open" => setup.mode = Mode::Open,
+        "optional" => setup.mode = Mode::Optional,
+        "required" => setup.mode = Mode::Required,
+        "adaptive" => setup.listeners = Listeners::Adaptive,
+        "certificates" => setup.listeners = Listeners::AdaptiveWithCertificates,
+        "anonymous" => setup.listeners = Listeners::Anonymous,
+        "mixed" => setup.listeners = Listeners::Mixed,
+        "authenticated" => setup.listeners = Listeners::Authenticated,
+        "authorizer" => setup.has_authorizer = true,
+        "issuer" => setup.has_issuer = true,
+        "jaas" => setup.has_jaas_users = true,
+        "ca" => setup.has_client_ca = true,
+        "bootstrap" => setup.has_bootstrap_user = true,
+        "super" => setup.has_super_users = true,
+        "users" => setup.has_users = true,
+        "acls" => setup.has_acls = true,
+        other => panic!("unknown word {other}"),
+    }
+    setup
+}
+
+fn all_setups() -> Vec<AccessSetup> {
+    let mut all = Vec::new();
+    for mode in ["auto", "open", "optional", "required"] {
+        for listeners in "adaptive certificates anonymous mixed authenticated".split(' ') {
+            all.push(setup(&format!("{mode} {listeners}")));
+        }
+    }
+    for flag in FLAGS {
+        let more: Vec<_> = all.iter().map(|known| with(*known, flag)).collect();
+        all.extend(more);
+    }
+    all
+}
+
+/// Names the restrictions of a setup. `strict` means that local callers are not exempt.
+fn restrictions(setup: AccessSetup) -> Vec<&'static str> {
+    let found = setup.enforcement();
+    let all = [
+        (found.requires_logins, "logins"),
+        (found.enforces_acls, "acls"),
+        (!found.trusts_local_callers, "strict"),
+    ];
+    let present = all.into_iter().filter(|(is_present, _)| *is_present);
+    present.map(|(_, name)| name).collect()
+}
+
+#[test]
+fn settings_and_stored_data_decide_the_restrictions() {
+    for (words, expected) in [
+        ("", ""),
+        ("acls super ca", ""),
+        ("users", "logins acls"),
+        ("bootstrap", "logins acls"),
+        ("issuer", "logins"),
+        ("jaas", "logins"),
+        ("issuer super", "logins acls"),
+        ("jaas acls", "logins acls"),
+        ("certificates ca", "logins strict"),
+        ("certificates ca super", "logins acls strict"),
+        ("authorizer", "acls strict"),
+        ("authorizer users", "logins acls strict"),
+        ("authorizer ca", "logins acls strict"),
+        ("authorizer issuer", "logins acls strict"),
+        ("anonymous", ""),
+        ("anonymous users", "logins"),
+        ("anonymous acls", "acls"),
+        ("anonymous authorizer", "acls strict"),
+        ("mixed jaas", "logins"),
+        ("mixed users super", "logins"),
+        ("mixed users acls", "logins acls"),
+        ("mixed authorizer", "logins acls strict"),
+        ("authenticated", "logins strict"),
+        ("authenticated bootstrap users", "logins strict"),
+        ("authenticated authorizer", "logins acls strict"),
+        ("open users acls issuer authorizer", ""),
+        ("optional users", "acls strict"),
+        ("optional mixed", "logins acls strict"),
+        ("optional certificates ca", "logins acls strict"),
+        ("required", "logins acls strict"),
+        ("required authenticated jaas", "logins acls strict"),
+    ] {
+        assert_eq!(restrictions(setup(words)).join(" "), expected, "{words}");
+    }
+}
+
+#[test]
+fn no_addition_removes_a_restriction() {
+    for before in all_setups() {
+        for flag in FLAGS {
+            let after = restrictions(with(before, flag));
+            let is_kept = restrictions(before).iter().all(|it| after.contains(it));
+            assert!(is_kept, "{flag} opens {before:?}");
+        }
+    }
+}
+
+#[test]
+fn other_ports_are_no_way_around_a_listener() {
+    for setup in all_setups() {
+        let found = setup.enforcement();
+        if matches!(setup.listeners, Listeners::Mixed | Listeners::Authenticated) {
+            assert!(found.requires_logins, "{setup:?}");
+        }
+        if setup.listeners == Listeners::Authenticated {
+            assert!(!found.trusts_local_callers, "{setup:?}");
+        }
+    }
+}
+
+#[test]
+fn a_permitted_deletion_removes_no_restriction() {
+    for setup in all_setups() {
+        let (mut without_users, mut without_acls) = (setup, setup);
+        without_users.has_users = false;
+        without_acls.has_acls = false;
+        if setup.last_user().is_none() {
+            assert_eq!(restrictions(without_users), restrictions(setup));
+        }
+        if !setup.needs_an_acl() {
+            assert_eq!(restrictions(without_acls), restrictions(setup));
+        }
+    }
+}
+
+#[test]
+fn the_last_user_stays_unless_another_login_remains() {
+    for (words, expected) in [
+        ("users", Some(LastUser::KeepsClusterClosed)),
+        ("users ca super", Some(LastUser::KeepsClusterClosed)),
+        ("users authorizer", Some(LastUser::KeepsClusterClosed)),
+        ("users issuer", Some(LastUser::KeepsClusterClosed)),
+        ("users anonymous", Some(LastUser::KeepsClusterClosed)),
+        ("users required", Some(LastUser::IsOnlyLogin)),
+        ("users bootstrap", Some(LastUser::IsOnlyLogin)),
+        ("users authenticated", Some(LastUser::IsOnlyLogin)),
+        ("users required ca super", None),
+        ("users issuer super", None),
+        ("users authenticated jaas", None),
+        ("users mixed", None),
+        ("users open", None),
+        ("users optional", None),
+    ] {
+        assert_eq!(setup(words).last_user(), expected, "{words}");
+    }
+}
+
+#[test]
+fn the_first_user_is_special_only_if_nobody_else_can_administer() {
+    for (words, expected) in [
+        ("", NewUser::GetsAllPermissions),
+        ("required", NewUser::GetsAllPermissions),
+        ("issuer", NewUser::GetsAllPermissions),
+        ("super", NewUser::MustBeSuperUser),
+        ("required super ca", NewUser::Ordinary),
+        ("super issuer", NewUser::Ordinary),
+        ("super jaas", NewUser::Ordinary),
+        ("users", NewUser::Ordinary),
+        ("open", NewUser::Ordinary),
+        ("optional", NewUser::Ordinary),
+        ("mixed", NewUser::Ordinary),
+        ("mixed authorizer super", NewUser::Ordinary),
+    ] {
+        assert_eq!(setup(words).new_user(), expected, "{words}");
+    }
+}
+
+#[test]
+fn named_listeners_accept_only_acls_that_they_enforce() {
+    for words in [
+        "",
+        "issuer",
+        "mixed authorizer",
+        "mixed acls",
+        "anonymous open",
+    ] {
+        assert!(setup(words).accepts_acls(), "{words}");
+    }
+    for words in ["anonymous", "mixed users super", "authenticated jaas"] {
+        assert!(!setup(words).accepts_acls(), "{words}");
+    }
+}
