@@ -1,19 +1,25 @@
 //! Identifies native protocol callers and the ACLs that apply to them.
 //!
 //! A client that has logged in acts as that user. An unauthenticated client on the broker's own
-//! machine has full access, unless `security = required`. Any other client is `User:ANONYMOUS`,
-//! which ACLs may refer to. Brokers authenticate by certificate and are exempt from ACLs.
+//! machine has full access if the broker trusts local callers. Any other client has no permissions
+//! if logins are required, and is otherwise `User:ANONYMOUS`, which ACLs may refer to. Brokers
+//! authenticate by certificate and are exempt from ACLs.
 
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_lite::future::or;
 use millrace_config::config::Security;
 use millrace_controller::QUIC_LISTENER;
-use millrace_model::{BrokerId, TopicId};
-use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights, names};
+use millrace_model::{BrokerId, ErrorCode, TopicId};
+use millrace_operations::operations::{
+    Caller, CallerIdentity, Protocol, Rights, awaited_security, is_secured, names, until_secured,
+};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_runtime::sleep;
 use millrace_security::Principal;
 use millrace_security::rules::{Resource, Rules};
 use millrace_shard::audit::Audit;
@@ -21,6 +27,9 @@ use millrace_shard::shard::Shard;
 
 use super::connections::NativeConnection;
 use super::stream::AbortReason;
+
+/// How long a request waits for a starting broker to be secured: well below client timeouts.
+const SECURING_TIME: Duration = Duration::from_secs(1);
 
 /// The identity of a stream's client and the ACLs that currently apply to it.
 pub(super) struct CallerState {
@@ -74,14 +83,43 @@ pub(super) fn rules_for(shard: &Shard, caller: &Caller<'_>) -> Option<Arc<Rules>
     match caller.who {
         CallerIdentity::Broker(_) => None,
         CallerIdentity::Anonymous if is_trusted(shard, caller.address) => None,
-        CallerIdentity::Anonymous | CallerIdentity::User(_) => shard.access().rules(),
+        CallerIdentity::Anonymous => shard.access().rules_without_login(),
+        CallerIdentity::User(_) => shard.access().rules(),
     }
 }
 
 /// Returns whether a client at this address has full access without logging in.
 fn is_trusted(shard: &Shard, address: IpAddr) -> bool {
-    let is_here = address.to_canonical().is_loopback();
-    shard.access().rules().is_none() || is_here && shard.config().security != Security::Required
+    address.to_canonical().is_loopback() && shard.access().trusts_local_callers()
+}
+
+/// Returns the cluster id as a caller may see it. If the keys of the brokers are derived from it, a
+/// client that has yet to authenticate gets an empty id.
+pub(super) fn visible_cluster_id(shard: &Shard, caller: &Caller<'_>) -> String {
+    let is_stranger = caller.who == CallerIdentity::Anonymous
+        && shard.access().asks_for_logins()
+        && !is_trusted(shard, caller.address);
+    match is_stranger && shard.config().derives_peer_keys {
+        true => String::new(),
+        false => shard.cluster_id().to_owned(),
+    }
+}
+
+/// Checks that the broker may serve clients. A broker that has joined its cluster gets a moment to
+/// create its bootstrap user and load its token keys.
+///
+/// # Errors
+/// A retriable error that names what the broker is waiting for.
+pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Refusal> {
+    shard.check_joined()?;
+    if is_secured(shard) {
+        return Ok(());
+    }
+    Box::pin(or(until_secured(shard), sleep(SECURING_TIME))).await;
+    awaited_security(shard).map_or(Ok(()), |missing| {
+        let message = format!("{missing}; try another broker or retry later");
+        Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+    })
 }
 
 /// Returns whether the caller may be subject to ACLs that this broker does not know yet, because it

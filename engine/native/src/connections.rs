@@ -59,15 +59,14 @@ impl Service for NativeConnections {
     /// Closes the connections of deleted users.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_));
-        if !changes.iter().any(is_of_a_user) {
-            return;
+        if changes.iter().any(is_of_a_user) {
+            self.close_revoked(shard);
         }
-        let users = shard.metadata().cluster();
-        for connection in self.alive().iter().filter_map(Weak::upgrade) {
-            if connection.login.is_revoked(&users) {
-                login::close(&connection.connection, b"the user was deleted");
-            }
-        }
+    }
+
+    /// Closes the connections of users that were removed from the JAAS configuration.
+    fn configured(&self, shard: &Rc<Shard>) {
+        self.close_revoked(shard);
     }
 
     fn disconnect_clients(&self) {
@@ -117,6 +116,14 @@ impl NativeConnections {
         }
         all.push(Rc::downgrade(&added));
         added
+    }
+
+    fn close_revoked(&self, shard: &Shard) {
+        for connection in self.alive().iter().filter_map(Weak::upgrade) {
+            if connection.login.is_revoked(shard) {
+                login::close(&connection.connection, b"the user was deleted");
+            }
+        }
     }
 
     /// Samples the activity of all connections.

@@ -104,7 +104,8 @@ pub(super) async fn serve(
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
     let ending = serve_from(&shard, source, kind, &spending, &mut send);
     let need = need(&open);
-    let ending = or(ending, need.lost(&shard, &caller)).await;
+    // Permissions are polled first, so that no record follows a revocation.
+    let ending = or(need.lost(&shard, &caller), ending).await;
     shard.metrics().lower(Gauge::ConsumeStreams, 1);
     match ending {
         AbortReason::Reset(code) => {

@@ -145,12 +145,21 @@ async fn serve_stream(
         Ok(opened) => opened,
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
+    if opened.needs_the_cluster()
+        && let Err(refusal) = match known.broker() {
+            Some(_) => shard.check_joined(),
+            None => callers::check_secured(&shard).await,
+        }
+    {
+        incoming.stop(refusal.code);
+        return refuse(&mut send, refusal).await;
+    }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
     let standing = CallerState::of(&shard, known);
     let caller = standing.caller();
     if let Err(refusal) = shard.check_joined()
-        && (opened.needs_the_cluster()
-            || opened.alters_the_cluster() && callers::may_be_bound(&shard, &caller))
+        && opened.alters_the_cluster()
+        && callers::may_be_bound(&shard, &caller)
     {
         incoming.stop(refusal.code);
         return refuse(&mut send, refusal).await;

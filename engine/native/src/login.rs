@@ -1,21 +1,21 @@
 //! Native protocol authentication: SCRAM in two requests, bound to the connection.
 //!
 //! The connection then acts as that user until the login expires ([`logins::lifetime`]) or the
-//! user's password is removed. The broker then closes it, and the client reconnects.
+//! user is removed from the cluster or the JAAS configuration. The broker then closes it, and the client reconnects.
 
 use std::cell::RefCell;
+use std::io;
 use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
 use millrace_net::transport::Connection;
 use millrace_operations::operations::Protocol;
-use millrace_operations::operations::logins::{self, Logins};
+use millrace_operations::operations::logins::{self, Logins, NoLogin};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::Principal;
-use millrace_security::sasl::{BoundLogin, LoginFailure, Mechanism};
+use millrace_security::sasl::{BoundLogin, BoundUser, LoginFailure, Mechanism};
 use millrace_shard::audit::Attempt;
 use millrace_shard::shard::Shard;
 use millrace_wire::{LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Response};
@@ -33,10 +33,27 @@ enum State {
     Begun(Box<BoundLogin>),
     Done {
         user: Principal,
+        source: UserSource,
         ends: Option<Instant>,
     },
     /// The login failed. Each connection has only one attempt.
     Refused,
+}
+
+/// Where a user is defined.
+#[derive(Clone, Copy)]
+enum UserSource {
+    Cluster,
+    Jaas,
+}
+
+impl UserSource {
+    fn has(self, shard: &Shard, name: &str) -> bool {
+        match self {
+            Self::Cluster => !shard.metadata().cluster().credentials(name).is_empty(),
+            Self::Jaas => shard.access().jaas_users().contains(name),
+        }
+    }
 }
 
 impl Login {
@@ -49,9 +66,12 @@ impl Login {
     }
 
     /// Returns whether the user's credentials have been removed.
-    pub(super) fn is_revoked(&self, users: &Cluster) -> bool {
-        let user = self.user();
-        user.is_some_and(|user| users.credentials(user.name()).is_empty())
+    pub(super) fn is_revoked(&self, shard: &Shard) -> bool {
+        let state = self.0.borrow();
+        let State::Done { user, source, .. } = &*state else {
+            return false;
+        };
+        !source.has(shard, user.name())
     }
 
     /// Returns when the login expires.
@@ -72,11 +92,12 @@ impl Login {
         connection: &Connection,
         LoginMessage(message): &LoginMessage,
     ) -> Result<Response, Refusal> {
-        let has_users = shard.metadata().cluster().users().len() > 0;
-        if !has_users {
-            // A broker that has not joined its cluster does not know the users yet.
-            shard.check_joined()?;
-            if !shard.access().asks_for_logins() {
+        let setup = shard.access().setup();
+        if !setup.has_users && (setup.has_bootstrap_user || !setup.has_jaas_users) {
+            // A starting broker may not know its users yet.
+            super::callers::check_secured(shard).await?;
+            let setup = shard.access().setup();
+            if !setup.has_users && !setup.has_jaas_users && !shard.access().asks_for_logins() {
                 return Err(out_of_turn("this broker does not require authentication"));
             }
         }
@@ -88,7 +109,7 @@ impl Login {
             }
             State::Begun(login) => {
                 let mechanism = Mechanism::Scram(login.mechanism()).name();
-                let heard = self.finish(shard, &login, message);
+                let heard = self.finish(shard, &login, message).await?;
                 (Some(login.claimed().to_owned()), mechanism, heard)
             }
             before => {
@@ -131,13 +152,7 @@ impl Login {
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
         let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
-        let begun = begun.map_err(|error| {
-            millrace_log::error!(%error, "credentials cannot be verified");
-            Refusal::new(
-                ErrorCode::UnknownServerError,
-                "the credentials cannot be verified",
-            )
-        })?;
+        let begun = begun.map_err(|error| unverifiable(&error))?;
         Ok(begun.map(|login| {
             let answer = LoginAnswer {
                 mechanism: login.mechanism().number(),
@@ -148,22 +163,27 @@ impl Login {
         }))
     }
 
-    fn finish(
+    async fn finish(
         &self,
         shard: &Shard,
         login: &BoundLogin,
         message: &[u8],
-    ) -> Result<LoginAnswer, LoginFailure> {
-        let user = login.finish(message, &shard.metadata().cluster())?;
+    ) -> Result<Result<LoginAnswer, LoginFailure>, Refusal> {
+        let (user, source) = match verify(shard, login, message).await {
+            Ok(verified) => verified,
+            Err(NoLogin::Refused(failure)) => return Ok(Err(failure)),
+            Err(NoLogin::Unjudged(error)) => return Err(unverifiable(&error)),
+        };
         let lifetime = logins::lifetime(&shard.config());
         self.0.replace(State::Done {
             user: Principal::user(&user.name),
+            source,
             ends: lifetime.map(|lifetime| millrace_runtime::now() + lifetime),
         });
-        Ok(LoginAnswer {
+        Ok(Ok(LoginAnswer {
             mechanism: login.mechanism().number(),
             message: user.answer,
-        })
+        }))
     }
 
     /// Closes the connection when the login expires.
@@ -184,6 +204,31 @@ impl Login {
             futures_lite::future::or(over, closed).await;
         });
     }
+}
+
+/// Verifies the final message against the cluster's users, and then against the JAAS users.
+async fn verify(
+    shard: &Shard,
+    login: &BoundLogin,
+    message: &[u8],
+) -> Result<(BoundUser, UserSource), NoLogin> {
+    let stored = login.finish(message, &shard.metadata().cluster());
+    let check = match stored {
+        Ok(user) => return Ok((user, UserSource::Cluster)),
+        Err(failure) => login.check_jaas(message, failure, &shard.access().jaas_users())?,
+    };
+    let user = shard.service::<Logins>().check_jaas(check).await?;
+    // A reload during the check may have removed the user.
+    match UserSource::Jaas.has(shard, &user.name) {
+        true => Ok((user, UserSource::Jaas)),
+        false => Err(LoginFailure::UnknownUser.into()),
+    }
+}
+
+fn unverifiable(error: &io::Error) -> Refusal {
+    millrace_log::error!(%error, "credentials cannot be verified");
+    let message = "the credentials cannot be verified";
+    Refusal::new(ErrorCode::UnknownServerError, message)
 }
 
 /// Closes a connection whose client must log in again.

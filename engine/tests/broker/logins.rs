@@ -62,7 +62,7 @@ async fn allow(admin: &Client, rules: Vec<AccessRule>) {
     admin.exchange_access_rules(vec![all], rules).await.unwrap();
 }
 
-fn code<T>(answered: Result<T, ClientError>) -> ErrorCode {
+pub(crate) fn code<T>(answered: Result<T, ClientError>) -> ErrorCode {
     match answered {
         Ok(_) => ErrorCode::None,
         Err(error) => error.code(),
@@ -206,13 +206,7 @@ async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
     let stranger = rig.client().await;
     let refused = code(stranger.create_topic("t", Some(1), &[]).await);
     assert_eq!(refused, ErrorCode::TopicAuthorizationFailed);
-    // The user is created after the broker joins its cluster, which is after it starts responding.
-    let admin = loop {
-        match Client::connect(options_of(&rig, "admin")).await {
-            Ok(admin) => break admin,
-            Err(error) => assert_eq!(error.code(), ErrorCode::SaslAuthenticationFailed),
-        }
-    };
+    let admin = connect_as(&rig, "admin").await;
     admin.create_topic("t", Some(1), &[]).await.unwrap();
     admin
         .create_user("alice", stored("alice"), false)

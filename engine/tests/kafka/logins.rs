@@ -53,15 +53,18 @@ pub(crate) fn give_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
     alter(kafka, request)
 }
 
-fn take_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
-    let request = AlterUserScramCredentialsRequest {
+pub(crate) fn take_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
+    alter(kafka, deletion_of(user))
+}
+
+pub(crate) fn deletion_of(user: &str) -> AlterUserScramCredentialsRequest {
+    AlterUserScramCredentialsRequest {
         deletions: vec![ScramCredentialDeletion {
             name: user.to_owned(),
             mechanism: 1,
         }],
         ..Default::default()
-    };
-    alter(kafka, request)
+    }
 }
 
 fn alter(kafka: &mut Kafka, request: AlterUserScramCredentialsRequest) -> ErrorCode {

@@ -4,6 +4,13 @@
 //! time, and may send only short frames of the three APIs needed to log in. The timeout starts with
 //! the first byte. A silent connection may stay open, because brokers use such connections to check
 //! that other brokers are alive.
+//!
+//! | listener | identity |
+//! | --- | --- |
+//! | PLAINTEXT | anonymous |
+//! | SSL | the client certificate, or else anonymous |
+//! | SASL_PLAINTEXT, SASL_SSL | the SASL login; a client certificate is no identity |
+//! | the default port | the SASL login, or else the client certificate, or else anonymous |
 
 use std::io;
 use std::ops::ControlFlow;
@@ -13,20 +20,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_config::config::Config;
+use millrace_config::config::{KafkaListener, ListenerProtocol};
 use millrace_kafka::{
     ApiKey, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
 use millrace_model::ErrorCode;
-use millrace_net::TcpConnection;
+use millrace_net::tls::ClientAuth;
 use millrace_operations::operations::Protocol;
 use millrace_operations::operations::logins::Logins;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
-use millrace_security::certificate::{self, PrincipalMapping};
 use millrace_security::sasl::{
     Admission, AuthenticateAnswer, HandshakeAnswer, LoginFailure, Mechanism, Progress, Session,
+    WhyClosed,
 };
 use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
@@ -47,8 +54,9 @@ const LOGIN_TIME: Duration = Duration::from_secs(10);
 /// The mechanism name logged for certificate authentication.
 const CERTIFICATE: &str = "certificate";
 
-/// The setting that maps certificate subjects to user names.
-const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+/// How long a token login waits for the issuer's keys, which are missing only after a reload has
+/// added the issuer. The connection is then closed without an error code, so that the client retries.
+const KEYS_TIME: Duration = Duration::from_secs(5);
 
 /// The authentication state of a connection. It moves with the connection.
 pub(super) struct Login {
@@ -88,31 +96,22 @@ impl Login {
         self.tls.clone().flatten()
     }
 
-    /// Records the results of the TLS handshake. Returns the principal of the client certificate,
-    /// if there is one.
-    fn learn(
-        &mut self,
-        socket: &TcpConnection,
-        config: &Config,
-    ) -> Option<Result<Principal, String>> {
-        self.tls = Some(socket.server_name().map(Into::into));
-        if self.session.is_some() {
-            return None;
-        }
-        let user = user_of(&socket.client_certificate()?, config);
-        self.session = user.clone().ok().map(Session::known);
-        Some(user)
+    /// Returns whether the next frame is a SASL message without a request header.
+    fn expects_unframed(&self) -> bool {
+        self.session.as_ref().is_some_and(Session::expects_unframed)
     }
 
     /// Decides from a request's first bytes whether it is served. `asks` is whether authentication
-    /// is required; `has_users` is whether any login is possible.
-    fn admit(&mut self, frame: &[u8], at: Instant, asks: bool, has_users: bool) -> Admission {
+    /// is required; `begins` is whether the request is a SaslHandshake that may start a login.
+    fn admit(&mut self, frame: &[u8], at: Instant, asks: bool, begins: bool) -> Admission {
+        if self.expects_unframed() {
+            return Admission::Login;
+        }
         let [k0, k1, v0, v1, ..] = *frame else {
             // Too short for a request: decoding rejects it.
             return Admission::Serve;
         };
         let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-        let begins = key == ApiKey::SaslHandshake.key() && has_users;
         // A SASL login replaces the identity from the client certificate.
         let is_known =
             |session: &mut Session| session.mechanism().is_none() && session.principal().is_some();
@@ -165,37 +164,87 @@ impl Connection {
 
     /// Returns whether the client must still authenticate.
     pub(super) fn is_strangers(&self) -> bool {
-        self.shard.access().asks_for_logins() && self.handoff.borrow().login.user().is_none()
+        self.requires_login() && self.handoff.borrow().login.user().is_none()
     }
 
-    /// Returns whether the client logged in with a password and the user's credentials have since
-    /// been removed.
+    /// Returns whether the connection must be closed: its user has been removed, or logins have
+    /// become mandatory while a Fetch of an anonymous client is waiting.
     pub(crate) fn is_revoked(&self, users: &Cluster) -> bool {
+        if self.fetches.get() > 0 && self.is_strangers() {
+            return true;
+        }
+        let listener = self.listener();
+        let is_jaas_user = |name: &str| listener.plain_users.contains_key(name);
         let handoff = self.handoff.borrow();
         let session = handoff.login.session.as_ref();
-        session.is_some_and(|session| session.is_revoked(users))
+        session.is_some_and(|session| session.is_revoked(users, is_jaas_user))
     }
 
     /// Decides whether a request received at `whole` is served. Call this before decoding it.
     pub(super) fn admit(&self, frame: &[u8], whole: Instant) -> Admission {
-        let asks = self.shard.access().asks_for_logins();
-        let has_users = self.shard.metadata().cluster().users().len() > 0
-            || self.shard.service::<Logins>().take_tokens();
+        let begins_tls = self.handoff.borrow().login.tls.is_none() && self.socket.has_tls();
+        if begins_tls && self.accept_tls().is_break() {
+            return Admission::Close(WhyClosed::NoLogin);
+        }
+        let asks = self.requires_login();
+        let is_handshake = frame.starts_with(&ApiKey::SaslHandshake.key().to_be_bytes());
+        let begins = is_handshake && self.takes_sasl();
         let login = &mut self.handoff.borrow_mut().login;
-        if login.tls.is_none() && self.socket.has_tls() {
-            match login.learn(&self.socket, &self.shard.config()) {
-                Some(Ok(user)) => {
-                    let attempt = self.attempt(Some(user.name()), CERTIFICATE);
-                    self.shard.audit().logged_in(attempt);
+        login.admit(frame, whole, asks, begins)
+    }
+
+    fn requires_login(&self) -> bool {
+        let access = self.shard.access();
+        access.asks_for_logins() && access.requires_login_on(&self.listener())
+    }
+
+    /// Returns whether a SaslHandshake may start a login.
+    fn takes_sasl(&self) -> bool {
+        let setup = self.shard.access().setup();
+        match self.listener().protocol {
+            ListenerProtocol::Adaptive => {
+                setup.has_users || setup.has_issuer || setup.has_jaas_users
+            }
+            named => named.requires_sasl(),
+        }
+    }
+
+    /// Records the results of the TLS handshake, and logs the client in by its certificate. Breaks
+    /// if the listener needs a principal from the certificate and gets none.
+    fn accept_tls(&self) -> ControlFlow<()> {
+        let listener = self.listener();
+        let login = &mut self.handoff.borrow_mut().login;
+        login.tls = Some(self.socket.server_name().map(Into::into));
+        if login.session.is_some() || listener.protocol.requires_sasl() {
+            return ControlFlow::Continue(());
+        }
+        let is_required = listener.tls.client_auth == ClientAuth::Required;
+        let user = match self.socket.client_certificate() {
+            Some(der) => logins::map_certificate(&der, &listener.principal_mapping),
+            None if is_required => Err("a broker's certificate identifies no client".to_owned()),
+            None => return ControlFlow::Continue(()),
+        };
+        match user {
+            Ok(user) => {
+                let attempt = self.attempt(Some(user.name()), CERTIFICATE);
+                self.shard.audit().logged_in(attempt);
+                login.session = Some(Session::known(user));
+                ControlFlow::Continue(())
+            }
+            Err(why) => {
+                let attempt = self.attempt(None, CERTIFICATE);
+                self.shard.audit().login_refused(attempt, &why);
+                // On the default port, the client can still log in by SASL.
+                match listener.protocol {
+                    ListenerProtocol::Adaptive
+                        if !is_required || self.shard.access().asks_for_logins() =>
+                    {
+                        ControlFlow::Continue(())
+                    }
+                    _ => ControlFlow::Break(()),
                 }
-                Some(Err(why)) => {
-                    let attempt = self.attempt(None, CERTIFICATE);
-                    self.shard.audit().login_refused(attempt, &why);
-                }
-                None => {}
             }
         }
-        login.admit(frame, whole, asks, has_users)
     }
 
     /// Handles a request that is part of a login or precedes it.
@@ -210,6 +259,9 @@ impl Connection {
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
             return ControlFlow::Break(StopReason::Close);
         }
+        if self.handoff.borrow().login.expects_unframed() {
+            return self.authenticate_unframed(&frame).await;
+        }
         let (header, request) = match dispatch::decode(frame) {
             Decoded::Request(header, request) => (header, request),
             _ => return ControlFlow::Break(StopReason::Close),
@@ -220,16 +272,11 @@ impl Connection {
                 let closes = answer.closes;
                 (handshake_response(answer).into(), closes)
             }
-            Request::SaslAuthenticate(request) => match self.authenticate(&request).await {
-                Ok(answer) => {
-                    let closes = answer.code != ErrorCode::None;
-                    (authenticate_response(answer).into(), closes)
-                }
-                Err(error) => {
-                    millrace_log::error!(%error, "cannot process an authentication request");
-                    return ControlFlow::Break(StopReason::Close);
-                }
-            },
+            Request::SaslAuthenticate(request) => {
+                let answer = self.authenticate(request.auth_bytes.expose()).await?;
+                let closes = answer.code != ErrorCode::None;
+                (authenticate_response(answer).into(), closes)
+            }
             // No other request is allowed during a SASL exchange.
             _ => return ControlFlow::Break(StopReason::Close),
         };
@@ -249,34 +296,76 @@ impl Connection {
     fn shake_hands(&self, version: i16, request: &SaslHandshakeRequest) -> HandshakeAnswer {
         let is_here = self.socket.peer().ip().to_canonical().is_loopback();
         let is_private = is_here || self.socket.has_tls();
-        let logins = self.shard.service::<Logins>();
-        let offered = logins.offered(&self.shard.config(), is_private);
+        let has_issuer = self.shard.access().setup().has_issuer;
+        let offered = logins::offered(&self.listener(), has_issuer, is_private);
         let session = &mut self.handoff.borrow_mut().login.session;
         let session = session.get_or_insert_default();
         session.handshake(version, &request.mechanism, &offered)
     }
 
-    async fn authenticate(
+    /// Handles a message that follows SaslHandshake version 0. The reply has a length and no header,
+    /// so it cannot carry an error code, and a failure only closes the connection.
+    async fn authenticate_unframed(&self, message: &[u8]) -> ControlFlow<StopReason> {
+        let answer = self.authenticate(message).await?;
+        if answer.code != ErrorCode::None {
+            return ControlFlow::Break(StopReason::Leave);
+        }
+        let len = u32::try_from(answer.auth_bytes.len()).expect("a SASL reply is short");
+        let reply = [&len.to_be_bytes()[..], &answer.auth_bytes[..]].concat();
+        self.arrivals.note();
+        self.put(self.answers.reserve(), vec![reply.into()], false);
+        ControlFlow::Continue(())
+    }
+
+    /// Handles a message of the mechanism. Breaks if the credentials cannot be verified now,
+    /// because clients treat every error code of a login as final.
+    async fn authenticate(&self, message: &[u8]) -> ControlFlow<StopReason, AuthenticateAnswer> {
+        if self.attempted() == Some(Mechanism::OauthBearer) && !self.wait_for_keys().await {
+            let peer = self.socket.peer();
+            millrace_log::debug!(%peer, "closed a Kafka connection because the token issuer's keys are not loaded");
+            return ControlFlow::Break(StopReason::Close);
+        }
+        match self.verify(&self.listener(), message).await {
+            Ok(answer) => ControlFlow::Continue(answer),
+            Err(error) => {
+                millrace_log::error!(%error, "cannot process an authentication request");
+                ControlFlow::Break(StopReason::Close)
+            }
+        }
+    }
+
+    /// Waits for the keys of the configured issuer. Returns whether a token can be judged.
+    async fn wait_for_keys(&self) -> bool {
+        let logins = self.shard.service::<Logins>();
+        let can_judge = || logins.take_tokens() || !self.shard.access().setup().has_issuer;
+        if !can_judge() {
+            or(logins.keys_changed(), sleep(KEYS_TIME)).await;
+        }
+        can_judge()
+    }
+
+    async fn verify(
         &self,
-        request: &SaslAuthenticateRequest,
+        listener: &KafkaListener,
+        message: &[u8],
     ) -> io::Result<AuthenticateAnswer> {
         let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
         let mechanism = self.attempted();
-        let progress = logins.judge(&self.shard, |by| {
+        let progress = logins.judge(&self.shard, Some(listener), |by| {
             let login = &mut self.handoff.borrow_mut().login;
             let now = login.now(millrace_runtime::now());
             let session = login.session.get_or_insert_default();
-            if let Some(claimed) = session.claimed(request.auth_bytes.expose()) {
+            if let Some(claimed) = session.claimed(message) {
                 login.claimed = claimed;
             }
-            session.authenticate(now, request.auth_bytes.expose(), nonce, by)
+            session.authenticate(now, message, nonce, by)
         })?;
         let answer = match progress {
             Progress::Answer(answer) => answer,
             Progress::Check(check) => {
                 let checked = logins.check(check).await.map_err(io::Error::other)?;
-                logins.judge(&self.shard, |by| {
+                logins.judge(&self.shard, Some(listener), |by| {
                     let login = &mut self.handoff.borrow_mut().login;
                     let now = login.now(millrace_runtime::now());
                     let session = login.session.get_or_insert_default();
@@ -324,18 +413,6 @@ impl Connection {
     }
 }
 
-/// Maps a certificate to a principal using `ssl.principal.mapping.rules`.
-fn user_of(certificate: &[u8], config: &Config) -> Result<Principal, String> {
-    let rules = config.settings_of_kafka.get(MAPPING_RULES);
-    let rules = rules.map_or("", String::as_str);
-    let subject = certificate::subject(certificate).map_err(|error| error.to_string());
-    subject.and_then(|subject| {
-        let mapping = PrincipalMapping::parse(rules).map_err(|error| error.to_string())?;
-        let user = mapping.principal(&subject);
-        user.ok_or_else(|| format!("no rule in ssl.principal.mapping.rules matches `{subject}`"))
-    })
-}
-
 fn handshake_response(answer: HandshakeAnswer) -> SaslHandshakeResponse {
     let mechanisms = answer.mechanisms.into_iter();
     SaslHandshakeResponse {
@@ -353,8 +430,8 @@ fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse
     }
 }
 
-/// Returns the response to an unexpected SaslHandshake: no login is required, or it is already
-/// complete.
+/// Returns the response to an unexpected SaslHandshake: the listener has no SASL, no login is
+/// required, or it is already complete.
 pub(crate) async fn handshake_out_of_turn(
     _: &Rc<Shard>,
     _: &RequestContext,

@@ -7,7 +7,8 @@
 //! | the one named by `bootstrap.user.file` | the user is created if the cluster has no users |
 //! | [`RESET_FILE`] in the data directory | the user is created or gets this password, and the file is removed |
 //!
-//! In both cases the user gets all permissions.
+//! In both cases the user gets all permissions. A broker that needs the first file does not start if
+//! the file is unusable, and serves no client until the user exists ([`super::is_secured`]).
 
 use std::fs;
 use std::io;
@@ -16,8 +17,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_config::config::Config;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::CredentialChange;
+use millrace_replication::cluster::{Cluster, CredentialChange};
 use millrace_runtime::{blocking, sleep};
 use millrace_security::Secret;
 use millrace_security::credentials::{DEFAULT_ITERATIONS, RESET_FILE, for_every_mechanism};
@@ -29,11 +31,43 @@ use super::{Caller, logins};
 /// Delay between attempts while the metadata cannot be changed.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Delay between attempts after any other failure to create the first user.
+const LONG_PAUSE: Duration = Duration::from_secs(10);
+
+/// The file of `bootstrap.user.file` is unusable. The message never contains its contents.
+#[derive(Debug, thiserror::Error)]
+#[error("bootstrap.user.file={}: {source}", file.display())]
+pub struct BootstrapError {
+    file: PathBuf,
+    source: io::Error,
+}
+
 /// What to do with the user named in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserAction {
     First,
     Reset,
+}
+
+/// Checks `bootstrap.user.file` at startup.
+///
+/// # Errors
+/// The file is unusable, and the stored metadata has no user. Once a user exists, the file may be
+/// removed.
+pub async fn check(config: &Config, cluster: &Cluster) -> Result<(), BootstrapError> {
+    let Some(file) = config.bootstrap_user.0.clone() else {
+        return Ok(());
+    };
+    let path = file.clone();
+    let Err(source) = blocking(move || read_user(&path)).await else {
+        return Ok(());
+    };
+    let error = BootstrapError { file, source };
+    if cluster.users().len() == 0 {
+        return Err(error);
+    }
+    millrace_log::warn!(%error, "the bootstrap user file is ignored because the cluster has users");
+    Ok(())
 }
 
 /// Creates the users named in the files, once the broker has joined its cluster.
@@ -48,12 +82,16 @@ pub async fn make_users(shard: Rc<Shard>) {
     }
     shard.joined().wait().await;
     for (file, wanted) in reset.into_iter().chain(first) {
-        if wanted == UserAction::First && shard.metadata().cluster().users().len() > 0 {
-            continue;
-        }
-        if let Err(why) = make_user(&shard, &file, wanted).await {
+        while wanted == UserAction::Reset || !shard.access().setup().has_users {
+            let Err(why) = make_user(&shard, &file, wanted).await else {
+                break;
+            };
             // Never log the file's contents, even if they are malformed: they are secret.
             millrace_log::error!(file = %file.display(), why, "cannot create the bootstrap user");
+            if wanted == UserAction::Reset {
+                break;
+            }
+            sleep(LONG_PAUSE).await;
         }
     }
 }
@@ -87,14 +125,24 @@ fn read(
     file: &Path,
     salts: [[u8; logins::SALT_LEN]; 2],
 ) -> io::Result<(String, Vec<CredentialChange>)> {
-    let line = Secret::new(fs::read(file)?);
-    let Some((name, password)) = line.name_and_password() else {
-        let message = "it has no line with name:password";
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-    };
+    let (name, password) = read_user(file)?;
+    if let [b' ' | b'\t', ..] | [.., b' ' | b'\t'] | [b'"', .., b'"'] | [b'\'', .., b'\''] =
+        password.expose()
+    {
+        millrace_log::warn!(file = %file.display(), "the spaces or quotes around the password are part of the password");
+    }
     let rounds =
         NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
     Ok((name, for_every_mechanism(&password, salts, rounds)))
+}
+
+/// Reads the name and the password. Runs on a blocking thread.
+fn read_user(file: &Path) -> io::Result<(String, Secret)> {
+    let line = Secret::new(fs::read(file)?);
+    line.name_and_password().ok_or_else(|| {
+        let message = "the file must contain one line of the form name:password, in UTF-8";
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    })
 }
 
 async fn put(

@@ -20,7 +20,7 @@ pub struct Caller<'a> {
     pub address: IpAddr,
     pub protocol: Protocol,
     /// The listener that the client connected to.
-    pub listener: &'static str,
+    pub listener: &'a str,
     /// The ACLs that apply, or `None` if everything is allowed.
     pub rights: Option<Rights<'a>>,
     /// The audit log.

@@ -4,24 +4,31 @@
 //! Checking a plaintext password takes a few milliseconds. The checks run on blocking threads, a
 //! few at a time, so that wrong passwords do not slow down other clients.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::config::Config;
+use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
 use millrace_model::ErrorCode;
-use millrace_replication::cluster::{Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism};
+use millrace_replication::cluster::{
+    Changed, Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism,
+};
 use millrace_runtime::{blocking, random_bits};
+use millrace_security::certificate::{self, PrincipalMapping};
 pub use millrace_security::credentials::SALT_LEN;
 use millrace_security::sasl::{
-    BoundLogin, CheckedPassword, Decoy, GoodPasswords, LoginFailure, Mechanism, NONCE_LEN,
-    PasswordCheck, Progress, SaslSettings, Session, Verifiers,
+    BoundLogin, BoundUser, CheckedPassword, Decoy, GoodPasswords, JaasCheck, JaasUsers,
+    LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, Progress, SaslSettings, Session, Verifiers,
 };
 use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
 use millrace_shard::budget::{BudgetError, MemoryBudget};
+use millrace_shard::clock;
+use millrace_shard::notice::{Notice, Notified};
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::access::jaas_users_of;
 use millrace_shard::shard::services::Service;
 use millrace_wire::LOGIN_KEY_LEN;
 
@@ -43,6 +50,9 @@ const MAX_WAITING_CHECKS: usize = 1_000;
 /// The setting that limits the lifetime of a login.
 const MAX_REAUTH: &str = "connections.max.reauth.ms";
 
+/// The setting that maps certificate subjects to user names.
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+
 /// Minimum login lifetime. With less, clients would reauthenticate before every request.
 const LEAST_LIFETIME_MS: u64 = 60_000;
 
@@ -59,6 +69,11 @@ pub struct Logins {
     checks: MemoryBudget,
     /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
+    keys_changed: Notice,
+    /// The parsed mapping rules for certificates outside Kafka listeners, until the next reload.
+    mapping: RefCell<Option<PrincipalMapping>>,
+    /// See [`super::is_secured`].
+    pub(super) is_secured: Cell<bool>,
 }
 
 impl Default for Logins {
@@ -67,27 +82,46 @@ impl Default for Logins {
             passwords: OnceCell::new(),
             checks: MemoryBudget::new(CHECKS_AT_A_TIME, MAX_WAITING_CHECKS),
             tokens: RefCell::default(),
+            keys_changed: Notice::default(),
+            mapping: RefCell::default(),
+            is_secured: Cell::new(false),
         }
     }
 }
 
-impl Service for Logins {}
+impl Service for Logins {
+    fn cluster_changed(&self, shard: &Rc<Shard>, _: &[Changed]) {
+        // Record the state now, because the bootstrap user can be deleted later.
+        super::is_secured(shard);
+    }
+
+    fn configured(&self, _: &Rc<Shard>) {
+        self.mapping.take();
+    }
+}
 
 impl Logins {
-    /// Runs `judge` with verifiers for the current users.
+    /// Runs `judge` with verifiers for the current users of a Kafka listener. Without a listener,
+    /// the JAAS users of all listeners are accepted.
     ///
     /// # Errors
     /// The system cannot provide random bytes.
     pub fn judge<T>(
         &self,
         shard: &Shard,
+        listener: Option<&KafkaListener>,
         judge: impl FnOnce(&mut Verifiers<'_>) -> T,
     ) -> io::Result<T> {
         let cluster = shard.metadata().cluster();
         let mut passwords = self.passwords()?.borrow_mut();
+        let jaas_users = match listener {
+            Some(listener) => Rc::new(jaas_users_on(listener)),
+            None => shard.access().jaas_users(),
+        };
         Ok(judge(&mut Verifiers {
-            settings: &self.settings(&shard.config()),
+            settings: &settings(&shard.config(), listener),
             users: &cluster,
+            jaas_users: &jaas_users,
             passwords: &mut passwords,
             decoy: &decoy(&cluster),
             tokens: self.tokens.borrow().as_deref(),
@@ -103,29 +137,70 @@ impl Logins {
         Ok(blocking(move || check.run()).await)
     }
 
+    /// Checks a native client's proof against JAAS passwords on a blocking thread.
+    ///
+    /// # Errors
+    /// The proof is wrong, or too many checks are waiting.
+    pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, NoLogin> {
+        let _turn = self.checks.acquire(1).await.map_err(io::Error::other)?;
+        Ok(blocking(move || check.run()).await?)
+    }
+
     /// Sets the token verifier. `None` disables token logins.
     pub fn take_tokens_of(&self, issuer: Option<Arc<TokenVerifier>>) {
         self.tokens.replace(issuer);
+        self.keys_changed.notify();
     }
 
-    /// Returns whether token logins are enabled.
+    /// Returns whether the issuer's keys are loaded.
     pub fn take_tokens(&self) -> bool {
         self.tokens.borrow().is_some()
     }
 
-    /// Returns the mechanisms offered on a connection. If it can be eavesdropped, only those that
-    /// send no secret are offered.
-    pub fn offered(&self, config: &Config, is_private: bool) -> Vec<Mechanism> {
-        self.settings(config).offered(is_private).collect()
+    /// Resolves at the next call of [`Self::take_tokens_of`].
+    pub fn keys_changed(&self) -> Notified<'_> {
+        self.keys_changed.notified()
     }
 
-    fn settings(&self, config: &Config) -> SaslSettings {
-        let lifetime = lifetime(config).unwrap_or_default().as_millis();
-        let lifetime_ms = u64::try_from(lifetime).unwrap_or(u64::MAX);
-        let by_token = self.take_tokens().then_some(Mechanism::OauthBearer);
-        let mechanisms = MECHANISMS.into_iter().chain(by_token).collect();
-        SaslSettings::new(mechanisms, lifetime_ms)
-            .expect("there are mechanisms, and no lifetime is too short")
+    /// Authenticates a bearer token. Returns its user, and its expiry in Unix milliseconds.
+    ///
+    /// # Errors
+    /// The token is invalid, or the issuer's keys are not loaded yet.
+    pub fn log_in_by_token(&self, shard: &Shard, token: &str) -> Result<(Principal, u64), NoLogin> {
+        let tokens = self.tokens.borrow();
+        let Some(verifier) = tokens.as_deref() else {
+            return Err(match shard.access().setup().has_issuer {
+                true => io::Error::other("the token issuer's keys are not loaded yet").into(),
+                false => LoginFailure::NoIssuer.into(),
+            });
+        };
+        let now_ms = clock::timestamp().0;
+        let verified = verifier.verify(&Secret::from(token.to_owned()), now_ms);
+        let verified = verified.map_err(LoginFailure::from)?;
+        let now_ms = u64::try_from(now_ms).unwrap_or(0);
+        let expiry_ms = now_ms.saturating_add(verified.left_ms);
+        Ok((Principal::user(&verified.subject), expiry_ms))
+    }
+
+    /// Maps a client certificate that TLS has verified to a principal, by the broker-wide
+    /// `ssl.principal.mapping.rules`. Returns `None` if no rule matches.
+    pub fn principal_of_certificate(&self, shard: &Shard, der: &[u8]) -> Option<Principal> {
+        let mut mapping = self.mapping.borrow_mut();
+        if mapping.is_none() {
+            let config = shard.config();
+            let rules = config.settings_of_kafka.get(MAPPING_RULES);
+            // Invalid rules are rejected with the configuration.
+            *mapping = PrincipalMapping::parse(rules.map_or("", String::as_str)).ok();
+        }
+        map_certificate(der, mapping.as_ref()?).ok()
+    }
+
+    /// Returns whether a user who logged in with [`Self::log_in`] no longer exists. It does not
+    /// apply to tokens and certificates, whose users the broker does not store.
+    pub fn is_revoked(&self, shard: &Shard, user: &Principal) -> bool {
+        let cluster = shard.metadata().cluster();
+        cluster.credentials(user.name()).is_empty()
+            && !shard.access().jaas_users().contains(user.name())
     }
 
     /// Starts a login that is bound to its connection by this key.
@@ -162,14 +237,14 @@ impl Logins {
         session.handshake(1, Mechanism::Plain.name(), &[Mechanism::Plain]);
         let message = [b"\0", user.as_bytes(), b"\0", password.expose()].concat();
         let message = Secret::new(message);
-        let progress = self.judge(shard, |by| {
+        let progress = self.judge(shard, None, |by| {
             session.authenticate(now, message.expose(), [0; NONCE_LEN], by)
         })?;
         let answer = match progress {
             Progress::Answer(answer) => answer,
             Progress::Check(check) => {
                 let checked = self.check(check).await.map_err(io::Error::other)?;
-                self.judge(shard, |by| session.password_checked(now, checked, by))?
+                self.judge(shard, None, |by| session.password_checked(now, checked, by))?
             }
         };
         match (answer.failure, session.principal()) {
@@ -212,11 +287,58 @@ pub fn nonce() -> io::Result<[u8; NONCE_LEN]> {
     Ok(nonce)
 }
 
-/// Returns the lifetime of a login, or `None` if it lasts as long as the connection.
+/// Returns the SASL mechanisms that a listener offers. `is_private` is whether the connection is
+/// encrypted or local. If it is not, mechanisms that send a secret are offered only where a named
+/// listener enables them explicitly.
+pub fn offered(listener: &KafkaListener, has_issuer: bool, is_private: bool) -> Vec<Mechanism> {
+    let by_token = has_issuer.then_some(Mechanism::OauthBearer);
+    let mut offered = match (listener.protocol, &listener.mechanisms) {
+        (ListenerProtocol::Plaintext | ListenerProtocol::Ssl, _) => return Vec::new(),
+        (ListenerProtocol::Adaptive, Some(enabled)) => enabled.clone(),
+        (_, Some(enabled)) => return enabled.clone(),
+        (_, None) => MECHANISMS.into_iter().chain(by_token).collect(),
+    };
+    offered.retain(|mechanism| is_private || !mechanism.sends_secret());
+    offered
+}
+
+/// Maps a client certificate to a principal.
+///
+/// # Errors
+/// The subject is unreadable or matches no rule. The message is for the log.
+pub fn map_certificate(der: &[u8], mapping: &PrincipalMapping) -> Result<Principal, String> {
+    let subject = certificate::subject(der).map_err(|error| error.to_string())?;
+    let user = mapping.principal(&subject);
+    user.ok_or_else(|| format!("no rule in {MAPPING_RULES} matches `{subject}`"))
+}
+
+/// Returns the lifetime of a login outside Kafka listeners, or `None` if it lasts as long as the
+/// connection.
 pub fn lifetime(config: &Config) -> Option<Duration> {
-    let stated = config.settings_of_kafka.get(MAX_REAUTH);
-    let lifetime_ms: u64 = stated.and_then(|text| text.parse().ok()).unwrap_or(0);
-    (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.max(LEAST_LIFETIME_MS)))
+    let lifetime_ms = lifetime_ms(config, None);
+    (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms))
+}
+
+/// Returns the lifetime of a login, or 0 if it is unlimited.
+fn lifetime_ms(config: &Config, listener: Option<&KafkaListener>) -> u64 {
+    let of_broker = || config.settings_of_kafka.get(MAX_REAUTH)?.parse().ok();
+    match listener.and_then(|it| it.max_reauth_ms).or_else(of_broker) {
+        None | Some(0) => 0,
+        Some(stated) => stated.max(LEAST_LIFETIME_MS),
+    }
+}
+
+fn settings(config: &Config, listener: Option<&KafkaListener>) -> SaslSettings {
+    SaslSettings::new(lifetime_ms(config, listener)).expect("no lifetime is too short")
+}
+
+/// Returns a listener's JAAS users. On a named listener they replace the cluster's users for PLAIN.
+fn jaas_users_on(listener: &KafkaListener) -> JaasUsers {
+    let users = jaas_users_of(std::slice::from_ref(listener));
+    match listener.protocol {
+        ListenerProtocol::Adaptive => users,
+        _ => users.exclusive(),
+    }
 }
 
 /// Derives the decoy from a secret that all brokers share and never disclose to unauthenticated

@@ -26,7 +26,8 @@
 //! | `users` | set and remove passwords |
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
-//! Supporting modules: `bootstrap` creates users from files at startup, `logins` authenticates
+//! Supporting modules: `bootstrap` creates users from files at startup, `secured` tells when clients
+//! may be served, `logins` authenticates
 //! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
 //! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
 //! callers.
@@ -57,6 +58,7 @@ pub mod readers;
 pub mod records;
 mod rights;
 pub mod rules;
+mod secured;
 pub mod settings;
 pub mod timeline;
 pub mod topic_settings;
@@ -70,6 +72,7 @@ use millrace_shard::shard::Shard;
 
 pub use caller::{Caller, CallerIdentity, Protocol};
 pub use rights::Rights;
+pub use secured::{awaited_security, is_secured, until_secured};
 
 /// Whether a change is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

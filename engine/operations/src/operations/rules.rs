@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    ACCESS_CONTROL, Acl, AclFilter, Answer, ClusterRequest, Operation,
+    ACCESS_CONTROL, Acl, AclFilter, Answer, ClusterRequest, Operation, PatternType, ResourceType,
 };
 use millrace_security::rules::{Explanation, Resource, Subject};
 use millrace_shard::shard::Shard;
@@ -14,7 +14,15 @@ use super::Caller;
 use super::users::allow_access_control;
 
 /// The log message for a new ACL.
-pub(super) const ADDED: &str = "ACL added";
+const ADDED: &str = "ACL added";
+
+/// How to make a broker enforce ACLs.
+const REMEDY: &str =
+    "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// The warning for [`overrides_allow_everyone`].
+pub const ALLOW_EVERYONE_IS_OVERRIDDEN: &str = "allow.everyone.if.no.acl.found=true has no effect on topics or groups, because an ACL for `*` applies to all of them: \
+     the first user and administrators get such ACLs unless they are in super.users";
 
 /// Returns the ACLs that match a filter.
 ///
@@ -35,7 +43,8 @@ pub fn find(
 /// filter removed.
 ///
 /// # Errors
-/// There are too many ACLs, or a broker is too old to support them.
+/// The ACLs would not be enforced, enforcement would end with the removed ones, there are too many
+/// ACLs, or a broker is too old to support them.
 pub async fn exchange(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -50,8 +59,17 @@ pub async fn exchange(
             return Ok(nothing);
         }
     } else {
+        check_authorizer(shard)?;
         allow_access_control(shard).await?;
     }
+    let _deleting = match remove.is_empty() {
+        true => None,
+        false => Some(shard.access().lock_deletions().await),
+    };
+    if add.is_empty() {
+        check_remaining(shard, &remove)?;
+    }
+    let was_overridden = overrides_allow_everyone(shard);
     let added: Vec<String> = add.iter().map(told).collect();
     let request = ClusterRequest::AlterAcls { remove, add };
     let removed = match shard.controller().request(request).await? {
@@ -68,7 +86,42 @@ pub async fn exchange(
     for rule in removed.iter().flatten() {
         caller.audit_change("ACL removed", Operation::Delete, "rule", told(rule));
     }
+    if !was_overridden && overrides_allow_everyone(shard) {
+        millrace_log::warn!("{ALLOW_EVERYONE_IS_OVERRIDDEN}");
+    }
     Ok(removed)
+}
+
+/// Returns whether `allow.everyone.if.no.acl.found` is set, but an ACL for `*` keeps it from applying
+/// to any topic or to any group.
+pub fn overrides_allow_everyone(shard: &Shard) -> bool {
+    let is_for_all = |acl: &Arc<Acl>| {
+        matches!(acl.resource, ResourceType::Topic | ResourceType::Group)
+            && acl.pattern == PatternType::Literal
+            && acl.name == "*"
+    };
+    shard.config().allow_everyone && shard.metadata().cluster().acls().any(is_for_all)
+}
+
+/// Rejects new ACLs that this broker would not enforce, with the error code that Kafka uses.
+fn check_authorizer(shard: &Shard) -> Result<(), Refusal> {
+    if shard.access().setup().accepts_acls() {
+        return Ok(());
+    }
+    let message = format!("ACLs are not enforced because no authorizer is configured; {REMEDY}");
+    Err(Refusal::new(ErrorCode::SecurityDisabled, message))
+}
+
+/// Rejects the removal of all ACLs if they are enforced only because they exist.
+fn check_remaining(shard: &Shard, remove: &[AclFilter]) -> Result<(), Refusal> {
+    let is_removed = |acl: &Arc<Acl>| remove.iter().any(|filter| filter.matches(acl));
+    if shard.access().setup().needs_an_acl() && shard.metadata().cluster().acls().all(is_removed) {
+        let message = format!(
+            "removing the last ACL gives all admitted clients full access, because no authorizer is configured; {REMEDY}"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    Ok(())
 }
 
 /// Explains which ACL decides whether a subject may perform an operation, and what would change the
@@ -90,7 +143,7 @@ pub fn explain(
 }
 
 /// Formats an ACL for the log.
-pub(super) fn told(acl: &Acl) -> String {
+fn told(acl: &Acl) -> String {
     let Acl {
         resource,
         name,

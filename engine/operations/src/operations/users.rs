@@ -1,10 +1,9 @@
 //! Lists users and changes their passwords.
 //!
-//! Once the first user exists, clients must log in, so that user must be able to grant access to
-//! others: it is either listed in `super.users` or gets ACLs that allow everything. With
-//! `security = open` no client is locked out, and the first user is not special.
+//! On the default port, clients must log in once the first user exists, so one user must still be
+//! able to grant access afterwards. [`millrace_security::enforcement`] decides what that means for
+//! the first user, and whether the last one may be deleted.
 
-use millrace_config::config::Config;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -12,6 +11,7 @@ use millrace_replication::cluster::{
     PatternType, Permission, ResourceType, ScramMechanism, UserCredential,
 };
 use millrace_security::Principal;
+use millrace_security::enforcement::{LastUser, NewUser};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
@@ -78,19 +78,12 @@ pub async fn create(
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let passwords = passwords?;
-    let (exists, closes) = {
-        let cluster = shard.metadata().cluster();
-        let exists = !cluster.credentials(name).is_empty();
-        (exists, closes_cluster(shard, &cluster))
-    };
+    let exists = !shard.metadata().cluster().credentials(name).is_empty();
     if exists {
         let message = format!("user `{name}` already exists; change its password instead");
         return Err(Refusal::new(ErrorCode::DuplicateResource, message));
     }
-    if !closes && role == Role::Administrator && !is_super_user(shard, name) {
-        super::rules::exchange(shard, caller, Vec::new(), all_rights(name)).await?;
-    }
-    alter(shard, caller, name, passwords).await
+    set(shard, caller, name, passwords, role).await
 }
 
 /// Resets a user's password and grants all permissions, to recover lost access.
@@ -103,10 +96,7 @@ pub(crate) async fn restore(
     name: &str,
     passwords: Vec<CredentialChange>,
 ) -> Result<(), Refusal> {
-    if !is_super_user(shard, name) {
-        super::rules::exchange(shard, caller, Vec::new(), all_rights(name)).await?;
-    }
-    alter(shard, caller, name, passwords).await
+    set(shard, caller, name, passwords, Role::Administrator).await
 }
 
 /// Changes a user's password.
@@ -167,52 +157,103 @@ pub async fn alter(
     changes: Vec<CredentialChange>,
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
-    let is_first = {
-        let cluster = shard.metadata().cluster();
-        check_deletions(&cluster, name, &changes)?;
-        let stays = changes.iter().any(|change| change.credential.is_some());
-        if !stays && shard.config().security.depends_on_users() {
-            check_others(&cluster, name, &changes)?;
-        }
-        closes_cluster(shard, &cluster)
-    };
-    allow_access_control(shard).await?;
-    if is_first {
-        let rules = rules_of_the_first(&shard.config(), name)?;
-        let told: Vec<String> = rules.iter().map(super::rules::told).collect();
-        let request = ClusterRequest::AlterAcls {
-            remove: Vec::new(),
-            add: rules,
-        };
-        // Add the ACLs first: a crash in between must not lock everyone out.
-        change(shard, request, Intent::Make).await?;
-        for rule in told {
-            caller.audit_change(super::rules::ADDED, Operation::Create, "rule", rule);
-        }
+    match changes.iter().any(|change| change.credential.is_some()) {
+        true => set(shard, caller, name, changes, Role::Ordinary).await,
+        false => remove(shard, caller, name, changes).await,
     }
-    let is_gone = changes.iter().all(|change| change.credential.is_none());
-    let request = ClusterRequest::AlterUser {
-        name: name.to_owned(),
-        changes,
-    };
-    change(shard, request, Intent::Make).await?;
-    let (message, operation) = match is_gone {
-        true => ("user credential deleted", Operation::Delete),
-        false => ("user credential changed", Operation::Alter),
-    };
-    caller.audit_change(message, operation, "user", name.escape_debug());
-    if is_first {
+}
+
+/// Applies changes that set at least one credential, and grants the permissions of the role.
+async fn set(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    name: &str,
+    changes: Vec<CredentialChange>,
+    role: Role,
+) -> Result<(), Refusal> {
+    check_deletions(&shard.metadata().cluster(), name, &changes)?;
+    let asked_for_logins = shard.access().asks_for_logins();
+    let needs_acls = needs_acls(shard, name, role)?;
+    allow_access_control(shard).await?;
+    if needs_acls {
+        // Add the ACLs first: a crash in between must not lock everyone out.
+        super::rules::exchange(shard, caller, Vec::new(), all_rights(name)).await?;
+    }
+    store(shard, name, changes).await?;
+    let message = "user credential changed";
+    caller.audit_change(message, Operation::Alter, "user", name.escape_debug());
+    if !asked_for_logins && shard.access().asks_for_logins() {
+        let ports = match shard.access().setup().listeners.are_named() {
+            true => "native and HTTP clients",
+            false => "clients",
+        };
         millrace_log::info!(
             user = name,
-            "the first user was created; clients must authenticate from now on"
+            "the first user was created; {ports} must authenticate from now on"
         );
     }
     Ok(())
 }
 
-/// Returns whether creating the next user makes logins mandatory.
-fn closes_cluster(shard: &Shard, cluster: &Cluster) -> bool {
-    cluster.users().len() == 0 && shard.config().security.depends_on_users()
+/// Applies changes that only remove credentials.
+async fn remove(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    name: &str,
+    changes: Vec<CredentialChange>,
+) -> Result<(), Refusal> {
+    let _deleting = shard.access().lock_deletions().await;
+    let must_stay = shard.access().setup().last_user();
+    let before: Vec<CredentialChange> = {
+        let cluster = shard.metadata().cluster();
+        check_deletions(&cluster, name, &changes)?;
+        let known = cluster.credentials(name);
+        let is_last = cluster.users().len() == 1 && known.len() == changes.len();
+        if let Some(reason) = must_stay.filter(|_| is_last) {
+            return Err(last_user(name, reason));
+        }
+        let restoring = |known: &UserCredential| CredentialChange {
+            mechanism: known.mechanism,
+            credential: Some(known.credential.clone()),
+        };
+        known.iter().map(restoring).collect()
+    };
+    store(shard, name, changes).await?;
+    if let Some(reason) = must_stay.filter(|_| !shard.access().setup().has_users) {
+        // Another broker deleted the other users at the same time.
+        store(shard, name, before).await?;
+        return Err(last_user(name, reason));
+    }
+    let message = "user credential deleted";
+    caller.audit_change(message, Operation::Delete, "user", name.escape_debug());
+    Ok(())
+}
+
+async fn store(shard: &Shard, name: &str, changes: Vec<CredentialChange>) -> Result<(), Refusal> {
+    let name = name.to_owned();
+    let request = ClusterRequest::AlterUser { name, changes };
+    change(shard, request, Intent::Make).await
+}
+
+/// Returns whether a user who gets a password also needs ACLs that allow everything.
+///
+/// # Errors
+/// The user would be the only one who can log in, and could not grant access to others.
+fn needs_acls(shard: &Shard, name: &str, role: Role) -> Result<bool, Refusal> {
+    let setup = shard.access().setup();
+    match (role, setup.new_user()) {
+        _ if is_super_user(shard, name) => Ok(false),
+        // Where ACLs cannot be created, every user has full access.
+        (Role::Administrator, _) => Ok(setup.accepts_acls()),
+        (Role::Ordinary, NewUser::Ordinary) => Ok(false),
+        (Role::Ordinary, NewUser::GetsAllPermissions) => Ok(true),
+        (Role::Ordinary, NewUser::MustBeSuperUser) => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!(
+                "clients must authenticate once the first user exists, so it must be in super.users; `{name}` is not"
+            ),
+        )),
+    }
 }
 
 /// Rejects the removal of a missing credential before anything else is changed.
@@ -233,39 +274,15 @@ fn check_deletions(
     }
 }
 
-/// Rejects the removal of the last user, which would open the cluster to all clients or lock all of
-/// them out.
-fn check_others(
-    cluster: &Cluster,
-    name: &str,
-    changes: &[CredentialChange],
-) -> Result<(), Refusal> {
-    let is_last = cluster.users().len() == 1 && cluster.credentials(name).len() == changes.len();
-    match is_last {
-        false => Ok(()),
-        true => Err(Refusal::new(
-            ErrorCode::InvalidRequest,
-            format!(
-                "`{name}` is the last user, and deleting it gives all clients full access; set security = open to allow this"
-            ),
-        )),
-    }
-}
-
-/// Returns the ACLs that the first user needs to grant access to others.
-fn rules_of_the_first(config: &Config, name: &str) -> Result<Vec<Acl>, Refusal> {
-    let super_users = &config.super_users.0;
-    let user = Principal::user(name);
-    if super_users.contains(&user) {
-        return Ok(Vec::new());
-    }
-    if !super_users.is_empty() {
-        let message = format!(
-            "clients must authenticate once the first user exists, so it must be in super.users; `{name}` is not"
-        );
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
-    }
-    Ok(all_rights(name))
+fn last_user(name: &str, reason: LastUser) -> Refusal {
+    let consequence = match reason {
+        LastUser::KeepsClusterClosed => {
+            "deleting it gives all clients full access; set security = open to allow this"
+        }
+        LastUser::IsOnlyLogin => "no client could log in without it; create another user first",
+    };
+    let message = format!("`{name}` is the last user, and {consequence}");
+    Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Returns ACLs that allow a user everything.

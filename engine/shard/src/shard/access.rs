@@ -1,33 +1,50 @@
 //! Whether clients must log in on this broker, and the ACLs that apply to them.
 //!
-//! Each shard caches both, so a request needs only one lookup. They are recomputed when users, ACLs
-//! or the configuration change. The ACLs are indexed once for all shards, by the first shard that
-//! sees the change.
+//! [`millrace_security::enforcement`] makes the decision. Each shard caches it, so a request needs
+//! only one lookup, and recomputes it when users, ACLs or the configuration change. The ACLs are
+//! indexed once for all shards, by the first shard that sees the change.
 //!
-//! **Invariant:** if logins are required, ACLs are enforced.
+//! Logins and ACLs are independent: a broker can require either without the other.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use millrace_config::config::Config;
+use millrace_config::config::{Config, KafkaListener, ListenerProtocol, Security};
+use millrace_net::tls::ClientAuth;
 use millrace_replication::cluster::{Changed, Cluster};
+use millrace_runtime::sleep;
+use millrace_security::enforcement::{AccessSetup, Enforcement, Listeners, Mode};
 use millrace_security::rules::{Policy, Rules};
+use millrace_security::sasl::JaasUsers;
 
 use super::Shard;
 use crate::notice::{Notice, Notified};
 
+/// How often a deletion checks whether the previous one has finished.
+const DELETION_RETRY: Duration = Duration::from_millis(5);
+
 /// A shard's cached login requirement and ACLs.
 pub struct Access {
     index: Arc<SharedRules>,
-    asks_for_logins: Cell<bool>,
+    setup: Cell<AccessSetup>,
+    enforcement: Cell<Enforcement>,
     /// `None` if ACLs are not enforced.
     rules: RefCell<Option<Arc<Rules>>>,
+    /// Rules that allow nothing.
+    no_permissions: OnceCell<Arc<Rules>>,
+    jaas_users: RefCell<Rc<JaasUsers>>,
     changed: Notice,
 }
 
-/// The ACL index shared by all shards of a broker.
+/// The ACL index and the deletion lock, which all shards of a broker share.
 #[derive(Default)]
-pub struct SharedRules(Mutex<Option<Indexed>>);
+pub struct SharedRules {
+    indexed: Mutex<Option<Indexed>>,
+    is_deleting: AtomicBool,
+}
 
 struct Indexed {
     acls_version: u64,
@@ -35,29 +52,82 @@ struct Indexed {
     rules: Arc<Rules>,
 }
 
+/// The exclusive right on this broker to delete users or ACLs. It is released on drop.
+pub struct DeletionGuard<'a>(&'a AtomicBool);
+
+impl Drop for DeletionGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
 impl Access {
     pub(super) fn new(index: Arc<SharedRules>) -> Self {
+        let setup = AccessSetup::default();
         Self {
             index,
-            asks_for_logins: Cell::default(),
+            setup: Cell::new(setup),
+            enforcement: Cell::new(setup.enforcement()),
             rules: RefCell::default(),
+            no_permissions: OnceCell::new(),
+            jaas_users: RefCell::default(),
             changed: Notice::default(),
         }
     }
 
-    /// Returns whether clients must authenticate.
-    pub fn asks_for_logins(&self) -> bool {
-        self.asks_for_logins.get()
+    /// Returns the settings and stored data that determine access.
+    pub fn setup(&self) -> AccessSetup {
+        self.setup.get()
     }
 
-    /// Returns the enforced ACLs, or `None` if everything is allowed.
+    /// Returns whether clients must authenticate on the default Kafka port, the native port and
+    /// the HTTP port. If not, no named listener requires authentication either.
+    pub fn asks_for_logins(&self) -> bool {
+        self.enforcement.get().requires_logins
+    }
+
+    /// Returns whether clients of a Kafka listener must authenticate, by SASL or by certificate.
+    pub fn requires_login_on(&self, listener: &KafkaListener) -> bool {
+        match listener.protocol {
+            ListenerProtocol::Adaptive => self.asks_for_logins(),
+            _ => !listener.admits_anonymous() || self.setup.get().mode == Mode::Required,
+        }
+    }
+
+    /// Returns whether native and HTTP clients on the broker's machine have full access without a
+    /// login.
+    pub fn trusts_local_callers(&self) -> bool {
+        self.enforcement.get().trusts_local_callers
+    }
+
+    /// Returns the enforced ACLs, or `None` if admitted clients may do everything.
     pub fn rules(&self) -> Option<Arc<Rules>> {
         self.rules.borrow().clone()
+    }
+
+    /// Returns whether [`Self::rules`] would still return these rules.
+    pub fn has_rules(&self, rules: Option<&Arc<Rules>>) -> bool {
+        self.rules.borrow().as_ref().map(Arc::as_ptr) == rules.map(Arc::as_ptr)
+    }
+
+    /// Returns the rules for a native or HTTP client that has not logged in and is not exempt. If
+    /// logins are required, they allow nothing, whatever the ACLs grant to `User:*`.
+    pub fn rules_without_login(&self) -> Option<Arc<Rules>> {
+        if !self.asks_for_logins() {
+            return self.rules();
+        }
+        let empty = || Arc::new(Rules::new(&Cluster::default(), Policy::default()));
+        Some(Arc::clone(self.no_permissions.get_or_init(empty)))
     }
 
     /// Returns the ACLs, whether or not they are enforced.
     pub fn rules_of(&self, cluster: &Cluster, config: &Config) -> Arc<Rules> {
         self.index.of(cluster, policy(config))
+    }
+
+    /// Returns the JAAS users of all listeners.
+    pub fn jaas_users(&self) -> Rc<JaasUsers> {
+        Rc::clone(&self.jaas_users.borrow())
     }
 
     /// Resolves at the next change of users, ACLs or the configuration. Long-lived streams then
@@ -66,15 +136,72 @@ impl Access {
         self.changed.notified()
     }
 
+    /// Waits until no other deletion is in progress on this broker. Otherwise two deletions could
+    /// each rely on the user or ACL that the other removes.
+    pub async fn lock_deletions(&self) -> DeletionGuard<'_> {
+        while self.index.is_deleting.swap(true, Ordering::Acquire) {
+            sleep(DELETION_RETRY).await;
+        }
+        DeletionGuard(&self.index.is_deleting)
+    }
+
     /// Recomputes the state from the current metadata and configuration.
     pub(super) fn learn(&self, cluster: &Cluster, config: &Config) {
-        let (security, has_users) = (config.security, cluster.users().len() > 0);
-        let has_rules = security.has_rules(has_users);
-        let rules = has_rules.then(|| self.rules_of(cluster, config));
-        self.rules.replace(rules);
-        self.asks_for_logins
-            .set(security.asks_for_logins(has_users));
+        let listeners = config.kafka_listeners();
+        let setup = setup(cluster, config, &listeners);
+        let enforcement = setup.enforcement();
+        let rules = enforcement.enforces_acls;
+        self.rules
+            .replace(rules.then(|| self.rules_of(cluster, config)));
+        self.jaas_users.replace(Rc::new(jaas_users_of(&listeners)));
+        self.setup.set(setup);
+        self.enforcement.set(enforcement);
         self.changed.notify();
+    }
+}
+
+/// Returns the JAAS users of these listeners.
+pub fn jaas_users_of(listeners: &[KafkaListener]) -> JaasUsers {
+    let users = listeners.iter().flat_map(|listener| &listener.plain_users);
+    JaasUsers::new(users.map(|(name, password)| (name.as_str(), password.expose())))
+}
+
+fn setup(cluster: &Cluster, config: &Config, listeners: &[KafkaListener]) -> AccessSetup {
+    let takes_certificates = |listener: &KafkaListener| {
+        listener.tls.client_auth != ClientAuth::None
+            && matches!(
+                listener.protocol,
+                ListenerProtocol::Adaptive | ListenerProtocol::Ssl
+            )
+    };
+    AccessSetup {
+        mode: match config.security {
+            Security::Auto => Mode::Auto,
+            Security::Open => Mode::Open,
+            Security::Optional => Mode::Optional,
+            Security::Required => Mode::Required,
+        },
+        listeners: classify(listeners),
+        has_authorizer: config.has_authorizer,
+        has_issuer: config.has_issuer(),
+        has_jaas_users: listeners.iter().any(|it| !it.plain_users.is_empty()),
+        has_client_ca: listeners.iter().any(takes_certificates),
+        has_bootstrap_user: config.bootstrap_user.0.is_some(),
+        has_super_users: !config.super_users.0.is_empty(),
+        has_users: cluster.users().len() > 0,
+        has_acls: cluster.acls().next().is_some(),
+    }
+}
+
+fn classify(listeners: &[KafkaListener]) -> Listeners {
+    let is_adaptive = |it: &KafkaListener| it.protocol == ListenerProtocol::Adaptive;
+    let anonymous = listeners.iter().filter(|it| it.admits_anonymous()).count();
+    match (listeners.iter().all(is_adaptive), anonymous) {
+        (true, _) if anonymous == listeners.len() => Listeners::Adaptive,
+        (true, _) => Listeners::AdaptiveWithCertificates,
+        (false, 0) => Listeners::Authenticated,
+        (false, _) if anonymous == listeners.len() => Listeners::Anonymous,
+        (false, _) => Listeners::Mixed,
     }
 }
 
@@ -89,7 +216,7 @@ impl SharedRules {
     /// Returns the index for this image and policy, building it if necessary.
     fn of(&self, cluster: &Cluster, policy: Policy) -> Arc<Rules> {
         // The lock guards only two assignments, so it cannot be poisoned.
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.indexed.lock().unwrap_or_else(PoisonError::into_inner);
         let acls_version = cluster.acls_version();
         let is_same =
             |known: &&Indexed| known.acls_version == acls_version && known.policy == policy;

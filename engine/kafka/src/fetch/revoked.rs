@@ -1,0 +1,33 @@
+//! Authorizes a Fetch again if the ACLs changed while it waited for records.
+
+use millrace_operations::operations::names::{self, Operation};
+use millrace_operations::operations::{Caller, Rights};
+use millrace_shard::shard::Shard;
+
+use super::read::PartitionResult;
+use super::session::FetchPlan;
+use crate::context::RequestContext;
+
+/// Replaces the results that the client may no longer read with errors. Costs one comparison if the
+/// ACLs are unchanged.
+pub(super) fn withhold(
+    shard: &Shard,
+    context: &RequestContext,
+    asked: &FetchPlan,
+    found: &mut [PartitionResult],
+) {
+    if shard.access().has_rules(context.rules.as_ref()) {
+        return;
+    }
+    let rules = shard.access().rules();
+    let caller = Caller {
+        rights: rules.as_deref().map(Rights::of),
+        ..context.caller()
+    };
+    for result in found {
+        let topic = asked.items[result.at].topic.asked();
+        if let Err(refusal) = names::find_for(shard, &caller, Operation::Read, topic) {
+            *result = PartitionResult::refused(result.at, refusal.code);
+        }
+    }
+}
