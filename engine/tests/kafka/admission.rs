@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use millrace_engine::config::{Config, KafkaListener, ListenerProtocol, Security, SuperUsers};
+use millrace_engine::metrics::Counter;
 use millrace_kafka::{
     AclCreation, ApiKey, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, MetadataRequest,
     Response, SaslAuthenticateRequest, SaslHandshakeRequest,
@@ -12,7 +13,6 @@ use millrace_net::tls::Password;
 use millrace_replication::cluster::{Operation, Permission, ResourceType};
 use millrace_security::Principal;
 use millrace_security::sasl::Mechanism;
-use millrace_shard::metrics::Counter;
 
 use crate::client::{FETCH, Kafka, batch, fetch_request, fetched, records};
 use crate::logins::{connect, connect_as, deletion_of, give_password, password_of, take_password};

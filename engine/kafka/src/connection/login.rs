@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_config::config::{KafkaListener, ListenerProtocol};
+use millrace_config::config::ListenerProtocol;
 use millrace_kafka::{
     ApiKey, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -325,7 +325,7 @@ impl Connection {
             millrace_log::debug!(%peer, "closed a Kafka connection because the token issuer's keys are not loaded");
             return ControlFlow::Break(StopReason::Close);
         }
-        match self.verify(&self.listener(), message).await {
+        match self.verify(message).await {
             Ok(answer) => ControlFlow::Continue(answer),
             Err(error) => {
                 millrace_log::error!(%error, "cannot process an authentication request");
@@ -344,15 +344,11 @@ impl Connection {
         can_judge()
     }
 
-    async fn verify(
-        &self,
-        listener: &KafkaListener,
-        message: &[u8],
-    ) -> io::Result<AuthenticateAnswer> {
+    async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateAnswer> {
         let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
         let mechanism = self.attempted();
-        let progress = logins.judge(&self.shard, Some(listener), |by| {
+        let progress = logins.judge(&self.shard, Some(&*self.listener()), |by| {
             let login = &mut self.handoff.borrow_mut().login;
             let now = login.now(millrace_runtime::now());
             let session = login.session.get_or_insert_default();
@@ -365,7 +361,7 @@ impl Connection {
             Progress::Answer(answer) => answer,
             Progress::Check(check) => {
                 let checked = logins.check(check).await.map_err(io::Error::other)?;
-                logins.judge(&self.shard, Some(listener), |by| {
+                logins.judge(&self.shard, Some(&*self.listener()), |by| {
                     let login = &mut self.handoff.borrow_mut().login;
                     let now = login.now(millrace_runtime::now());
                     let session = login.session.get_or_insert_default();
