@@ -21,7 +21,7 @@ fn listener(name: &str, protocol: ListenerProtocol, users: &[&str]) -> KafkaList
 }
 
 /// Starts a broker, and also returns its configuration for a reload.
-fn start(change: impl FnOnce(&mut Config)) -> (Rig, Config) {
+pub(crate) fn start(change: impl FnOnce(&mut Config)) -> (Rig, Config) {
     let mut started = None;
     let rig = Rig::start_with(|config| {
         change(config);
@@ -76,6 +76,32 @@ async fn a_local_client_without_a_login_is_exempt_only_beside_an_anonymous_liste
         };
         let found = create_topic(&rig.client().await, "t").await;
         assert_eq!(found, expected, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_acl_admits_a_client_without_a_required_login() {
+    let (rig, mut config) = start(|_| {});
+    let anonymous = rig.client().await;
+    let allow_all = |principal: &str| AccessRule {
+        resource: 2,
+        name: "*".to_owned(),
+        pattern: 3,
+        principal: principal.to_owned(),
+        host: "*".to_owned(),
+        operation: 2,
+        permission: 3,
+    };
+    let rules = ["User:*", "User:ANONYMOUS"].map(allow_all).into();
+    let created = anonymous.exchange_access_rules(Vec::new(), rules);
+    created.await.unwrap();
+    for (security, name, expected) in [
+        (Security::Optional, "a", ErrorCode::None),
+        (Security::Required, "b", ErrorCode::TopicAuthorizationFailed),
+    ] {
+        config.security = security;
+        rig.broker().reconfigure(&config);
+        assert_eq!(create_topic(&anonymous, name).await, expected);
     }
 }
 

@@ -8,6 +8,7 @@ use millrace_client::{
     ErrorCode, GroupRequest, LogId, Offset, OffsetSpec, PartitionId, ProducerEpoch, ProducerId,
     ProducerIdentity, RuleFilter,
 };
+use millrace_engine::config::Security;
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{
     NATIVE_APIS, NativeApi, Need, On, RefusedBy, Requirement, Right, When, needs_of_native,
@@ -535,17 +536,16 @@ fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
     kinds.filter(|when| !has_sample(when)).collect()
 }
 
-/// Starts a broker that requires authentication, with an administrator and an anonymous client.
+/// Starts a broker that applies ACLs to anonymous clients, with an administrator and such a client.
 async fn start() -> (Rig, Cast) {
-    let mut rig = Rig::start();
+    let (rig, mut config) = crate::admission::start(|_| {});
     let local = rig.client().await;
     local
         .create_user("admin", stored("admin"), false)
         .await
         .unwrap();
-    rig.shut_down();
-    rig.require_logins();
-    rig.start_again();
+    config.security = Security::Optional;
+    rig.broker().reconfigure(&config);
     let cast = Cast {
         admin: connect_as(&rig, "admin").await,
         somebody: Raw::connect(rig.addr(), 0, 2).await,
