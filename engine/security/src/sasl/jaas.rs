@@ -28,7 +28,7 @@ impl JaasUsers {
         }
     }
 
-    /// Makes these the only users that PLAIN accepts, as in Kafka. An empty list excludes nobody.
+    /// Makes these the only users that PLAIN accepts, as in Kafka. An empty list is unchanged.
     #[must_use]
     pub fn exclusive(self) -> Self {
         Self {
