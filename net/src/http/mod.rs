@@ -8,17 +8,21 @@
 //! Mutating requests are accepted only under certain paths ([`HttpLimits::changing`]). Other paths
 //! allow only `GET` and `HEAD`, and their request bodies are not read.
 //!
-//! TLS, routing and compression are deliberately not supported.
+//! A port with a TLS identity serves both TLS and plaintext, and the handler decides what a
+//! plaintext request may do ([`HttpRequest::is_encrypted`]).
+//!
+//! Routing and compression are deliberately not supported.
 
 mod reply;
 mod stream;
 
 use crate::task_watch::{Work, named};
+use crate::tls::TcpIdentity;
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap};
+use hyper::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -30,7 +34,7 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use stream::{HyperStream, HyperTimer};
 
 pub use hyper::{Method, StatusCode};
@@ -54,7 +58,7 @@ pub struct HttpLimits {
     /// Builds the response for a request under these prefixes that is rejected before it reaches
     /// the handler.
     pub refusal: fn(StatusCode, String) -> Reply,
-    /// Timeout for the request head.
+    /// Timeout for the TLS handshake, and for the request head.
     pub head_timeout: Duration,
     /// A connection is closed when nothing could be read (between requests) or written for so
     /// long.
@@ -85,6 +89,9 @@ impl Default for HttpLimits {
 /// client stays in the backlog, so an immediate retry would be a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// Minimum interval between two failed TLS handshakes that are logged at the info level.
+const HANDSHAKE_LOG_PAUSE: Duration = Duration::from_secs(10);
+
 /// The response for a client over the connection limit.
 const BUSY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
@@ -102,6 +109,10 @@ pub struct HttpRequest {
     pub accept: String,
     /// The client's address; `None` if the connection has already closed.
     pub from: Option<IpAddr>,
+    /// Whether the request came over TLS.
+    pub is_encrypted: bool,
+    /// The client's verified certificate in DER, if it presented one.
+    pub certificate: Option<Bytes>,
     /// The raw `Authorization` header.
     pub authorization: Option<Secret>,
     /// The body; empty if there is none.
@@ -124,17 +135,28 @@ impl HttpRequest {
     pub fn has_header(&self, name: &str) -> bool {
         self.headers.contains_key(name)
     }
+
+    /// Returns the names of all headers except `Authorization`, in lower case.
+    pub fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.headers.keys().map(HeaderName::as_str)
+    }
 }
 
 /// Serves `listener` on the current executor until the future is dropped. Calls `handler` for each
-/// accepted request, including its body.
+/// accepted request, including its body. Calls `identity` for each connection, which may use TLS if
+/// there is one.
 ///
 /// # Errors
 /// The listener is unusable.
 ///
 /// # Panics
 /// If called outside a runtime.
-pub async fn serve<H>(listener: TcpListener, limits: HttpLimits, handler: H) -> io::Result<()>
+pub async fn serve<H>(
+    listener: TcpListener,
+    limits: HttpLimits,
+    identity: impl Fn() -> Option<TcpIdentity>,
+    handler: H,
+) -> io::Result<()>
 where
     H: AsyncFn(HttpRequest) -> Reply + 'static,
 {
@@ -143,10 +165,11 @@ where
         limits,
         handler,
         connections: Cell::new(0),
+        handshake_logged: Cell::new(None),
     });
     loop {
         match listener.accept() {
-            Ok((stream, _)) => server.clone().admit(stream),
+            Ok((stream, _)) => server.clone().admit(stream, identity()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 readable(listener.as_raw_fd()).await;
             }
@@ -158,30 +181,44 @@ where
     }
 }
 
+/// What the connection shows about its client.
+#[derive(Clone)]
+struct Peer {
+    address: Option<IpAddr>,
+    is_encrypted: bool,
+    certificate: Option<Bytes>,
+}
+
 struct Server<H> {
     limits: HttpLimits,
     handler: H,
     connections: Cell<usize>,
+    handshake_logged: Cell<Option<Instant>>,
 }
 
 impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
-    fn admit(self: Rc<Self>, stream: TcpStream) {
+    fn admit(self: Rc<Self>, stream: TcpStream, identity: Option<TcpIdentity>) {
         if self.connections.get() >= self.limits.connections {
             return turn_away(stream);
         }
         self.connections.set(self.connections.get() + 1);
         let conversation = async move {
-            self.converse(stream).await;
+            self.converse(stream, identity).await;
             self.connections.set(self.connections.get() - 1);
         };
         spawn(Class::Foreground, named(Work::Http, conversation)).detach();
     }
 
-    async fn converse(self: &Rc<Self>, stream: TcpStream) {
+    async fn converse(self: &Rc<Self>, stream: TcpStream, identity: Option<TcpIdentity>) {
         let from = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
-        let stream = match HyperStream::new(stream, self.limits.idle_timeout) {
+        let accepted = HyperStream::accept(stream, self.limits.idle_timeout, identity);
+        let too_late = async {
+            sleep(self.limits.head_timeout).await;
+            Err(io::ErrorKind::TimedOut.into())
+        };
+        let stream = match accepted.or(too_late).await {
             Ok(stream) => stream,
-            Err(error) => return tracing::debug!(%error, "an HTTP connection ended immediately"),
+            Err(error) => return self.log_failure(&error, from),
         };
         let lifetime = async {
             sleep(self.limits.lifetime).await;
@@ -192,15 +229,32 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         }
     }
 
+    /// Logs why a connection ended before its first request.
+    fn log_failure(&self, error: &io::Error, address: Option<IpAddr>) {
+        let logged = self.handshake_logged.get();
+        let is_due = logged.is_none_or(|at| millrace_runtime::elapsed(at) >= HANDSHAKE_LOG_PAUSE);
+        if error.kind() == io::ErrorKind::InvalidData && is_due {
+            self.handshake_logged.set(Some(millrace_runtime::now()));
+            tracing::info!(%error, ?address, "a TLS handshake failed on the HTTP port");
+        } else {
+            tracing::debug!(%error, ?address, "an HTTP connection ended before its first request");
+        }
+    }
+
     fn connection(
         self: &Rc<Self>,
         stream: HyperStream,
         from: Option<IpAddr>,
     ) -> impl Future<Output = hyper::Result<()>> + use<H> {
         let server = Rc::clone(self);
+        let peer = Peer {
+            address: from,
+            is_encrypted: stream.is_encrypted(),
+            certificate: stream.client_certificate(),
+        };
         let service = service_fn(move |request| {
-            let server = Rc::clone(&server);
-            async move { Ok::<_, Infallible>(server.respond(request, from).await) }
+            let (server, peer) = (Rc::clone(&server), peer.clone());
+            async move { Ok::<_, Infallible>(server.respond(request, peer).await) }
         });
         http1::Builder::new()
             .timer(HyperTimer)
@@ -210,7 +264,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             .serve_connection(stream, service)
     }
 
-    async fn respond(&self, request: Request<Incoming>, from: Option<IpAddr>) -> Response<Body> {
+    async fn respond(&self, request: Request<Incoming>, peer: Peer) -> Response<Body> {
         if let Some(refusal) = self.not_taken(&request) {
             return refusal.into_response();
         }
@@ -229,7 +283,9 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
             accept: accept(&head.headers),
-            from,
+            from: peer.address,
+            is_encrypted: peer.is_encrypted,
+            certificate: peer.certificate,
             authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
             body,
             headers: head.headers,

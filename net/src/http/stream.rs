@@ -1,9 +1,13 @@
-//! Adapts the executor's TCP streams and timers to hyper's traits.
+//! Adapts the executor's TCP streams, with or without TLS, and its timers to hyper's traits.
 
 use crate::runtime::ThreadBound;
+use crate::tls::{TcpIdentity, is_brokers};
+use bytes::Bytes;
+use futures_lite::future::poll_fn;
 use futures_lite::ready;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use millrace_runtime::{Ready, Sleep, readable, writable};
+use rustls::ServerConnection;
 use std::future::Future;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
@@ -15,8 +19,18 @@ use std::time::{Duration, Instant};
 /// Size of the read buffer on the stack. A request head is rarely longer.
 const READ_LEN: usize = 2048;
 
+/// The first byte of a TLS handshake. No HTTP method begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+
 /// A TCP connection for hyper.
 pub(super) struct HyperStream {
+    socket: Socket,
+    /// `None` for a plaintext connection.
+    tls: Option<Box<ServerConnection>>,
+}
+
+/// A non-blocking socket with an idle timeout.
+struct Socket {
     stream: TcpStream,
     readable: Ready,
     writable: Ready,
@@ -26,8 +40,39 @@ pub(super) struct HyperStream {
 }
 
 impl HyperStream {
-    /// Wraps a connection that fails if nothing can be read or written for `timeout`.
-    pub(super) fn new(stream: TcpStream, timeout: Duration) -> io::Result<Self> {
+    /// Wraps a connection that fails if nothing can be read or written for `timeout`. If there is
+    /// an `identity` and the client begins a TLS handshake, completes the handshake first.
+    pub(super) async fn accept(
+        stream: TcpStream,
+        timeout: Duration,
+        identity: Option<TcpIdentity>,
+    ) -> io::Result<Self> {
+        let mut socket = Socket::new(stream, timeout)?;
+        let tls = match identity {
+            Some(identity) if socket.begins_tls().await? => {
+                let (config, _) = identity.for_connection();
+                let mut tls = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
+                poll_fn(|cx| socket.poll_handshake(cx, &mut tls)).await?;
+                Some(tls)
+            }
+            _ => None,
+        };
+        Ok(Self { socket, tls })
+    }
+
+    pub(super) const fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Returns the client's verified certificate. Broker certificates are excluded.
+    pub(super) fn client_certificate(&self) -> Option<Bytes> {
+        let certificate = self.tls.as_ref()?.peer_certificates()?.first()?;
+        (!is_brokers(certificate)).then(|| Bytes::copy_from_slice(certificate))
+    }
+}
+
+impl Socket {
+    fn new(stream: TcpStream, timeout: Duration) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         Ok(Self {
@@ -37,6 +82,90 @@ impl HyperStream {
             timeout,
             gives_up: millrace_runtime::sleep(timeout),
         })
+    }
+
+    /// Waits for the client's first byte, without consuming it.
+    async fn begins_tls(&mut self) -> io::Result<bool> {
+        let mut first = [0];
+        poll_fn(|cx| self.poll_in(cx, |stream| stream.peek(&mut first))).await?;
+        Ok(first == [TLS_HANDSHAKE])
+    }
+
+    fn poll_handshake(
+        &mut self,
+        cx: &mut Context<'_>,
+        tls: &mut ServerConnection,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.poll_send_records(cx, tls))?;
+            if !tls.is_handshaking() {
+                return Poll::Ready(Ok(()));
+            }
+            if ready!(self.poll_receive_records(cx, tls))? == 0 {
+                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            }
+        }
+    }
+
+    fn poll_decrypt(
+        &mut self,
+        cx: &mut Context<'_>,
+        tls: &mut ServerConnection,
+        into: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            match tls.reader().read(into) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // Many clients close without `close_notify`. HTTP's framing detects truncation.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Poll::Ready(Ok(0));
+                }
+                read => return Poll::Ready(read),
+            }
+            ready!(self.poll_receive_records(cx, tls))?;
+        }
+    }
+
+    /// Passes the available records to rustls. Returns their length, or 0 at end of stream.
+    fn poll_receive_records(
+        &mut self,
+        cx: &mut Context<'_>,
+        tls: &mut ServerConnection,
+    ) -> Poll<io::Result<usize>> {
+        let len = ready!(self.poll_in(cx, |mut stream| tls.read_tls(&mut stream)))?;
+        if let Err(error) = tls.process_new_packets() {
+            // Send the alert if the socket accepts it now. The connection ends in any case.
+            let _ = tls.write_tls(&mut &self.stream);
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
+        }
+        Poll::Ready(Ok(len))
+    }
+
+    fn poll_send_records(
+        &mut self,
+        cx: &mut Context<'_>,
+        tls: &mut ServerConnection,
+    ) -> Poll<io::Result<()>> {
+        while tls.wants_write() {
+            ready!(self.poll_out(cx, |mut stream| tls.write_tls(&mut stream)))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_in(
+        &mut self,
+        cx: &mut Context<'_>,
+        once: impl FnMut(&TcpStream) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        self.poll_moved(cx, |this| &mut this.readable, once)
+    }
+
+    fn poll_out(
+        &mut self,
+        cx: &mut Context<'_>,
+        once: impl FnMut(&TcpStream) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        self.poll_moved(cx, |this| &mut this.writable, once)
     }
 
     /// Runs the I/O operation `once`, waiting on `wait` whenever it would block.
@@ -72,11 +201,11 @@ impl Read for HyperStream {
     ) -> Poll<io::Result<()>> {
         let mut bytes = [0; READ_LEN];
         let wanted = into.remaining().min(READ_LEN);
-        let read = self.poll_moved(
-            cx,
-            |this| &mut this.readable,
-            |mut stream| stream.read(&mut bytes[..wanted]),
-        );
+        let Self { socket, tls } = &mut *self;
+        let read = match tls {
+            None => socket.poll_in(cx, |mut stream| stream.read(&mut bytes[..wanted])),
+            Some(tls) => socket.poll_decrypt(cx, tls, &mut bytes[..wanted]),
+        };
         let read = ready!(read)?;
         into.put_slice(&bytes[..read]);
         Poll::Ready(Ok(()))
@@ -89,19 +218,30 @@ impl Write for HyperStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll_moved(
-            cx,
-            |this| &mut this.writable,
-            |mut stream| stream.write(bytes),
-        )
+        let Self { socket, tls } = &mut *self;
+        let Some(tls) = tls else {
+            return socket.poll_out(cx, |mut stream| stream.write(bytes));
+        };
+        // Sending first leaves room in rustls' buffer, which holds at most 64 KiB.
+        ready!(socket.poll_send_records(cx, tls))?;
+        Poll::Ready(tls.writer().write(bytes))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { socket, tls } = &mut *self;
+        match tls {
+            None => Poll::Ready(Ok(())),
+            Some(tls) => socket.poll_send_records(cx, tls),
+        }
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.stream.shutdown(Shutdown::Write))
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { socket, tls } = &mut *self;
+        if let Some(tls) = tls {
+            tls.send_close_notify();
+            ready!(socket.poll_send_records(cx, tls))?;
+        }
+        Poll::Ready(socket.stream.shutdown(Shutdown::Write))
     }
 }
 
