@@ -11,6 +11,9 @@ use super::sender::attributes_of;
 /// OTLP's cumulative aggregation temporality: sums count from broker startup.
 const CUMULATIVE: u8 = 2;
 
+/// OTLP's delta aggregation temporality: sums count from the previous report.
+const DELTA: u8 = 1;
+
 /// Converts a metrics page. `started` is the broker's start time.
 pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
     let (mut metrics, mut family, mut help) = (Vec::new(), Family::default(), "");
@@ -39,9 +42,21 @@ pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
 pub(super) fn of_client(client: &ClientEntry, now: &str) -> Vec<Value> {
     let metrics = client.metrics.iter().map(|metric| {
         let attributes = attributes_of(metric.attributes.iter().cloned());
-        let point =
+        let mut point =
             json!({ "timeUnixNano": now, "asDouble": metric.value, "attributes": attributes });
-        json!({ "name": metric.name, "gauge": { "dataPoints": [point] } })
+        let Some(sum) = metric.sum else {
+            return json!({ "name": metric.name, "gauge": { "dataPoints": [point] } });
+        };
+        if sum.start_unix_ns > 0 {
+            point["startTimeUnixNano"] = json!(sum.start_unix_ns.to_string());
+        }
+        // A report is exported until the next one arrives. Its own time shows that it is a repeat.
+        if sum.time_unix_ns > 0 {
+            point["timeUnixNano"] = json!(sum.time_unix_ns.to_string());
+        }
+        let temporality = if sum.is_delta { DELTA } else { CUMULATIVE };
+        let sum = json!({ "dataPoints": [point], "aggregationTemporality": temporality, "isMonotonic": sum.is_monotonic });
+        json!({ "name": metric.name, "sum": sum })
     });
     metrics.collect()
 }
@@ -220,6 +235,34 @@ c_seconds_bucket{stage="ack",le="+Inf"} 6
 c_seconds_sum{stage="ack"} 0.25
 c_seconds_count{stage="ack"} 6
 "#;
+
+    #[test]
+    fn a_sum_of_a_client_stays_a_sum() {
+        use millrace_latency::otlp::{ClientMetric, Sum};
+
+        let sum = Sum {
+            is_monotonic: true,
+            is_delta: false,
+            start_unix_ns: 3,
+            time_unix_ns: 4,
+        };
+        let metric = |sum| ClientMetric {
+            value: 7.0,
+            sum,
+            ..ClientMetric::default()
+        };
+        let client = ClientEntry {
+            metrics: vec![metric(Some(sum)), metric(None)],
+            ..ClientEntry::default()
+        };
+        let all = of_client(&client, "9");
+        let point = json!({ "startTimeUnixNano": "3", "timeUnixNano": "4", "asDouble": 7.0, "attributes": [] });
+        assert_eq!(
+            all[0]["sum"],
+            json!({ "dataPoints": [point], "aggregationTemporality": 2, "isMonotonic": true })
+        );
+        assert_eq!(all[1]["gauge"]["dataPoints"][0]["timeUnixNano"], "9");
+    }
 
     #[test]
     fn each_kind_becomes_its_own() {

@@ -2,9 +2,10 @@
 //! set.
 //!
 //! Every `otlp.interval.ms`, shard 0 collects the data of `/metrics`, `/slow` and `/clients`.
-//! Conversion and sending run on a blocking thread. An unavailable collector only misses data: no
-//! request waits for it, and nothing is buffered.
+//! Conversion and sending run on a separate thread, one export at a time. An unavailable collector
+//! only misses data: neither a request nor a shutdown waits for it, and nothing is buffered.
 
+mod headers;
 mod metrics;
 mod sender;
 mod spans;
@@ -12,16 +13,27 @@ mod spans;
 use std::rc::Rc;
 use std::time::SystemTime;
 
+use millrace_config::config::Config;
 use millrace_latency::SlowDocument;
 use millrace_operations::observe;
-use millrace_runtime::{blocking, sleep};
+use millrace_runtime::sleep;
 use millrace_shard::metrics::Exposition;
 use millrace_shard::shard::Shard;
+use millrace_shard::tls_client::detached;
 
 use sender::Sender;
 
 /// The query for the slow batches considered in each export.
 const SLOW_BATCHES: &str = "/slow?format=json&limit=100";
+
+/// Checks the file of headers, if there is one. This blocks.
+///
+/// # Errors
+/// The file cannot be read or is invalid.
+pub fn check(config: &Config) -> Result<(), String> {
+    let path = config.otlp_headers.0.as_deref();
+    path.map_or(Ok(()), |path| headers::read(path).map(drop))
+}
 
 /// Starts the export task, if a collector is configured. It runs until the shard stops.
 pub fn run(shard: &Rc<Shard>) {
@@ -30,26 +42,33 @@ pub fn run(shard: &Rc<Shard>) {
         return;
     };
     let interval = config.otlp_interval.0;
+    let headers = config.otlp_headers.0.clone();
+    let mut sender = Sender::new(&endpoint, headers, shard.broker(), SystemTime::now());
     let sending = Rc::clone(shard);
     shard.spawn_background(async move {
-        let mut sender = Sender::new(&endpoint, sending.broker(), SystemTime::now());
         loop {
             sleep(interval).await;
             let Ok(gathered) = gather(&sending).await else {
                 // A shard has stopped, so the broker is shutting down.
                 return;
             };
-            sender = blocking(move || {
-                sender.send(&gathered);
-                sender
-            })
-            .await;
+            // The original is kept in case the export panics.
+            let mut copy = sender.clone();
+            let export = move || {
+                copy.send(&gathered);
+                copy
+            };
+            match detached(export).await {
+                Ok(copy) => sender = copy,
+                Err(error) => sender.was_aborted(error.to_string()),
+            }
         }
     });
 }
 
 /// The data for one export.
 struct Gathered {
+    cluster_id: String,
     /// The metrics in Prometheus text format.
     metrics: String,
     slow: SlowDocument,
@@ -61,6 +80,7 @@ async fn gather(shard: &Rc<Shard>) -> Result<Gathered, ()> {
     let slow = observe::answer(shard, SLOW_BATCHES).await.map_err(drop)?;
     let clients = observe::told_by_clients(shard).await;
     Ok(Gathered {
+        cluster_id: shard.cluster_id().to_owned(),
         metrics: metrics.map_err(drop)?,
         slow: serde_json::from_str(&slow.text).map_err(drop)?,
         clients: clients.map_err(drop)?,

@@ -1,102 +1,149 @@
 //! Blocking requests to the collector.
 
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millrace_model::BrokerId;
-use millrace_shard::tls_client;
+use millrace_shard::tls_client::{HttpClient, redacted};
 use serde_json::{Value, json};
-use ureq::Agent;
 
-use super::{Gathered, metrics, spans};
+use super::{Gathered, headers, metrics, spans};
 
 /// Timeout of a request, from name resolution to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The path for metrics, relative to the collector's address.
-const METRICS: &str = "v1/metrics";
-const TRACES: &str = "v1/traces";
-
 /// A blocking OTLP/HTTP client for one collector.
+#[derive(Clone)]
 pub(super) struct Sender {
-    agent: Agent,
-    endpoint: String,
-    resource: Value,
+    client: HttpClient,
+    /// The file of headers. It is read for each request, so that credentials can be rotated.
+    headers: Option<PathBuf>,
+    broker: BrokerId,
     started: SystemTime,
     /// The acknowledgement time of the newest exported batch, in milliseconds since 1970.
-    told_until_ms: i64,
-    has_failed: bool,
+    exported_until_ms: i64,
+    metrics: Signal,
+    traces: Signal,
+}
+
+/// One kind of telemetry. A collector may accept one kind and reject the other.
+#[derive(Clone)]
+struct Signal {
+    name: &'static str,
+    url: String,
+    /// The error of the last export, if it failed.
+    error: Option<String>,
 }
 
 impl Sender {
-    pub(super) fn new(endpoint: &str, broker: BrokerId, started: SystemTime) -> Self {
-        let attributes = [
-            ("service.name", "millrace".to_owned()),
-            ("service.instance.id", broker.to_string()),
-            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
-        ];
+    /// Creates a sender. This performs no I/O.
+    pub(super) fn new(
+        endpoint: &str,
+        headers: Option<PathBuf>,
+        broker: BrokerId,
+        started: SystemTime,
+    ) -> Self {
         Self {
-            agent: tls_client::agent(TIMEOUT, endpoint.starts_with("https://")),
-            endpoint: endpoint.trim_end_matches('/').to_owned(),
-            resource: json!({ "attributes": attributes_of(attributes) }),
+            client: HttpClient::new(TIMEOUT),
+            headers,
+            broker,
             started,
-            told_until_ms: 0,
-            has_failed: false,
+            exported_until_ms: 0,
+            metrics: Signal::new("metrics", endpoint),
+            traces: Signal::new("traces", endpoint),
         }
     }
 
     pub(super) fn send(&mut self, gathered: &Gathered) {
+        let resource = attributes_of([
+            ("service.name", "millrace".to_owned()),
+            ("service.namespace", gathered.cluster_id.clone()),
+            ("service.instance.id", self.broker.to_string()),
+            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+        ]);
+        self.send_metrics(&resource, gathered);
+        self.send_traces(&resource, gathered);
+    }
+
+    /// Records that an export could not be started or has panicked.
+    pub(super) fn was_aborted(&mut self, error: String) {
+        self.metrics.record(Err(error));
+    }
+
+    fn send_metrics(&mut self, resource: &[Value], gathered: &Gathered) {
         let now = nanos(SystemTime::now());
         let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
-        let mut all = vec![self.scoped("scopeMetrics", "metrics", own)];
+        let mut all = vec![scoped(resource, "scopeMetrics", "metrics", own)];
         for client in &gathered.clients {
-            let mut told = self.scoped("scopeMetrics", "metrics", metrics::of_client(client, &now));
-            told["resource"] = json!({ "attributes": metrics::resource_of(client) });
-            all.push(told);
+            let (resource, reported) = (
+                metrics::resource_of(client),
+                metrics::of_client(client, &now),
+            );
+            all.push(scoped(&resource, "scopeMetrics", "metrics", reported));
         }
-        let told = self.post(METRICS, &json!({ "resourceMetrics": all }));
+        let outcome = self.post(&self.metrics, &json!({ "resourceMetrics": all }));
+        self.metrics.record(outcome);
+    }
+
+    fn send_traces(&mut self, resource: &[Value], gathered: &Gathered) {
         let slow = gathered.slow.batches.iter();
         let new: Vec<_> = slow
-            .filter(|batch| batch.at_ms > self.told_until_ms)
+            .filter(|batch| batch.at_ms > self.exported_until_ms)
             .collect();
-        let latest = new.iter().map(|batch| batch.at_ms).max();
-        let told = told.and_then(|()| match latest {
-            None => Ok(()),
-            Some(latest) => {
-                let spans = new.into_iter().flat_map(spans::of).collect();
-                let traces = self.scoped("scopeSpans", "spans", spans);
-                self.post(TRACES, &json!({ "resourceSpans": [traces] }))?;
-                self.told_until_ms = latest;
-                Ok(())
-            }
-        });
-        // Log only when the state changes, not on every interval.
-        match &told {
-            Ok(()) if self.has_failed => millrace_log::info!(
-                endpoint = self.endpoint,
-                "the collector is accepting metrics again"
-            ),
-            Err(error) if !self.has_failed => millrace_log::warn!(
-                endpoint = self.endpoint,
-                %error,
-                "metrics do not reach the collector at otlp.endpoint; retrying"
-            ),
-            _ => {}
+        let Some(latest) = new.iter().map(|batch| batch.at_ms).max() else {
+            return;
+        };
+        let spans = new.into_iter().flat_map(spans::of).collect();
+        let traces = scoped(resource, "scopeSpans", "spans", spans);
+        let outcome = self.post(&self.traces, &json!({ "resourceSpans": [traces] }));
+        if outcome.is_ok() {
+            self.exported_until_ms = latest;
         }
-        self.has_failed = told.is_err();
+        self.traces.record(outcome);
     }
 
-    /// Wraps metrics or spans in this broker's resource and scope.
-    fn scoped(&self, scopes: &str, what: &str, all: Vec<Value>) -> Value {
-        let scope = json!({ "scope": { "name": "millrace" }, what: all });
-        json!({ "resource": self.resource, scopes: [scope] })
+    fn post(&self, signal: &Signal, message: &Value) -> Result<(), String> {
+        let configured = self.headers.as_deref().map(headers::read).transpose()?;
+        let mut headers = configured.unwrap_or_default();
+        headers.push(("content-type".to_owned(), "application/json".to_owned()));
+        let posted = self
+            .client
+            .post(&signal.url, &headers, message.to_string().as_bytes());
+        posted.map_err(|error| error.to_string())
+    }
+}
+
+impl Signal {
+    fn new(name: &'static str, endpoint: &str) -> Self {
+        let (base, query) = endpoint.split_at(endpoint.find('?').unwrap_or(endpoint.len()));
+        Self {
+            name,
+            url: format!("{}/v1/{name}{query}", base.trim_end_matches('/')),
+            error: None,
+        }
     }
 
-    fn post(&self, path: &str, message: &Value) -> Result<(), ureq::Error> {
-        let url = format!("{}/{path}", self.endpoint);
-        let request = self.agent.post(url);
-        let request = request.header("content-type", "application/json");
-        request.send(message.to_string()).map(drop)
+    /// Records the outcome of an export, and logs it if it differs from the previous one.
+    fn record(&mut self, outcome: Result<(), String>) {
+        let error = outcome.err();
+        if error == self.error {
+            return;
+        }
+        let (name, endpoint) = (self.name, redacted(&self.url));
+        match &error {
+            None => millrace_log::info!(endpoint, "the collector is accepting {name} again"),
+            Some(error) => {
+                millrace_log::warn!(endpoint, %error, "{name} do not reach the collector at otlp.endpoint; retrying")
+            }
+        }
+        self.error = error;
     }
+}
+
+/// Wraps metrics or spans in a resource and the broker's scope.
+fn scoped(resource: &[Value], scopes: &str, what: &str, all: Vec<Value>) -> Value {
+    let scope = json!({ "scope": { "name": "millrace" }, what: all });
+    json!({ "resource": { "attributes": resource }, scopes: [scope] })
 }
 
 /// Formats a time as a string of nanoseconds since 1970, as OTLP JSON requires.
