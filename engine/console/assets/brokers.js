@@ -7,6 +7,12 @@ import { bar, command, missing, state, strange, table } from './parts.js'
 
 const EVERY_MS = 3000
 
+/** Renders the named listeners of a broker, or its single Kafka address. */
+function listeners(broker) {
+  if (!broker.listeners?.length) return strange(broker.kafka ?? '–')
+  return broker.listeners.map(({ name, address, protocol }) => h('div', strange(address), h('small.tag', protocol && protocol !== name ? `${name} · ${protocol}` : name)))
+}
+
 export async function brokers(page) {
   await page.live(EVERY_MS, async () => {
     const cluster = await get('cluster', page.signal)
@@ -21,7 +27,7 @@ export async function brokers(page) {
         columns: [
           { label: 'Broker', id: true, cell: row => row.id },
           { label: 'State', cell: row => [state(row.answers ? row.state : 'unreachable', row.answers ? row.state : 'not responding'), row.cordoned && h('small.tag', 'cordoned'), row.id === cluster.controller && h('small.tag', 'controller'), row.version && row.version !== cluster.version && h('small.tag', `Millrace ${row.version}`)] },
-          { label: 'Kafka clients', mono: true, cell: row => strange(row.kafka ?? '–') },
+          { label: 'Kafka clients', mono: true, cell: listeners },
           { label: 'Brokers and millctl', minor: true, mono: true, cell: row => strange(row.address ?? '–') },
           { label: 'Rack', cell: row => strange(row.rack ?? '–') },
           { label: 'Cores', minor: true, num: true, cell: row => row.shards ?? '' },

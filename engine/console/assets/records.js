@@ -294,7 +294,11 @@ export async function records(page, about, frame) {
     detail()
     await look()
   } else {
-    await read()
+    await read().catch(error => {
+      if (error.status !== 403) throw error
+      // The other tabs need only the permission to describe the topic.
+      render(says, notice('warn', error.message, error.hint))
+    })
     show()
     detail()
   }

@@ -59,7 +59,7 @@ export async function login(page) {
   const { user, logins } = session.state
   const back = () => go(new URL(page.query.get('to') ?? './', root).href.startsWith(root.href) ? page.query.get('to') ?? './' : './')
   if (user) {
-    return page.show('Log out', h('section.narrow', h('h1', 'Logged in as ', h('bdi', user)), h('button', {
+    return page.show('Log out', h('section.narrow', h('h1', 'Logged in as ', h('bdi', user)), location.protocol === 'https:' && h('p.soft', 'A login by client certificate lasts as long as the browser presents the certificate.'), h('button', {
       onclick: () => page.attempt(async () => {
         await send('DELETE', 'session')
         await session.watch()

@@ -125,6 +125,7 @@ pub struct Broker {
     pub cordoned: bool,
     pub address: Option<String>,
     pub kafka: Option<String>,
+    pub listeners: Vec<Listener>,
     pub rack: Option<String>,
     pub shards: u8,
     pub leaders: u32,
@@ -133,7 +134,19 @@ pub struct Broker {
     pub answers: bool,
     pub version: Option<String>,
     pub console: Option<String>,
+    pub console_tls: Option<bool>,
     pub rates: Option<Rates>,
+}
+
+/// A named listener for Kafka clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Listener {
+    /// The name, in upper case.
+    pub name: String,
+    /// The advertised host and port.
+    pub address: String,
+    /// The security protocol, such as `SASL_SSL`, or `None` if the broker does not respond.
+    pub protocol: Option<String>,
 }
 
 /// A broker's throughput per second.

@@ -153,9 +153,9 @@ async fn each_route_has_its_answer() {
             "cluster_id": "*", "version": env!("CARGO_PKG_VERSION"), "broker": 0, "controller": 0, "started_ms": "*",
             "kafka": "*", "quic": "*", "topics": 2, "partitions": 3,
             "brokers": [{
-                "id": "*", "state": "active", "cordoned": false, "address": "*", "kafka": "*", "rack": null, "shards": 2,
+                "id": "*", "state": "active", "cordoned": false, "address": "*", "kafka": "*", "listeners": [], "rack": null, "shards": 2,
                 "leaders": 3, "replicas": 3, "voter": true, "answers": true,
-                "version": env!("CARGO_PKG_VERSION"), "console": "*", "rates": null
+                "version": env!("CARGO_PKG_VERSION"), "console": "*", "console_tls": false, "rates": null
             }],
             "rates": null, "acknowledged": null, "troubles": [], "moving": 0, "moves": [],
             "console_ms": "*"

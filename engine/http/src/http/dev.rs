@@ -45,14 +45,43 @@ struct Clock {
     now_ms: i64,
 }
 
+#[derive(Clone, Copy)]
+enum Endpoint {
+    Clock,
+    AdvanceClock,
+    Faults,
+    PlantFault,
+}
+
+/// The method, path and handler of each route.
+const ROUTES: [(&str, &str, Endpoint); 4] = [
+    ("GET", "/dev/clock", Endpoint::Clock),
+    ("POST", "/dev/clock", Endpoint::AdvanceClock),
+    ("GET", "/dev/fault", Endpoint::Faults),
+    ("POST", "/dev/fault", Endpoint::PlantFault),
+];
+
+/// Returns the method and path of each route.
+pub(super) fn routes() -> impl Iterator<Item = String> {
+    let routes = ROUTES.into_iter();
+    routes.map(|(method, path, _)| format!("{method} {path}"))
+}
+
 /// Handles a request under [`ROOT`].
 pub(super) async fn answer(switchboard: &Switchboard, asked: &HttpRequest) -> Reply {
-    match (asked.path.as_str(), asked.method == Method::POST) {
-        ("/dev/clock", true) => advance(switchboard, &asked.body).await,
-        ("/dev/clock", false) => clock(),
-        ("/dev/fault", true) => plant(&asked.body),
-        ("/dev/fault", false) => json(StatusCode::OK, &faults::left()),
-        _ => refused(
+    let method = if asked.method == Method::POST {
+        "POST"
+    } else {
+        "GET"
+    };
+    let mut routes = ROUTES.into_iter();
+    let route = routes.find(|(known, path, _)| *known == method && *path == asked.path);
+    match route.map(|(.., endpoint)| endpoint) {
+        Some(Endpoint::Clock) => clock(),
+        Some(Endpoint::AdvanceClock) => advance(switchboard, &asked.body).await,
+        Some(Endpoint::Faults) => json(StatusCode::OK, &faults::left()),
+        Some(Endpoint::PlantFault) => plant(&asked.body),
+        None => refused(
             StatusCode::NOT_FOUND,
             "the available paths are /dev/clock and /dev/fault",
         ),

@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use millrace_model::text::hex;
+use millrace_net::http::HttpRequest;
+use millrace_net::tls::Password;
 use millrace_replication::cluster::UserCredential;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::random_bits;
@@ -30,6 +32,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Maximum number of addresses whose failed logins are tracked.
 const MAX_WRONG: usize = 1_000;
 
+/// Number of characters of the cluster ID in the cookie name.
+const ID_LETTERS: usize = 8;
+
 /// The active sessions and the recent failed logins.
 #[derive(Default)]
 pub(super) struct Sessions {
@@ -39,11 +44,38 @@ pub(super) struct Sessions {
 
 struct Session {
     user: Principal,
-    name: String,
-    /// The user's credentials at login. A password change ends the session.
-    credentials: Vec<UserCredential>,
+    passwords: KnownPasswords,
     begun: Instant,
     used: Instant,
+}
+
+/// A user's passwords at the time of a login. The login ends when they change.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct KnownPasswords {
+    name: String,
+    /// The SCRAM credentials in the cluster's metadata.
+    stored: Vec<UserCredential>,
+    /// The passwords in the JAAS configurations of the listeners.
+    configured: Vec<Password>,
+}
+
+impl KnownPasswords {
+    pub(super) fn of(shard: &Shard, name: &str) -> Self {
+        let listeners = shard.config().kafka_listeners();
+        let configured = listeners.iter().filter_map(|it| it.plain_users.get(name));
+        Self {
+            name: name.to_owned(),
+            stored: shard.metadata().cluster().credentials(name).to_vec(),
+            configured: configured.cloned().collect(),
+        }
+    }
+
+    pub(super) fn are_current(&self, shard: &Shard) -> bool {
+        match self.configured.is_empty() {
+            true => shard.metadata().cluster().credentials(&self.name) == self.stored,
+            false => *self == Self::of(shard, &self.name),
+        }
+    }
 }
 
 impl Sessions {
@@ -75,8 +107,7 @@ impl Sessions {
         let now = millrace_runtime::now();
         let session = Session {
             user,
-            name: name.to_owned(),
-            credentials: shard.metadata().cluster().credentials(name).to_vec(),
+            passwords: KnownPasswords::of(shard, name),
             begun: now,
             used: now,
         };
@@ -95,13 +126,18 @@ impl Sessions {
     pub(super) fn user(&self, shard: &Shard, token: &str) -> Option<Principal> {
         let mut known = self.known.borrow_mut();
         let session = known.get_mut(token)?;
-        let cluster = shard.metadata().cluster();
-        if !session.is_alive() || cluster.credentials(&session.name) != session.credentials {
+        if !session.is_valid(shard) {
             known.remove(token);
             return None;
         }
         session.used = millrace_runtime::now();
         Some(session.user.clone())
+    }
+
+    /// Returns whether a session is valid, without resetting its idle timeout.
+    pub(super) fn is_valid(&self, shard: &Shard, token: &str) -> bool {
+        let known = self.known.borrow();
+        known.get(token).is_some_and(|it| it.is_valid(shard))
     }
 
     pub(super) fn end(&self, token: &str) {
@@ -110,8 +146,40 @@ impl Sessions {
 }
 
 impl Session {
+    fn is_valid(&self, shard: &Shard) -> bool {
+        self.is_alive() && self.passwords.are_current(shard)
+    }
+
     fn is_alive(&self) -> bool {
         millrace_runtime::elapsed(self.used) < IDLE
             && millrace_runtime::elapsed(self.begun) < LONGEST
     }
+}
+
+/// Returns the cookie name. It identifies this broker because browsers send cookies to every port
+/// of a host.
+fn cookie_name(shard: &Shard) -> String {
+    let id = shard.cluster_id().chars();
+    let id: String = id
+        .filter(char::is_ascii_alphanumeric)
+        .take(ID_LETTERS)
+        .collect();
+    format!("millrace-{id}-{}", shard.broker())
+}
+
+/// Builds the session cookie. It has no `Path`, so that it applies to the API under any proxy
+/// prefix.
+pub(super) fn cookie(shard: &Shard, asked: &HttpRequest, token: &str) -> String {
+    let name = cookie_name(shard);
+    let is_private = asked.is_encrypted || asked.header("x-forwarded-proto") == Some("https");
+    let secure = if is_private { "; Secure" } else { "" };
+    format!("{name}={token}; HttpOnly; SameSite=Strict{secure}")
+}
+
+/// Returns the session token in a request's cookies.
+pub(super) fn token<'a>(shard: &Shard, asked: &'a HttpRequest) -> Option<&'a str> {
+    let name = cookie_name(shard);
+    let cookies = asked.header("cookie")?.split(';');
+    let mut pairs = cookies.filter_map(|cookie| cookie.trim().split_once('='));
+    pairs.find_map(|(known, token)| (known == name).then_some(token))
 }

@@ -164,9 +164,14 @@ fn encoded(told: &QueryResult<impl Serialize>) -> String {
 /// Returns this broker's status.
 pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
     let traffic = observe::traffic(shard).await?;
+    let listeners = shard.config().kafka_listeners();
+    let protocols = listeners.iter();
+    let protocols = protocols.map(|it| (it.name.to_string(), it.protocol.name().to_owned()));
     Ok(AboutBroker {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         http: shard.http().map(|http| http.to_string()),
+        http_tls: shard.config().https().is_some(),
+        listener_protocols: protocols.collect(),
         in_bytes: traffic.in_bytes,
         in_records: traffic.in_records,
         out_bytes: traffic.out_bytes,

@@ -1,6 +1,8 @@
 //! The wire format of queries between brokers: JSON after a path prefix that earlier releases
 //! reject.
 
+use std::collections::BTreeMap;
+
 use millrace_latency::{Counts, TroubleEntry};
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
 use millrace_replication::Refusal;
@@ -113,6 +115,10 @@ pub struct AboutBroker {
     pub version: String,
     /// The configured address of its console.
     pub http: Option<String>,
+    /// Whether its console uses HTTPS.
+    pub http_tls: bool,
+    /// The security protocol of each Kafka listener, by name.
+    pub listener_protocols: BTreeMap<String, String>,
     pub in_bytes: u64,
     pub in_records: u64,
     pub out_bytes: u64,

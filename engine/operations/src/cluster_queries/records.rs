@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
@@ -72,28 +72,6 @@ impl ClusterQueries {
         let bytes = BASE64_STANDARD.decode(part.bytes);
         let bytes = bytes.map_err(|_| self.older(broker))?;
         Ok(part.whole.map(|whole| (Bytes::from(bytes), whole)))
-    }
-
-    /// Like `value`, for a range that may exceed one message.
-    pub async fn value_in(
-        self: &Rc<Self>,
-        caller: &Caller<'_>,
-        log: LogId,
-        offset: Offset,
-        range: std::ops::Range<usize>,
-    ) -> Result<Bytes, Refusal> {
-        let mut found = BytesMut::new();
-        while found.len() < range.len() {
-            let from = range.start + found.len();
-            match self.value(caller, log, offset, from).await? {
-                Some((part, _)) if !part.is_empty() => {
-                    let left = range.len() - found.len();
-                    found.extend_from_slice(&part[..part.len().min(left)]);
-                }
-                _ => break,
-            }
-        }
-        Ok(found.freeze())
     }
 
     /// Returns the figures of the partitions that are open on a broker with an in-sync replica.

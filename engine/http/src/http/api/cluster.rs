@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_console::answers::{
-    Acknowledged, Broker, Changes, Cluster, Missing, Move, Rates, Severity, Trouble,
+    Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates, Severity, Trouble,
 };
 use millrace_console::{commands, sentences};
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
@@ -44,6 +44,7 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
             cordoned: broker.cordoned,
             address: address(QUIC_LISTENER),
             kafka: address(KAFKA_LISTENER),
+            listeners: listeners(broker, heard.now.get(&broker.id)),
             rack: broker.rack.clone(),
             shards: broker.shards,
             leaders,
@@ -52,6 +53,7 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
             answers: broker.state != BrokerState::Fenced && !is_silent(&heard, broker.id),
             version: heard.now.get(&broker.id).map(|it| it.version.clone()),
             console: heard.now.get(&broker.id).and_then(|it| it.http.clone()),
+            console_tls: heard.now.get(&broker.id).map(|it| it.http_tls),
             rates: rates(&heard, |id| id == broker.id),
         }
     };
@@ -77,6 +79,24 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
         missing: missing(shard, &heard.unheard),
         console_ms: console.cost_ms(),
     }))
+}
+
+/// Returns a broker's named listeners. Their protocols are known only if the broker has responded.
+fn listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Listener> {
+    let endpoints = broker.endpoints.iter();
+    let named =
+        endpoints.filter(|it| ![QUIC_LISTENER, KAFKA_LISTENER].contains(&it.listener.as_str()));
+    let listener = |endpoint: &cluster::Endpoint| Listener {
+        // A listener with a reserved name is registered in lower case.
+        name: endpoint.listener.to_ascii_uppercase(),
+        address: address(&endpoint.host, endpoint.port),
+        protocol: about.and_then(|it| {
+            it.listener_protocols
+                .get(&endpoint.listener.to_ascii_uppercase())
+                .cloned()
+        }),
+    };
+    named.map(listener).collect()
 }
 
 fn told_move(moving: &observe::Move) -> Move {

@@ -17,12 +17,12 @@ use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
-use millrace_security::Principal;
 use millrace_shard::clock;
 use millrace_shard::shard::pace::{Pace, beside, discard};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
+use crate::http::visitors::HttpClient;
 
 /// Maximum age of the cached list of groups.
 const AGE: Duration = Duration::from_secs(2);
@@ -48,9 +48,9 @@ pub(in crate::http) struct SeenGroups {
     all: RefCell<Option<CachedGroups>>,
 }
 
-/// The list of groups, cached for one user.
+/// The list of groups, cached for one client while the ACLs stay the same.
 struct CachedGroups {
-    whom: Option<Principal>,
+    visitor: HttpClient,
     since: Instant,
     groups: Rc<AllGroups>,
 }
@@ -115,9 +115,9 @@ impl SeenGroups {
 
 /// Returns all groups visible to the user, from the cache if it is fresh.
 async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
-    let (seen, user) = (&request.console.groups, &request.visitor.user);
+    let seen = &request.console.groups;
     if let Some(told) = &*seen.all.borrow()
-        && told.whom == *user
+        && told.visitor.has_rights_of(request.visitor)
         && millrace_runtime::elapsed(told.since) < AGE
     {
         return Ok(Rc::clone(&told.groups));
@@ -132,7 +132,7 @@ async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
         unheard: groups.1,
     });
     let outdated = seen.all.replace(Some(CachedGroups {
-        whom: user.clone(),
+        visitor: request.visitor.clone(),
         since: millrace_runtime::now(),
         groups: Rc::clone(&all),
     }));

@@ -6,14 +6,13 @@
 //! header and a content type that a foreign page cannot send without a preflight, and an `Origin`
 //! that matches this broker.
 
-use std::net::IpAddr;
-
 use hyper::{Method, StatusCode};
 use millrace_model::ErrorCode;
 use millrace_net::http::HttpRequest;
 use millrace_shard::shard::Shard;
 
 use super::problem::Problem;
+use crate::http::locality::{self, is_address, without_port};
 
 /// The header required on mutating requests.
 const TOKEN: &str = "x-millrace";
@@ -52,10 +51,15 @@ pub(in crate::http) fn check_origin(shard: &Shard, asked: &HttpRequest) -> Resul
 /// Rejects host names that are not known to belong to this broker.
 ///
 /// # Errors
-/// `Host` is not an IP address, `localhost`, or a name in `console.hosts`.
+/// `Host` is not an IP address, `localhost`, a name in `console.hosts` or, over TLS, a name in the
+/// broker's certificate.
 pub(in crate::http) fn check_host(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
-    let host = name_of(asked.header("host").unwrap_or_default());
-    match is_address(host) || is_named(shard, host) {
+    let host = locality::host(asked);
+    let is_certified = || {
+        let identity = shard.certificates().of_http();
+        asked.is_encrypted && identity.is_some_and(|identity| identity.covers(host))
+    };
+    match is_address(host) || is_named(shard, host) || is_certified() {
         true => Ok(()),
         false => {
             let message = format!("`{host}` is not a known name of this broker");
@@ -71,52 +75,22 @@ fn refused(status: StatusCode, message: impl Into<String>) -> Problem {
 
 fn is_own_origin(shard: &Shard, asked: &HttpRequest) -> bool {
     let origin = asked.header("origin").unwrap_or_default();
-    let Some((_, authority)) = origin.split_once("://") else {
+    let Some((scheme, authority)) = origin.split_once("://") else {
         return false;
     };
+    // The reverse is allowed, because a proxy may terminate TLS.
+    if asked.is_encrypted && !scheme.eq_ignore_ascii_case("https") {
+        return false;
+    }
     // A proxy may rewrite `Host`, in which case the origin must be in `console.hosts`.
     asked
         .header("host")
         .is_some_and(|host| host.eq_ignore_ascii_case(authority))
-        || is_named(shard, name_of(authority))
+        || is_named(shard, without_port(authority))
 }
 
 fn is_named(shard: &Shard, host: &str) -> bool {
     let config = shard.config();
     let mut names = config.http_hosts.0.iter();
     names.any(|name| name.eq_ignore_ascii_case(host))
-}
-
-fn is_address(host: &str) -> bool {
-    let address = host.trim_start_matches('[').trim_end_matches(']');
-    host.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok()
-}
-
-/// Strips the port from a host.
-fn name_of(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
-        _ => host,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_known_with_a_port_or_without() {
-        for (host, is_known) in [
-            ("127.0.0.1:9645", true),
-            ("[::1]:9645", true),
-            ("[fe80::1]", true),
-            ("LOCALHOST", true),
-            ("localhost:1", true),
-            ("localhost.example.com", false),
-            ("127.0.0.1.example.com:9645", false),
-            ("", false),
-        ] {
-            assert_eq!(is_address(name_of(host)), is_known, "{host}");
-        }
-    }
 }

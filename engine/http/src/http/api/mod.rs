@@ -2,12 +2,14 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
+//! | `routes` | the routing table |
 //! | `guards` | rejects requests from foreign pages |
-//! | `session` | authentication, login and logout |
+//! | `session` | login and logout |
 //! | `cluster` | the cluster, its problems and recent changes |
 //! | `access` | users and access rules |
 //! | `topics` | topics, their settings and partitions |
-//! | `records` | record listings, single records and their values |
+//! | `records` | record listings and single records |
+//! | `download` | the raw value of a record |
 //! | `search` | streams of search results and of new records |
 //! | `timeline` | record counts over time |
 //! | `groups` | consumer groups and their lag |
@@ -21,11 +23,13 @@
 mod access;
 mod changes;
 mod cluster;
+mod download;
 mod groups;
 mod guards;
 mod latency;
 mod problem;
 mod records;
+mod routes;
 mod search;
 mod session;
 mod timeline;
@@ -48,7 +52,9 @@ use super::console::Console;
 use super::visitors::HttpClient;
 pub(super) use groups::SeenGroups;
 pub(super) use guards::{check_host, check_origin};
-use problem::Problem;
+pub(super) use problem::Problem;
+use routes::Endpoint;
+pub(super) use routes::routes;
 
 /// The path prefix of the API.
 pub(super) const ROOT: &str = "/api/v1/";
@@ -102,8 +108,7 @@ async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> Answer {
     let shard = &console.shard;
     guards::check(shard, asked)?;
     let path = parts(&asked.path[ROOT.len()..]);
-    let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let visitor = session::visitor(console, asked).await?;
+    let visitor = HttpClient::of(console, asked).await?;
     let request = Request {
         console,
         shard,
@@ -115,48 +120,51 @@ async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> Answer {
         "HEAD" => "GET",
         method => method,
     };
-    match (method, path.as_slice()) {
-        ("GET", ["session"]) => return Ok(session::told(&request)),
-        ("POST", ["session"]) => return session::begin(&request).await,
-        ("DELETE", ["session"]) => return Ok(session::end(&request)),
-        ("GET", ["query"]) => return Ok(json(&understood(&request))),
-        _ => session::check_login(&request)?,
+    let endpoint = Endpoint::of(method, &path);
+    if !endpoint.as_ref().is_ok_and(|it| it.is_public()) {
+        visitor.check_login(shard)?;
+        if method != "GET" {
+            session::check_may_change(&request)?;
+        }
     }
-    if method != "GET" {
-        session::check_may_change(&request)?;
-    }
-    match (method, path.as_slice()) {
-        ("GET", ["cluster"]) => cluster::answer(&request).await,
-        ("GET", ["access"]) => access::answer(&request).await,
-        ("GET", ["changes"]) => cluster::changes(&request).await,
-        ("GET", ["topics"]) => topics::list(&request).await,
-        ("GET", ["topics", name]) => topics::one(&request, name).await,
-        ("GET", ["topics", name, "partitions"]) => topics::partitions(&request, name).await,
-        ("GET", ["topics", name, "records"]) => records::list(&request, name).await,
-        ("GET", ["topics", name, "records", partition, offset]) => {
-            records::one(&request, name, partition, offset).await
+    dispatch(&request, endpoint?, &path).await
+}
+
+async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) -> Answer {
+    // The positions in `topics/{topic}/records/{partition}/{offset}`.
+    let [topic, partition, offset] =
+        [1, 3, 4].map(|at: usize| path.get(at).map_or("", String::as_str));
+    match endpoint {
+        Endpoint::Session => Ok(session::told(request)),
+        Endpoint::LogIn => session::begin(request).await,
+        Endpoint::LogOut => Ok(session::end(request)),
+        Endpoint::Query => Ok(json(&understood(request))),
+        Endpoint::Cluster => cluster::answer(request).await,
+        Endpoint::Access => access::answer(request).await,
+        Endpoint::Changes => cluster::changes(request).await,
+        Endpoint::Topics => topics::list(request).await,
+        Endpoint::CreateTopic => changes::create(request).await,
+        Endpoint::Topic => topics::one(request, topic).await,
+        Endpoint::AlterTopic => changes::alter(request, topic).await,
+        Endpoint::DeleteTopic => changes::delete(request, topic).await,
+        Endpoint::Partitions => topics::partitions(request, topic).await,
+        Endpoint::Records => records::list(request, topic).await,
+        Endpoint::Produce => changes::produce(request, topic).await,
+        Endpoint::Record => records::one(request, topic, partition, offset).await,
+        Endpoint::Value => download::value(request, topic, partition, offset).await,
+        Endpoint::Timeline => timeline::answer(request, topic).await,
+        Endpoint::Search => search::search(request, topic).await,
+        Endpoint::Follow => search::follow(request, topic).await,
+        Endpoint::Groups => groups::list(request).await,
+        Endpoint::Group => groups::one(request).await,
+        Endpoint::DeleteGroup => changes::delete_group(request).await,
+        Endpoint::ResetGroup => changes::reset(request).await,
+        Endpoint::Latency => latency::latency(request).await,
+        Endpoint::Slow => latency::passed_on(request, "/slow?format=json", "batches").await,
+        Endpoint::Connections => {
+            latency::passed_on(request, "/connections?format=json", "connections").await
         }
-        ("GET", ["topics", name, "records", partition, offset, "value"]) => {
-            records::value(&request, name, partition, offset).await
-        }
-        ("GET", ["topics", name, "timeline"]) => timeline::answer(&request, name).await,
-        ("GET", ["topics", name, "search"]) => search::search(&request, name).await,
-        ("GET", ["topics", name, "follow"]) => search::follow(&request, name).await,
-        ("GET", ["groups"]) => groups::list(&request).await,
-        ("GET", ["group"]) => groups::one(&request).await,
-        ("GET", ["latency"]) => latency::latency(&request).await,
-        ("GET", ["slow"]) => latency::passed_on(&request, "/slow?format=json", "batches").await,
-        ("GET", ["connections"]) => {
-            latency::passed_on(&request, "/connections?format=json", "connections").await
-        }
-        ("GET", ["cores"]) => latency::cores(&request).await,
-        ("POST", ["topics"]) => changes::create(&request).await,
-        ("PATCH", ["topics", name]) => changes::alter(&request, name).await,
-        ("DELETE", ["topics", name]) => changes::delete(&request, name).await,
-        ("POST", ["topics", name, "records"]) => changes::produce(&request, name).await,
-        ("POST", ["group", "reset"]) => changes::reset(&request).await,
-        ("DELETE", ["group"]) => changes::delete_group(&request).await,
-        (method, path) => Err(Problem::not_served(method, path)),
+        Endpoint::Cores => latency::cores(request).await,
     }
 }
 

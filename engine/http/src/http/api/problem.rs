@@ -13,16 +13,23 @@ use super::json_with;
 pub(in crate::http) struct Problem {
     status: StatusCode,
     told: ProblemBody,
+    /// Replaces the default `WWW-Authenticate` header of a 401 response.
+    challenge: Option<&'static str>,
 }
 
 impl Problem {
-    pub(super) fn new(status: StatusCode, code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(in crate::http) fn new(
+        status: StatusCode,
+        code: ErrorCode,
+        message: impl Into<String>,
+    ) -> Self {
         let again = [
             StatusCode::SERVICE_UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS,
         ];
         Self {
             status,
+            challenge: None,
             told: ProblemBody {
                 code: code.name(),
                 message: message.into(),
@@ -33,7 +40,7 @@ impl Problem {
     }
 
     /// Creates the error for a malformed request.
-    pub(super) fn query(message: impl Into<String>) -> Self {
+    pub(in crate::http) fn query(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
     }
 
@@ -42,48 +49,13 @@ impl Problem {
         Self::new(StatusCode::CONFLICT, ErrorCode::InvalidRequest, message)
     }
 
-    pub(super) fn not_served(method: &str, path: &[&str]) -> Self {
-        let is_known = matches!(
-            path,
-            ["session"
-                | "query"
-                | "cluster"
-                | "topics"
-                | "groups"
-                | "group"
-                | "access"
-                | "changes"
-                | "latency"
-                | "slow"
-                | "cores"
-                | "connections"]
-                | ["group", "reset"]
-                | ["topics", _]
-                | [
-                    "topics",
-                    _,
-                    "partitions" | "records" | "search" | "follow" | "timeline"
-                ]
-                | ["topics", _, "records", _, _]
-                | ["topics", _, "records", _, _, "value"]
-        );
-        let path = path.join("/");
-        match is_known {
-            true => Self::new(
-                StatusCode::METHOD_NOT_ALLOWED,
-                ErrorCode::InvalidRequest,
-                format!("`{path}` does not support {method}"),
-            ),
-            false => Self::new(
-                StatusCode::NOT_FOUND,
-                ErrorCode::InvalidRequest,
-                format!("the API has no `{path}`"),
-            ),
-        }
+    pub(in crate::http) fn hinting(mut self, hint: &'static str) -> Self {
+        self.told.hint = Some(hint);
+        self
     }
 
-    pub(super) fn hinting(mut self, hint: &'static str) -> Self {
-        self.told.hint = Some(hint);
+    pub(in crate::http) fn challenging(mut self, challenge: &'static str) -> Self {
+        self.challenge = Some(challenge);
         self
     }
 
@@ -91,14 +63,19 @@ impl Problem {
         &self.told
     }
 
-    pub(in crate::http) const fn status(&self) -> StatusCode {
+    pub(super) const fn status(&self) -> StatusCode {
         self.status
     }
 
-    /// Formats the error as plain text.
-    pub(in crate::http) fn text(&self) -> String {
+    /// Builds a plain text response.
+    pub(in crate::http) fn as_text(&self) -> Reply {
         let hint = self.told.hint.map(|hint| format!("; {hint}"));
-        format!("{}{}\n", self.told.message, hint.unwrap_or_default())
+        let text = format!("{}{}\n", self.told.message, hint.unwrap_or_default());
+        let reply = Reply::text(self.status, text);
+        match self.challenge {
+            Some(challenge) => reply.with("www-authenticate", challenge),
+            None => reply,
+        }
     }
 }
 
@@ -118,7 +95,9 @@ impl From<Problem> for Reply {
         );
         match problem.status {
             // A scheme other than `Basic` keeps the browser from showing its own password dialog.
-            StatusCode::UNAUTHORIZED => reply.with("www-authenticate", "Session"),
+            StatusCode::UNAUTHORIZED => {
+                reply.with("www-authenticate", problem.challenge.unwrap_or("Session"))
+            }
             _ => reply,
         }
     }

@@ -1,32 +1,25 @@
 //! `GET topics/NAME/records`: lists records backward from the newest or forward from a position,
-//! and returns single records and their values.
+//! and returns single records.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_lite::stream::unfold;
 use hyper::StatusCode;
 use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records};
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Long, OPENED_BYTES, Record};
 use millrace_console::time;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_net::http::Reply;
 use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
-use millrace_operations::operations::topics;
+use millrace_operations::operations::{names, topics};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::ClusterTopic;
+use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_shard::clock;
 use millrace_shard::join;
 
 use super::groups::read_by;
 use super::problem::Problem;
 use super::{Answer, Request, json};
-
-/// A content type that browsers download instead of rendering.
-const OCTETS: &str = "application/octet-stream";
 
 /// Maximum number of partitions merged in a forward read. A backward read of more starts with the
 /// most recently written.
@@ -85,10 +78,17 @@ impl ReadPlan {
     }
 }
 
+/// Returns a topic whose records the client may read.
+pub(super) fn readable(request: &Request<'_>, name: &str) -> Result<ClusterTopic, Problem> {
+    let caller = request.caller();
+    let topic = topics::describe(request.shard, &caller, name)?;
+    names::may_use(request.shard, &caller, Operation::Read, topic.id)?;
+    Ok(topic)
+}
+
 /// `GET topics/NAME/records`.
 pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
-    let shard = request.shard;
-    let topic = topics::describe(shard, &request.caller(), name)?;
+    let topic = readable(request, name)?;
     let course = course(request)?;
     let only: Option<u32> = request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
@@ -358,13 +358,13 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
 }
 
 /// Resolves the topic, partition and offset of a request path to a log and an offset.
-fn place(
+pub(super) fn place(
     request: &Request<'_>,
     name: &str,
     partition: &str,
     offset: &str,
 ) -> Result<(LogId, Offset), Problem> {
-    let topic = topics::describe(request.shard, &request.caller(), name)?;
+    let topic = readable(request, name)?;
     let number = |text: &str| text.parse::<u64>().ok();
     let (Some(partition), Some(offset)) = (number(partition), number(offset)) else {
         return Err(Problem::query(
@@ -450,125 +450,10 @@ pub(super) async fn one(
     }))
 }
 
-/// `GET topics/NAME/records/P/OFFSET/value`.
-pub(super) async fn value(
-    request: &Request<'_>,
-    name: &str,
-    partition: &str,
-    offset: &str,
-) -> Answer {
-    let (log, offset) = place(request, name, partition, offset)?;
-    let _turn = request.console.turn().await?;
-    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let Some((first, len)) = cluster_queries.value(&caller, log, offset, 0).await? else {
-        let message = "the record is a tombstone and has no value";
-        return Err(Problem::new(
-            StatusCode::NOT_FOUND,
-            ErrorCode::InvalidRequest,
-            message,
-        ));
-    };
-    let file = format!("attachment; filename=\"{name}-{}-{offset}\"", log.partition);
-    let reply = match request
-        .asked
-        .header("range")
-        .and_then(|range| part(range, len))
-    {
-        None if first.len() == len => Reply::new(StatusCode::OK, OCTETS, first),
-        None => streamed(request, log, offset, first, len),
-        Some(Ok(part)) => {
-            let told = format!("bytes {}-{}/{len}", part.start, part.end - 1);
-            let value = match part.end <= first.len() {
-                true => first.slice(part),
-                false => cluster_queries.value_in(&caller, log, offset, part).await?,
-            };
-            Reply::new(StatusCode::PARTIAL_CONTENT, OCTETS, value).with("content-range", told)
-        }
-        Some(Err(())) => Reply::text(StatusCode::RANGE_NOT_SATISFIABLE, "")
-            .with("content-range", format!("bytes */{len}")),
-    };
-    Ok(reply
-        .with("accept-ranges", "bytes")
-        .with("content-disposition", file)
-        .with("content-security-policy", "sandbox; default-src 'none'"))
-}
-
-/// Streams a value from another broker in chunks. If a chunk fails, the body ends before its
-/// `Content-Length`, which browsers report as an error.
-fn streamed(request: &Request<'_>, log: LogId, offset: Offset, first: Bytes, len: usize) -> Reply {
-    let (console, visitor) = (Rc::clone(request.console), request.visitor.clone());
-    let pieces = unfold(
-        (Some(first), 0),
-        move |(ready, at): (Option<Bytes>, usize)| {
-            let (console, visitor) = (Rc::clone(&console), visitor.clone());
-            async move {
-                let piece = match ready {
-                    Some(first) => first,
-                    None if at >= len => return None,
-                    None => {
-                        let caller = visitor.caller(&console.shard);
-                        let piece = console
-                            .cluster_queries
-                            .value(&caller, log, offset, at)
-                            .await;
-                        let (piece, _) = piece
-                            .ok()
-                            .flatten()
-                            .filter(|(piece, _)| !piece.is_empty())?;
-                        piece
-                    }
-                };
-                let next = at + piece.len();
-                Some((piece, (None, next)))
-            }
-        },
-    );
-    Reply::streamed(OCTETS, pieces).with("content-length", len.to_string())
-}
-
-/// Resolves a `Range` header (RFC 9110) against a body of `len` bytes. Returns `None` if the header
-/// is not supported, and an error if the range is unsatisfiable.
-fn part(range: &str, len: usize) -> Option<Result<std::ops::Range<usize>, ()>> {
-    let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
-    if last.contains(',') {
-        return None;
-    }
-    let part = match (first, last) {
-        ("", last) => len.saturating_sub(last.parse().ok()?)..len,
-        (first, "") => first.parse().ok()?..len,
-        (first, last) => {
-            let last: usize = last.parse().ok()?;
-            first.parse().ok()?..last.saturating_add(1).min(len)
-        }
-    };
-    Some(match part.start < part.end {
-        true => Ok(part),
-        false => Err(()),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-
-    #[test]
-    fn a_part_of_a_file_is_found() {
-        for (range, expected) in [
-            ("bytes=0-0", Some(Ok(0..1))),
-            ("bytes=10-", Some(Ok(10..100))),
-            ("bytes=-5", Some(Ok(95..100))),
-            ("bytes=-500", Some(Ok(0..100))),
-            ("bytes=90-500", Some(Ok(90..100))),
-            ("bytes=100-", Some(Err(()))),
-            ("bytes=5-4", Some(Err(()))),
-            ("bytes=0-1,5-6", None),
-            ("lines=1-2", None),
-            ("bytes=a-b", None),
-        ] {
-            assert_eq!(part(range, 100), expected, "{range}");
-        }
-    }
 
     #[test]
     fn a_place_to_go_on_from_is_read_back() {

@@ -9,6 +9,8 @@
 //!
 //! The broker does not keep the position of a search: each progress event carries the cursor as its
 //! event ID.
+//!
+//! Both streams end with an `error` event when the client's login or permission to read ends.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -18,22 +20,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::stream::unfold;
+use hyper::StatusCode;
 use millrace_console::answers::{Following, Missing, Progress, SearchEnd};
 use millrace_console::keys::likely_partitions;
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Record};
 use millrace_console::time;
-use millrace_model::Timestamp;
+use millrace_model::{Timestamp, TopicId};
 use millrace_net::http::Reply;
 use millrace_operations::operations::browse::{Direction, From, RecordRange};
-use millrace_operations::operations::topics;
 use millrace_runtime::sleep;
 use millrace_shard::budget::Permit;
 use millrace_shard::clock;
 use serde::Serialize;
 
 use super::problem::Problem;
-use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query};
+use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query, readable};
 use super::{Answer, Request};
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
@@ -66,6 +68,7 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 struct Watch {
     console: Rc<Console>,
     visitor: HttpClient,
+    topic: TopicId,
     heads: Vec<PartitionCursor>,
     query: Arc<Query>,
     missing: Vec<Missing>,
@@ -91,6 +94,7 @@ struct Follow {
     /// Number of records that the rate limit currently allows.
     allowance: f64,
     looked: Instant,
+    is_over: bool,
 }
 
 /// Formats a server-sent event. The JSON has no line breaks, so one `data` line suffices.
@@ -138,7 +142,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
 }
 
 async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<Watch, Problem> {
-    let topic = topics::describe(request.shard, &request.caller(), name)?;
+    let topic = readable(request, name)?;
     let only = request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
     let turn = request.console.long_turn().await?;
@@ -153,6 +157,7 @@ async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<W
     Ok(Watch {
         console: Rc::clone(request.console),
         visitor: request.visitor.clone(),
+        topic: topic.id,
         heads,
         query,
         missing,
@@ -161,15 +166,26 @@ async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<W
     })
 }
 
+impl Watch {
+    fn renew(&mut self) -> Result<(), Problem> {
+        self.visitor.renew(&self.console, self.topic)
+    }
+}
+
 impl Search {
     /// Returns the next event, or `None` after the last.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
+            if self.is_over && self.events.is_empty() {
+                return None;
+            }
+            if let Err(problem) = self.watch.renew() {
+                self.events.clear();
+                self.is_over = true;
+                return Some(event("error", None, &problem.told()));
+            }
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
-            }
-            if self.is_over {
-                return None;
             }
             self.go_on().await;
         }
@@ -278,19 +294,22 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> Answer {
         is_first: true,
         allowance: SHOWN as f64,
         looked: millrace_runtime::now(),
+        is_over: false,
     };
     let events = unfold(follow, |mut follow| async move {
         let console = Rc::clone(&follow.watch.console);
-        let events = console.counting(follow.next()).await;
+        let events = console.counting(follow.next()).await?;
         Some((events, follow))
     });
     Ok(Reply::streamed("text/event-stream", events))
 }
 
 impl Follow {
-    /// Waits for new records or the keep-alive interval and returns the resulting events.
-    async fn next(&mut self) -> Bytes {
-        loop {
+    /// Waits for new records or the keep-alive interval and returns the resulting events, or
+    /// `None` after the last.
+    async fn next(&mut self) -> Option<Bytes> {
+        const DENIED: [StatusCode; 2] = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
+        while !self.is_over {
             // The first poll responds immediately to show that the stream has started.
             let is_first = std::mem::take(&mut self.is_first);
             if !is_first {
@@ -299,6 +318,10 @@ impl Follow {
             let mut events = Vec::new();
             match self.look().await {
                 Ok(found) => events.extend(found.iter().map(|record| event("hit", None, record))),
+                Err(problem) if DENIED.contains(&problem.status()) => {
+                    self.is_over = true;
+                    return Some(event("error", None, &problem.told()));
+                }
                 Err(problem) => events.push(event("error", None, &problem.told())),
             }
             let since = millrace_runtime::elapsed(self.watch.told);
@@ -308,11 +331,13 @@ impl Follow {
             self.watch.told = millrace_runtime::now();
             let place = cursor(&self.watch.heads, Direction::Forward);
             events.push(event("progress", place.as_deref(), &self.told));
-            return events.concat().into();
+            return Some(events.concat().into());
         }
+        None
     }
 
     async fn look(&mut self) -> Result<Vec<Record>, Problem> {
+        self.watch.renew()?;
         let mut found = Vec::new();
         let seconds = millrace_runtime::elapsed(self.looked).as_secs_f64();
         self.looked = millrace_runtime::now();
@@ -347,6 +372,8 @@ impl Follow {
             head.is_touched = true;
             found.extend(stretch.records);
         }
+        // The reads may have returned records that were written after a permission ended.
+        self.watch.renew()?;
         found.truncate(allowed);
         self.allowance -= found.len() as f64;
         self.told.shown += found.len() as u64;

@@ -2,10 +2,10 @@
 
 use millrace_console::answers::{Missing, Timeline};
 use millrace_console::time;
-use millrace_operations::operations::topics;
 use millrace_shard::clock;
 
 use super::problem::Problem;
+use super::records::readable;
 use super::{Answer, Request, cluster, json};
 
 /// Default number of bars.
@@ -19,7 +19,7 @@ const MAX_PARTITIONS: usize = 64;
 const USUAL_MS: i64 = 10 * 60_000;
 
 pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
-    let topic = topics::describe(request.shard, &request.caller(), name)?;
+    let topic = readable(request, name)?;
     let now = clock::timestamp().0;
     let moment = |name: &str| match request.query.value(name) {
         Some(text) => time::parse(text.trim_start_matches('@'), now).map(Some),

@@ -1,0 +1,301 @@
+//! Authentication of HTTP requests.
+//!
+//! A request is identified by the first of these that it has: an `Authorization` header with a
+//! password (RFC 7617) or a token (RFC 6750), a session cookie, or a client certificate. An invalid
+//! header is rejected; it does not fall back to the others.
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use hyper::StatusCode;
+use millrace_model::ErrorCode;
+use millrace_net::http::HttpRequest;
+use millrace_operations::operations::Protocol;
+use millrace_operations::operations::logins::{Logins, NoLogin, REFUSAL_DELAY};
+use millrace_runtime::sleep;
+use millrace_security::{Principal, Secret};
+use millrace_shard::audit::Attempt;
+use millrace_shard::clock;
+use millrace_shard::shard::Shard;
+
+use super::api::Problem;
+use super::console::Console;
+use super::sessions::{self, KnownPasswords};
+
+/// The challenge after a rejected token.
+const INVALID_TOKEN: &str = "Bearer realm=\"Millrace\", error=\"invalid_token\"";
+
+/// An authenticated user.
+#[derive(Clone)]
+pub(super) struct Login {
+    pub(super) user: Principal,
+    proof: Proof,
+}
+
+/// What a login depends on. Streams check it again while they run.
+#[derive(Clone)]
+enum Proof {
+    Password(KnownPasswords),
+    /// The token of a console session.
+    Session(String),
+    Token {
+        expires_ms: u64,
+    },
+    Certificate(Bytes),
+}
+
+/// The content of an `Authorization` header.
+#[derive(Debug, PartialEq, Eq)]
+enum Authorization {
+    Basic { name: String, password: Secret },
+    Bearer(Secret),
+}
+
+impl Login {
+    /// Authenticates a request. Returns `None` if it has no credentials.
+    pub(super) async fn of(
+        console: &Console,
+        asked: &HttpRequest,
+        address: IpAddr,
+    ) -> Result<Option<Self>, Problem> {
+        let shard = &console.shard;
+        let is_private = asked.is_encrypted || address.is_loopback();
+        let login = match asked.authorization.as_ref().map(Authorization::parse) {
+            Some(Some(Authorization::Basic { name, password })) => {
+                Self::by_password(console, address, &name, &password, "Basic").await?
+            }
+            Some(Some(Authorization::Bearer(_))) if !is_private => {
+                let why = "tokens are accepted only over HTTPS or from the broker's own machine";
+                return Err(unauthenticated(why));
+            }
+            Some(Some(Authorization::Bearer(token))) => {
+                Self::by_token(shard, address, &token).await?
+            }
+            Some(None) => {
+                return Err(unauthenticated(
+                    "HTTP Basic or Bearer authentication is required",
+                ));
+            }
+            None => match (Self::by_session(console, asked), &asked.certificate) {
+                (None, Some(certificate)) => Self::by_certificate(shard, address, certificate)?,
+                (login, _) => return Ok(login),
+            },
+        };
+        Ok(Some(login))
+    }
+
+    /// Authenticates a user by name and password. All ways to send a password share one limit of
+    /// failures.
+    pub(super) async fn by_password(
+        console: &Console,
+        address: IpAddr,
+        name: &str,
+        password: &Secret,
+        mechanism: &'static str,
+    ) -> Result<Self, Problem> {
+        let shard = &console.shard;
+        check_failures(console, address)?;
+        // Read first, so that a change during the check ends the login.
+        let passwords = KnownPasswords::of(shard, name);
+        let outcome = shard
+            .service::<Logins>()
+            .log_in(shard, name, password)
+            .await;
+        // Concurrent requests may have reached the limit in the meantime.
+        check_failures(console, address)?;
+        let attempt = attempt(Some(name), address, mechanism);
+        match outcome {
+            Ok(user) => {
+                shard.audit().logged_in(attempt);
+                let proof = Proof::Password(passwords);
+                Ok(Self { user, proof })
+            }
+            Err(NoLogin::Refused(failure)) => {
+                shard.audit().login_refused(attempt, &failure);
+                console.sessions.was_wrong(address);
+                sleep(REFUSAL_DELAY).await;
+                Err(unauthenticated("invalid user name or password"))
+            }
+            Err(NoLogin::Unjudged(error)) => {
+                millrace_log::warn!(%error, "a password cannot be checked now");
+                Err(unavailable("the password cannot be checked now"))
+            }
+        }
+    }
+
+    async fn by_token(shard: &Shard, address: IpAddr, token: &Secret) -> Result<Self, Problem> {
+        const MECHANISM: &str = "OAUTHBEARER";
+        let token = std::str::from_utf8(token.expose()).unwrap_or_default();
+        match shard.service::<Logins>().log_in_by_token(shard, token) {
+            Ok((user, expires_ms)) => {
+                let attempt = attempt(Some(user.name()), address, MECHANISM);
+                shard.audit().logged_in(attempt);
+                let proof = Proof::Token { expires_ms };
+                Ok(Self { user, proof })
+            }
+            Err(NoLogin::Refused(failure)) => {
+                let attempt = attempt(None, address, MECHANISM);
+                shard.audit().login_refused(attempt, &failure);
+                sleep(REFUSAL_DELAY).await;
+                Err(unauthenticated("invalid token").challenging(INVALID_TOKEN))
+            }
+            Err(NoLogin::Unjudged(_)) => Err(unavailable("the token cannot be checked now")),
+        }
+    }
+
+    fn by_session(console: &Console, asked: &HttpRequest) -> Option<Self> {
+        let token = sessions::token(&console.shard, asked)?;
+        let user = console.sessions.user(&console.shard, token)?;
+        let proof = Proof::Session(token.to_owned());
+        Some(Self { user, proof })
+    }
+
+    fn by_certificate(shard: &Shard, address: IpAddr, der: &Bytes) -> Result<Self, Problem> {
+        let user = shard
+            .service::<Logins>()
+            .principal_of_certificate(shard, der);
+        let attempt = attempt(user.as_ref().map(Principal::name), address, "certificate");
+        let why = "no rule in ssl.principal.mapping.rules matches the client certificate";
+        match user {
+            Some(_) => shard.audit().logged_in(attempt),
+            None => shard.audit().login_refused(attempt, &why),
+        }
+        let user = user.ok_or_else(|| unauthenticated(why))?;
+        let proof = Proof::Certificate(der.clone());
+        Ok(Self { user, proof })
+    }
+
+    /// Checks that the login is still valid.
+    pub(super) fn check(&self, console: &Console) -> Result<(), Problem> {
+        let shard = &console.shard;
+        let (is_valid, why) = match &self.proof {
+            Proof::Password(passwords) => (
+                passwords.are_current(shard),
+                "the user was deleted or the password was changed",
+            ),
+            Proof::Session(token) => (
+                console.sessions.is_valid(shard, token),
+                "the session has ended",
+            ),
+            Proof::Token { expires_ms } => (
+                u64::try_from(clock::timestamp().0).is_ok_and(|now| now < *expires_ms),
+                "the token has expired",
+            ),
+            Proof::Certificate(der) => {
+                let user = shard
+                    .service::<Logins>()
+                    .principal_of_certificate(shard, der);
+                (
+                    user.as_ref() == Some(&self.user),
+                    "the client certificate no longer maps to this user",
+                )
+            }
+        };
+        is_valid.then_some(()).ok_or_else(|| unauthenticated(why))
+    }
+}
+
+impl Authorization {
+    fn parse(header: &Secret) -> Option<Self> {
+        let header = header.expose();
+        let (scheme, rest) = header.split_at(header.iter().position(|byte| *byte == b' ')?);
+        let rest = rest.trim_ascii();
+        if scheme.eq_ignore_ascii_case(b"bearer") {
+            return Some(Self::Bearer(Secret::new(rest.to_vec())));
+        }
+        if !scheme.eq_ignore_ascii_case(b"basic") {
+            return None;
+        }
+        let decoded = Secret::new(BASE64_STANDARD.decode(rest).ok()?);
+        let (name, password) = decoded.name_and_password()?;
+        Some(Self::Basic { name, password })
+    }
+}
+
+fn check_failures(console: &Console, address: IpAddr) -> Result<(), Problem> {
+    if !console.sessions.has_to_wait(address) {
+        return Ok(());
+    }
+    let message = "too many wrong passwords came from this address";
+    let code = ErrorCode::SaslAuthenticationFailed;
+    let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, code, message);
+    Err(problem.hinting("try again in a minute"))
+}
+
+fn attempt<'a>(user: Option<&'a str>, address: IpAddr, mechanism: &'static str) -> Attempt<'a> {
+    Attempt {
+        user,
+        address,
+        protocol: Protocol::Http.name(),
+        mechanism,
+    }
+}
+
+/// Builds a 401 error.
+pub(super) fn unauthenticated(why: &'static str) -> Problem {
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        ErrorCode::SaslAuthenticationFailed,
+        why,
+    )
+}
+
+fn unavailable(why: &'static str) -> Problem {
+    Problem::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::SaslAuthenticationFailed,
+        why,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn secret(text: &str) -> Secret {
+        Secret::from(text.to_owned())
+    }
+
+    #[test]
+    fn passwords_and_tokens_are_parsed() {
+        let parse = |text: &str| Authorization::parse(&secret(text));
+        // Decodes to `alice:a:b`. Only the first colon is a separator.
+        let basic = Some(Authorization::Basic {
+            name: "alice".to_owned(),
+            password: secret("a:b"),
+        });
+        assert_eq!(parse("Basic YWxpY2U6YTpi"), basic);
+        assert_eq!(parse("basic  YWxpY2U6YTpi"), basic);
+        assert_eq!(
+            parse("BEARER  a.b.c "),
+            Some(Authorization::Bearer(secret("a.b.c")))
+        );
+        for wrong in [
+            "",
+            " ",
+            "Basic",
+            "Bearer",
+            "Basic YWxpY2U=",
+            "Basic !",
+            "Digest YWxpY2U6YTpi",
+        ] {
+            assert_eq!(parse(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn no_changed_byte_causes_a_panic_or_passes_as_another_scheme() {
+        let header = b"Basic YWxpY2U6YTpi";
+        for at in 0..header.len() {
+            for byte in 0..=u8::MAX {
+                let mut changed = header.to_vec();
+                changed[at] = byte;
+                let is_basic = changed[..6].eq_ignore_ascii_case(b"basic ");
+                let parsed = Authorization::parse(&Secret::new(changed));
+                assert!(is_basic || parsed.is_none(), "{byte} at {at}");
+            }
+        }
+    }
+}

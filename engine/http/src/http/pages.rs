@@ -1,0 +1,228 @@
+//! The pages for health probes, metrics scrapers and operators. `/` lists them, and redirects
+//! browsers to the console.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use hyper::StatusCode;
+use millrace_net::http::{HttpRequest, Reply};
+use millrace_operations::observe::{self, Page, PageError};
+use millrace_operations::operations::is_secured;
+use millrace_replication::cluster::Operation;
+use millrace_runtime::sleep;
+use millrace_security::rules::Resource;
+use millrace_shard::metrics::Exposition;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::Message;
+
+use super::assets::CONSOLE;
+use super::console::Console;
+use super::lacks_tls;
+use super::visitors::{self, HttpClient};
+
+/// Time after which a shard that does not respond is considered stuck.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Handler {
+    Index,
+    Health,
+    Readiness,
+    Metrics,
+    /// A page of [`observe::answer_for`].
+    Observed,
+}
+
+/// The path, handler and description of each page. The index omits pages without a description.
+const PAGES: &[(&str, Handler, &str)] = &[
+    ("/", Handler::Index, ""),
+    ("/ui", Handler::Index, ""),
+    ("/console", Handler::Observed, ""),
+    ("/replicas", Handler::Observed, ""),
+    ("/single-replicas", Handler::Observed, ""),
+    (
+        "/metrics",
+        Handler::Metrics,
+        "counters, gauges and histograms, for Prometheus",
+    ),
+    (
+        "/healthz",
+        Handler::Health,
+        "liveness: all parts of the broker respond",
+    ),
+    (
+        "/readyz",
+        Handler::Readiness,
+        "readiness and unhealthy partitions; ?verbose lists all of them, ?in-sync also requires its replicas to be in sync",
+    ),
+    (
+        "/troubles",
+        Handler::Observed,
+        "partitions that are damaged, read-only, offline or without space; ?format=json",
+    ),
+    (
+        "/connections",
+        Handler::Observed,
+        "client connections and their activity; ?format=json",
+    ),
+    (
+        "/clients",
+        Handler::Observed,
+        "metrics reported by clients, with the broker's latency; ?format=json",
+    ),
+    (
+        "/held-back",
+        Handler::Observed,
+        "partitions where an open transaction blocks read_committed consumers; ?format=json",
+    ),
+    (
+        "/hist",
+        Handler::Observed,
+        "batch latency by stage; ?format=html, ?topic=NAME",
+    ),
+    (
+        "/slow",
+        Handler::Observed,
+        "the slowest batches of the last ten minutes",
+    ),
+];
+
+/// Returns the paths of all pages.
+pub(super) fn paths() -> impl Iterator<Item = &'static str> {
+    PAGES.iter().map(|(path, ..)| *path)
+}
+
+/// Returns whether the path is that of a health probe.
+pub(super) fn is_probe(path: &str) -> bool {
+    matches!(handler(path), Some(Handler::Health | Handler::Readiness))
+}
+
+fn handler(path: &str) -> Option<Handler> {
+    let page = PAGES.iter().find(|(known, ..)| *known == path);
+    page.map(|(_, handler, _)| *handler)
+}
+
+/// Handles a request that is not for the console or its API.
+pub(super) async fn answer(console: &Console, asked: &HttpRequest) -> Reply {
+    let (shard, path) = (&console.shard, asked.path.as_str());
+    let handler = handler(path);
+    let is_public = is_probe(path) || handler == Some(Handler::Index);
+    let admitted = match is_public {
+        true => Ok(None),
+        false => visitors::admit(console, asked).await,
+    };
+    let visitor = match admitted {
+        Ok(visitor) => visitor,
+        Err(refusal) => return refusal,
+    };
+    match handler {
+        Some(Handler::Index) if asked.accept.contains("text/html") => to_console(),
+        Some(Handler::Index) if path == "/" => index(shard),
+        Some(Handler::Health) => health(shard).await,
+        Some(Handler::Readiness) => readiness(console, asked).await,
+        Some(Handler::Metrics) => metrics(shard, asked).await,
+        Some(Handler::Observed) => {
+            observed(shard, visitor.as_ref(), &format!("{path}?{}", asked.query)).await
+        }
+        Some(Handler::Index) | None => not_found(),
+    }
+}
+
+async fn metrics(shard: &Rc<Shard>, asked: &HttpRequest) -> Reply {
+    let format = Exposition::accepted(&asked.accept);
+    match observe::metrics(shard, format).await {
+        Ok(text) => Reply::new(StatusCode::OK, format.content_type(), text),
+        Err(refusal) => unavailable(refusal.message),
+    }
+}
+
+/// Reports readiness to everybody, and names partitions and files only to clients that may see
+/// `/troubles`.
+async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
+    let shard = &console.shard;
+    let asks = |what: &str| asked.query.split('&').any(|word| word == what);
+    let mut readiness = observe::readiness(shard, asks("verbose")).await;
+    if readiness.not_ready.is_none() && asks("in-sync") {
+        readiness.not_ready = observe::not_in_sync(shard).await;
+    }
+    let has_names = !readiness.troubles.is_empty() || !readiness.certificates.is_empty();
+    if has_names && !may_see_names(console, asked).await {
+        readiness.troubles.clear();
+        readiness.certificates.clear();
+    }
+    let status = match readiness.not_ready {
+        None => StatusCode::OK,
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    Reply::text(status, readiness.to_string())
+}
+
+async fn may_see_names(console: &Console, asked: &HttpRequest) -> bool {
+    is_secured(&console.shard)
+        && !lacks_tls(&console.shard, asked)
+        && visitors::admit(console, asked).await.is_ok()
+}
+
+fn not_found() -> Reply {
+    let message = "not found; / lists the available pages\n";
+    Reply::text(StatusCode::NOT_FOUND, message)
+}
+
+/// Redirects to the console. The location is relative so that it works under any proxy prefix.
+fn to_console() -> Reply {
+    let message = "the console is at ui/\n";
+    Reply::text(StatusCode::FOUND, message)
+        .with("location", CONSOLE.trim_start_matches('/'))
+        .with("vary", "accept")
+}
+
+/// Lists the pages for programs.
+fn index(shard: &Shard) -> Reply {
+    let (broker, version) = (shard.broker(), env!("CARGO_PKG_VERSION"));
+    let widest = paths().map(str::len).max().unwrap_or(0);
+    let pages = PAGES.iter().filter(|(.., what)| !what.is_empty());
+    let pages = pages.map(|(path, _, what)| format!("{path:widest$}  {what}\n"));
+    let pages = pages.collect::<String>();
+    let text = format!("Millrace {version}, broker {broker}\n\n{pages}");
+    Reply::text(StatusCode::OK, text)
+}
+
+async fn observed(shard: &Rc<Shard>, visitor: Option<&HttpClient>, asked: &str) -> Reply {
+    let caller = visitor.map(|visitor| visitor.caller(shard));
+    let may_describe =
+        |topic: &str| caller.is_none_or(|it| it.can(Operation::Describe, Resource::topic(topic)));
+    let told = observe::answer_for(shard, asked, &may_describe).await;
+    let error = match told {
+        Ok(Page { content_type, text }) => {
+            return Reply::new(StatusCode::OK, content_type, text);
+        }
+        Err(error) => error,
+    };
+    let status = match &error {
+        PageError::Path(_) => return not_found(),
+        PageError::Query(_) => StatusCode::BAD_REQUEST,
+        PageError::Missing(_) => StatusCode::NOT_FOUND,
+        PageError::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
+        PageError::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    Reply::text(status, format!("{error}\n"))
+}
+
+async fn health(shard: &Rc<Shard>) -> Reply {
+    for other in shard.all_shards() {
+        let asked = async { shard.ask(other, Message::Ping).await.is_ok() };
+        let timeout = async {
+            sleep(HEALTH_TIMEOUT).await;
+            false
+        };
+        if !or(asked, timeout).await {
+            return unavailable(format!("shard {other} does not answer"));
+        }
+    }
+    Reply::text(StatusCode::OK, "alive\n")
+}
+
+fn unavailable(message: String) -> Reply {
+    Reply::text(StatusCode::SERVICE_UNAVAILABLE, message + "\n")
+}
