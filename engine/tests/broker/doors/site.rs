@@ -106,7 +106,7 @@ impl Keys {
         config.http_tls_certificate.0 = Some(self.path("server.pem"));
         config.http_tls_key.0 = Some(self.path("server.key"));
         config.http_tls_client_auth = ClientAuth::Requested;
-        config.client_authority.0 = Some(self.path("ca.pem"));
+        config.tls_client_ca.0 = Some(self.path("ca.pem"));
     }
 
     pub(super) fn accept_tokens(&self, config: &mut Config) {
