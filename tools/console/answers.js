@@ -44,10 +44,11 @@ export const topics = [
 ].sort((a, b) => (a.name < b.name ? -1 : 1))
 
 const broker = (id, more = {}) => ({ id, state: 'active', cordoned: false, address: `10.0.0.1${id}:9644`, kafka: `10.0.0.1${id}:9092`, rack: 'abc'[id], shards: 8, leaders: 10_480 + id * 17, replicas: 31_440, voter: true, answers: true, version: '0.9.0', console: '127.0.0.1:9645', rates: { seconds: 2, in_bytes: 20_600_000 + id * 311_000, in_records: 49_200, out_bytes: 48_150_000 - id * 97_000, out_records: 115_500 }, ...more })
+const listeners = [{ name: 'PLAINTEXT', address: '10.0.0.11:9092', protocol: 'PLAINTEXT' }, { name: 'OUTSIDE', address: 'kafka-1.example.com:9093', protocol: 'SASL_SSL' }]
 
 export const cluster = {
   cluster_id: '5f0c4e8d2b7a4c11', version: '0.9.0', broker: 0, controller: 0, started_ms: NOW - 19 * DAY, kafka: '10.0.0.10:9092', quic: '10.0.0.10:9644',
-  topics: topics.length, partitions: 31_152, brokers: [broker(0), broker(1), broker(2, { answers: false, leaders: 0, version: null, console: null, rates: null })],
+  topics: topics.length, partitions: 31_152, brokers: [broker(0), broker(1, { listeners }), broker(2, { answers: false, leaders: 0, version: null, console: null, rates: null })],
   rates: { seconds: 2, in_bytes: 41_200_000, in_records: 98_400, out_bytes: 96_300_000, out_records: 231_000 },
   acknowledged: { p50_us: 1084, p99_us: 4310 },
   troubles: [

@@ -88,6 +88,27 @@ export const recorded = require => [
     },
   },
   {
+    name: 'listeners and permissions: named listeners are shown',
+    async test({ page, base }) {
+      await page.goto(`${base}brokers`)
+      await says(page, 'kafka-1.example.com:9093')
+      await says(page, 'OUTSIDE · SASL_SSL')
+      await says(page, '10.0.0.10:9092')
+      await sound(page)
+    },
+  },
+  {
+    name: 'listeners and permissions: a topic keeps its tabs if its records may not be read',
+    statuses: [403],
+    async test({ page, base }) {
+      const error = { code: 'TOPIC_AUTHORIZATION_FAILED', message: 'alice is not authorized to read it' }
+      await page.route(/\/api\/v1\/topics\/orders\/(records|timeline)/, route => route.fulfill({ status: 403, json: { error } }))
+      await page.goto(`${base}topics/orders`)
+      await says(page, 'not authorized to read it')
+      ok(await page.getByRole('link', { name: 'Partitions' }).isVisible())
+    },
+  },
+  {
     name: 'one of 10,000 topics',
     async test({ page, base }) {
       await page.goto(`${base}topics`)
