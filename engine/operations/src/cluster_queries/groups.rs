@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
 use millrace_runtime::collections::HashMap;
+use millrace_security::rules::Resource;
 
 use super::{ClusterQueries, ClusterQuery, FailedBroker};
 use crate::coordinator::groups::Groups;
@@ -42,7 +44,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
     ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Refusal> {
-        let coordinator = self.coordinator(group).await?;
+        let coordinator = self.coordinator(caller, group).await?;
         let mut reading = match coordinator == self.shard.broker() {
             true => progress::one(&self.shard, caller, group).await?,
             false => {
@@ -65,7 +67,7 @@ impl ClusterQueries {
         group: &str,
         offsets: Vec<(String, u32, u64)>,
     ) -> Result<Vec<ErrorCode>, Refusal> {
-        let (group, coordinator) = (group.to_owned(), self.coordinator(group).await?);
+        let (group, coordinator) = (group.to_owned(), self.coordinator(caller, group).await?);
         if coordinator == self.shard.broker() {
             return progress::set_offsets(&self.shard, caller, group, offsets).await;
         }
@@ -83,7 +85,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
     ) -> Result<(), Refusal> {
-        let coordinator = self.coordinator(group).await?;
+        let coordinator = self.coordinator(caller, group).await?;
         match coordinator == self.shard.broker() {
             true => progress::delete(&self.shard, caller, group.to_owned()).await,
             false => {
@@ -94,7 +96,8 @@ impl ClusterQueries {
     }
 
     /// Returns the broker that coordinates a group, without creating the offsets topic.
-    async fn coordinator(&self, group: &str) -> Result<BrokerId, Refusal> {
+    async fn coordinator(&self, caller: &Caller<'_>, group: &str) -> Result<BrokerId, Refusal> {
+        caller.may(Operation::Describe, Resource::group(group))?;
         let has_groups = {
             let cluster = self.shard.metadata().cluster();
             cluster.topic_named(GROUP_OFFSETS_TOPIC).is_some()

@@ -111,7 +111,8 @@ async fn the_session_and_tail_of_a_jaas_user_end_with_its_password() {
         }
     })
     .await;
-    let session = Browser::of(&site, "app", Method::Session);
+    // The header keeps the client from being exempt as a local one.
+    let session = Browser::of(&site, "app", Method::Session).with("via", "1.1 proxy");
     let tail =
         Browser::of(&site, "app", Method::Basic).get(&format!("/api/v1/topics/{TOPIC}/follow"));
     assert_eq!((tail.status, session.get("/metrics").status), (200, 200));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_config::config::{KafkaListener, ListenerProtocol};
 use millrace_console::answers::{
     Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates, Severity, Trouble,
 };
@@ -44,7 +45,10 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
             cordoned: broker.cordoned,
             address: address(QUIC_LISTENER),
             kafka: address(KAFKA_LISTENER),
-            listeners: listeners(broker, heard.now.get(&broker.id)),
+            listeners: match shard.peers() {
+                Some(_) => registered_listeners(broker, heard.now.get(&broker.id)),
+                None => configured_listeners(shard, broker),
+            },
             rack: broker.rack.clone(),
             shards: broker.shards,
             leaders,
@@ -81,8 +85,8 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
     }))
 }
 
-/// Returns a broker's named listeners. Their protocols are known only if the broker has responded.
-fn listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Listener> {
+/// Returns a cluster member's named listeners. Their protocols are known only if it has responded.
+fn registered_listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Listener> {
     let endpoints = broker.endpoints.iter();
     let named =
         endpoints.filter(|it| ![QUIC_LISTENER, KAFKA_LISTENER].contains(&it.listener.as_str()));
@@ -97,6 +101,32 @@ fn listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Liste
         }),
     };
     named.map(listener).collect()
+}
+
+/// Returns the named listeners of a standalone broker, which registers only the first one.
+fn configured_listeners(shard: &Shard, broker: &cluster::Broker) -> Vec<Listener> {
+    let own_host = broker
+        .endpoint(QUIC_LISTENER)
+        .map_or("", |it| it.host.as_str());
+    let advertised = |listener: &KafkaListener| {
+        let (host, port) = listener.advertised.clone().unwrap_or_default();
+        let bound = listener.bind.first().map_or(0, |it| it.port());
+        address(
+            if host.is_empty() { own_host } else { &host },
+            if port == 0 { bound } else { port },
+        )
+    };
+    let mut first = broker
+        .endpoint(KAFKA_LISTENER)
+        .map(|it| address(&it.host, it.port));
+    let all = shard.config().kafka_listeners().into_iter();
+    let named = all.filter(|it| it.protocol != ListenerProtocol::Adaptive);
+    let listeners = named.map(|listener| Listener {
+        name: listener.name.to_string(),
+        address: first.take().unwrap_or_else(|| advertised(&listener)),
+        protocol: Some(listener.protocol.name().to_owned()),
+    });
+    listeners.collect()
 }
 
 fn told_move(moving: &observe::Move) -> Move {
