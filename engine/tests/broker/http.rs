@@ -167,4 +167,11 @@ async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
         .lines()
         .filter(|line| line.starts_with("millrace_damaged_partitions{"));
     assert_eq!(damaged.filter(|line| line.ends_with(" 1")).count(), 1);
+
+    // Once logins are required, a stranger learns only the number of such partitions.
+    let password = crate::logins::stored("admin");
+    client.create_user("admin", password, false).await.unwrap();
+    let ready = get(&rig, "/readyz");
+    assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
+    assert!(!ready.contains("orders") && ready.contains(" 1 more"));
 }

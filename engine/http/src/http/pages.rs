@@ -137,7 +137,7 @@ async fn metrics(shard: &Rc<Shard>, asked: &HttpRequest) -> Reply {
     }
 }
 
-/// Reports readiness to everybody, and names partitions and files only to clients that may see
+/// Reports readiness to every client, and names partitions and files only to clients that may see
 /// `/troubles`.
 async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
     let shard = &console.shard;
