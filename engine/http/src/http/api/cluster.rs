@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use millrace_config::config::{KafkaListener, ListenerProtocol};
 use millrace_console::answers::{
-    Acknowledged, Broker, Changes, Cluster, Missing, Move, Rates, Severity, Trouble,
+    Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates, Severity, Trouble,
 };
 use millrace_console::{commands, sentences};
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
@@ -44,6 +45,10 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
             cordoned: broker.cordoned,
             address: address(QUIC_LISTENER),
             kafka: address(KAFKA_LISTENER),
+            listeners: match shard.peers() {
+                Some(_) => registered_listeners(broker, heard.now.get(&broker.id)),
+                None => configured_listeners(shard, broker),
+            },
             rack: broker.rack.clone(),
             shards: broker.shards,
             leaders,
@@ -52,6 +57,7 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
             answers: broker.state != BrokerState::Fenced && !is_silent(&heard, broker.id),
             version: heard.now.get(&broker.id).map(|it| it.version.clone()),
             console: heard.now.get(&broker.id).and_then(|it| it.http.clone()),
+            console_tls: heard.now.get(&broker.id).map(|it| it.http_tls),
             rates: rates(&heard, |id| id == broker.id),
         }
     };
@@ -77,6 +83,50 @@ pub(super) async fn answer(request: &Request<'_>) -> Answer {
         missing: missing(shard, &heard.unheard),
         console_ms: console.cost_ms(),
     }))
+}
+
+/// Returns a cluster member's named listeners. Their protocols are known only if it has responded.
+fn registered_listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Listener> {
+    let endpoints = broker.endpoints.iter();
+    let named =
+        endpoints.filter(|it| ![QUIC_LISTENER, KAFKA_LISTENER].contains(&it.listener.as_str()));
+    let listener = |endpoint: &cluster::Endpoint| Listener {
+        // A listener with a reserved name is registered in lower case.
+        name: endpoint.listener.to_ascii_uppercase(),
+        address: address(&endpoint.host, endpoint.port),
+        protocol: about.and_then(|it| {
+            it.listener_protocols
+                .get(&endpoint.listener.to_ascii_uppercase())
+                .cloned()
+        }),
+    };
+    named.map(listener).collect()
+}
+
+/// Returns the named listeners of a standalone broker, which registers only the first one.
+fn configured_listeners(shard: &Shard, broker: &cluster::Broker) -> Vec<Listener> {
+    let own_host = broker
+        .endpoint(QUIC_LISTENER)
+        .map_or("", |it| it.host.as_str());
+    let advertised = |listener: &KafkaListener| {
+        let (host, port) = listener.advertised.clone().unwrap_or_default();
+        let bound = listener.bind.first().map_or(0, |it| it.port());
+        address(
+            if host.is_empty() { own_host } else { &host },
+            if port == 0 { bound } else { port },
+        )
+    };
+    let mut first = broker
+        .endpoint(KAFKA_LISTENER)
+        .map(|it| address(&it.host, it.port));
+    let all = shard.config().kafka_listeners().into_iter();
+    let named = all.filter(|it| it.protocol != ListenerProtocol::Adaptive);
+    let listeners = named.map(|listener| Listener {
+        name: listener.name.to_string(),
+        address: first.take().unwrap_or_else(|| advertised(&listener)),
+        protocol: Some(listener.protocol.name().to_owned()),
+    });
+    listeners.collect()
 }
 
 fn told_move(moving: &observe::Move) -> Move {
