@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use millrace_security::Secret;
 use millrace_security::token::{
-    KeySet, KeySetError, MAX_KEYS, TokenError, TokenRules, TokenVerifier, VerifiedToken,
+    IssuerSettings, KeySet, KeySetError, MAX_KEYS, TokenError, TokenRules, TokenVerifier,
+    VerifiedToken,
 };
 use ring::hmac;
 use ring::rand::SystemRandom;
@@ -115,9 +116,101 @@ fn each_algorithm_is_checked_with_its_key() {
     assert_eq!(verified.left_ms, 60_000);
 }
 
+/// Returns a key set and a token for each SHA-384 and SHA-512 algorithm, made by OpenSSL.
+fn longer_hashes() -> (Value, Vec<String>) {
+    let file: Value = serde_json::from_str(include_str!("tokens.json")).unwrap();
+    let tokens = file["tokens"].as_object().unwrap().values();
+    let tokens = tokens.map(|it| it.as_str().unwrap().to_owned()).collect();
+    (file, tokens)
+}
+
+#[test]
+fn longer_hashes_are_supported_and_accept_only_their_own_signature() {
+    let (keys, tokens) = longer_hashes();
+    let verifier = verifier(&keys);
+    assert_eq!(tokens.len(), 6);
+    for token in &tokens {
+        for other in &tokens {
+            let (message, signature) = (
+                token.rsplit_once('.').unwrap().0,
+                other.rsplit_once('.').unwrap().1,
+            );
+            let verified = verifier.verify(&Secret::from(format!("{message}.{signature}")), NOW_MS);
+            let expected = (token != other).then_some(TokenError::Signature);
+            assert_eq!(verified.err(), expected, "{token}");
+        }
+        let (header, signature) = (
+            token.split_once('.').unwrap().0,
+            token.rsplit_once('.').unwrap().1,
+        );
+        let forged = format!(
+            "{header}.{}.{signature}",
+            text(claims().to_string().as_bytes())
+        );
+        assert_eq!(
+            verifier.verify(&Secret::from(forged), NOW_MS),
+            Err(TokenError::Signature)
+        );
+    }
+}
+
+#[test]
+fn keys_may_have_a_bom_padding_and_any_number_of_leading_zeros() {
+    for zeros in [0, 2] {
+        let (mut keys, tokens) = longer_hashes();
+        for key in keys["keys"].as_array_mut().unwrap() {
+            for name in ["n", "x", "y"] {
+                if let Some(number) = key.get_mut(name) {
+                    let bytes = BASE64_URL_SAFE_NO_PAD.decode(number.as_str().unwrap());
+                    let digits = bytes.unwrap().into_iter().skip_while(|it| *it == 0);
+                    let bytes: Vec<u8> = std::iter::repeat_n(0, zeros).chain(digits).collect();
+                    *number = json!(BASE64_STANDARD.encode(bytes));
+                }
+            }
+        }
+        let keys = KeySet::from_json(format!("\u{feff}{keys}\r\n").as_bytes()).unwrap();
+        let verifier = TokenVerifier::new(rules(), keys).unwrap();
+        for token in tokens {
+            assert_eq!(verifier.verify(&Secret::from(token), NOW_MS).err(), None);
+        }
+    }
+}
+
+#[test]
+fn each_waiver_skips_only_its_own_claim() {
+    let issuer = ("expected.issuer", "https://issuer.example");
+    let audience = ("expected.audience", "kafka");
+    for (expected, waiver, waived, checked) in [
+        (issuer, "allow.unverified.audience", "aud", "iss"),
+        (audience, "allow.unverified.issuer", "iss", "aud"),
+    ] {
+        let all = [
+            ("jwks.endpoint.url", "file:///keys"),
+            expected,
+            (waiver, "true"),
+        ];
+        let settings =
+            IssuerSettings::parse(|name| all.iter().find(|it| name.ends_with(it.0)).map(|it| it.1));
+        let keys = KeySet::from_json(keys().to_string().as_bytes()).unwrap();
+        let verifier = settings.unwrap().unwrap().verifier(keys);
+        let accepts = |claim: &str, value: &Value| {
+            let mut claims = claims();
+            claims[claim] = value.clone();
+            let token = signed(&json!({"alg": "EdDSA", "kid": "ed"}), &claims);
+            verifier.verify(&Secret::from(token), NOW_MS).is_ok()
+        };
+        for value in [Value::Null, json!("other")] {
+            assert!(
+                accepts(waived, &value) && !accepts(checked, &value),
+                "{waiver}"
+            );
+        }
+    }
+}
+
 #[test]
 fn unsigned_tokens_and_those_with_a_shared_secret_are_none() {
-    for algorithm in ["none", "None", "NONE", "", "HS256", "RS512"] {
+    for algorithm in ["none", "None", "NONE", "", "HS256", "HS512", "rs512"] {
         for kid in ["ed", "rsa", "shared"] {
             let header = json!({"alg": algorithm, "kid": kid});
             let message = unsigned(&header, &claims());
@@ -193,8 +286,7 @@ fn a_new_key_is_asked_for_by_its_name() {
     );
     let mut newer = keys();
     newer["keys"][1]["kid"] = json!("next");
-    let newer = KeySet::from_json(newer.to_string().as_bytes()).unwrap();
-    let verifier = verifier(&keys()).with_keys(newer);
+    let verifier = verifier(&newer);
     assert!(verifier.verify(&Secret::from(token), NOW_MS).is_ok());
 }
 

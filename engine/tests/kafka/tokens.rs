@@ -91,14 +91,11 @@ fn authenticate(kafka: &mut Kafka, message: String) -> SaslAuthenticateResponse 
     answer
 }
 
-/// Sends a token and returns the connection and response. The broker may still be loading the keys.
+/// Sends a token and returns the connection and response.
 fn log_in(rig: &Rig, token: &str) -> (Kafka, SaslAuthenticateResponse) {
-    let mut kafka = loop {
-        let mut kafka = connect(rig);
-        if shake_hands(&mut kafka).0 == 0 {
-            break kafka;
-        }
-    };
+    let mut kafka = connect(rig);
+    let (code, offered) = shake_hands(&mut kafka);
+    assert_eq!(code, 0, "{offered:?}");
     let answer = authenticate(&mut kafka, format!("n,,\x01auth=Bearer {token}\x01\x01"));
     (kafka, answer)
 }
@@ -190,17 +187,4 @@ fn keys_are_read_again_and_stay_while_there_are_no_others() {
     assert!(!gets_in(1));
     *document.lock().unwrap() = "no keys".to_owned();
     assert!(gets_in(2));
-}
-
-#[test]
-fn without_an_audience_tokens_are_not_offered() {
-    let rig = Rig::start_with(|config| {
-        issued(config, "file:///nowhere");
-        config
-            .settings_of_kafka
-            .remove("sasl.oauthbearer.expected.audience");
-    });
-    let (code, offered) = shake_hands(&mut connect(&rig));
-    assert_eq!(code, ErrorCode::UnsupportedSaslMechanism as i16);
-    assert!(!offered.contains(&MECHANISM.to_owned()));
 }

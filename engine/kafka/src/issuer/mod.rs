@@ -1,10 +1,12 @@
 //! Keeps the signing keys of the configured OAUTHBEARER token issuer up to date.
 //!
-//! Shard 0 fetches the keys on a blocking thread and distributes them to all shards, so a login
-//! never waits for the issuer. The keys remain valid while the issuer is unreachable.
+//! Shard 0 fetches the keys on a separate thread and distributes them to all shards, so a login
+//! never waits for the issuer.
+//!
+//! **Invariant:** while an issuer is configured, loaded keys are only ever replaced by other keys.
+//! They remain valid while the issuer is unreachable, and after a reload has named another one.
 
 mod document;
-mod settings;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,13 +15,15 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::ShardId;
 use millrace_operations::operations::logins::Logins;
-use millrace_runtime::{blocking, sleep};
-use millrace_security::token::{KeyRefresh, KeySet, TokenVerifier};
+use millrace_runtime::sleep;
+use millrace_security::token::{IssuerSettings, KeyRefresh, KeySet, KeySetSource, TokenVerifier};
 use millrace_shard::notice::Notice;
 use millrace_shard::shard::Shard;
 
 use crate::KafkaShard;
-use settings::IssuerSettings;
+
+/// Interval at which an unchanged error is logged again.
+const REPEAT_ERROR_MS: u64 = 60_000;
 
 /// Notifications for the key refresh task on shard 0.
 #[derive(Default)]
@@ -51,70 +55,124 @@ pub(super) fn miss_key(shard: &Rc<Shard>) {
     });
 }
 
+/// The keys in use, and their origin.
+struct LoadedKeys {
+    source: KeySetSource,
+    keys: KeySet,
+}
+
 /// Keeps the issuer's keys current on all shards. Never returns.
 pub(super) async fn keep_keys(shard: Rc<Shard>) {
-    let mut known = None;
+    let mut loaded: Option<LoadedKeys> = None;
     loop {
         let configured = shard.service::<KafkaShard>().issuer().configured.notified();
-        let named = IssuerSettings::of(&shard.config());
-        if named != known {
-            hand_over(&shard, None).await;
-            known.clone_from(&named);
-        }
-        match named {
-            None => configured.await,
-            Some(settings) => {
-                let changed = async {
-                    configured.await;
-                };
-                or(changed, follow(&shard, &settings)).await;
+        let config = shard.config();
+        let value_of = |name: &str| config.settings_of_kafka.get(name).map(String::as_str);
+        match IssuerSettings::parse(value_of) {
+            Ok(Some(settings)) => {
+                apply(&shard, &settings, loaded.as_ref()).await;
+                or(configured, follow(&shard, &settings, &mut loaded)).await;
+            }
+            Ok(None) => {
+                if loaded.take().is_some() {
+                    hand_over(&shard, None).await;
+                }
+                configured.await;
+            }
+            // Only a configuration that was not built by the loader can be invalid.
+            Err(errors) => {
+                for error in errors {
+                    millrace_log::error!(%error, "the token settings are invalid");
+                }
+                configured.await;
             }
         }
     }
 }
 
+/// Applies new rules to the loaded keys, so that they take effect even if the issuer is away.
+async fn apply(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: Option<&LoadedKeys>) {
+    for claim in settings.unverified_claims() {
+        millrace_log::warn!(
+            claim,
+            "a claim of tokens is not verified (sasl.oauthbearer.allow.unverified.*), so tokens meant for other services are accepted"
+        );
+    }
+    match loaded {
+        Some(loaded) if loaded.source == settings.keys => {
+            let verifier = settings.verifier(loaded.keys.clone());
+            hand_over(shard, Some(Arc::new(verifier))).await;
+        }
+        _ => millrace_log::info!(
+            url = document::describe(&settings.keys),
+            "loading the token issuer's keys"
+        ),
+    }
+}
+
 /// Fetches an issuer's keys whenever a refresh is due.
-async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
+async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Option<LoadedKeys>) {
     let begun = millrace_runtime::now();
     let now = || u64::try_from(millrace_runtime::elapsed(begun).as_millis()).unwrap_or(u64::MAX);
+    let url = document::describe(&settings.keys);
     let mut refresh = KeyRefresh::new(0, settings.intervals);
+    // The last error that was logged, and when.
+    let mut logged: Option<(String, u64)> = None;
     loop {
-        while let left @ 1.. = refresh.due_ms().saturating_sub(now()) {
-            let missing = shard
-                .service::<KafkaShard>()
-                .issuer()
-                .key_is_missing
-                .notified();
-            let due = async {
-                sleep(Duration::from_millis(left)).await;
-                false
-            };
-            let missing = async {
-                missing.await;
-                true
-            };
-            if or(due, missing).await {
-                refresh.key_is_missing();
-            }
-        }
-        let url = settings.keys_url.clone();
-        let read = blocking(move || document::read(&url)).await;
-        let keys = read.map_err(|error| error.to_string());
-        let keys =
-            keys.and_then(|json| KeySet::from_json(&json).map_err(|error| error.to_string()));
-        let url = &settings.keys_url;
-        match keys {
+        until_due(shard, &mut refresh, &now).await;
+        match document::load(settings.keys.clone()).await {
             Ok(keys) => {
                 refresh.succeeded(now());
-                millrace_log::debug!(url, "loaded the token issuer's keys");
-                let verifier = TokenVerifier::new(settings.rules.clone(), keys);
-                let verifier = verifier.expect("the settings name an issuer and an audience");
+                match logged.take() {
+                    Some(_) => millrace_log::info!(url, "loaded the token issuer's keys"),
+                    None => millrace_log::debug!(url, "loaded the token issuer's keys"),
+                }
+                let verifier = settings.verifier(keys.clone());
+                let source = settings.keys.clone();
+                *loaded = Some(LoadedKeys { source, keys });
                 hand_over(shard, Some(Arc::new(verifier))).await;
             }
             Err(error) => {
                 refresh.failed(now());
-                millrace_log::warn!(url, error, "the token issuer's keys cannot be read");
+                let error = error.to_string();
+                let is_repeated =
+                    |(last, at): &(String, u64)| *last == error && now() < at + REPEAT_ERROR_MS;
+                if logged.as_ref().is_some_and(is_repeated) {
+                    continue;
+                }
+                let meanwhile = match loaded {
+                    Some(_) => "the previous keys stay in use",
+                    None => "clients that need them have to wait",
+                };
+                millrace_log::warn!(
+                    url,
+                    error,
+                    "the token issuer's keys cannot be read; retrying, and {meanwhile}"
+                );
+                logged = Some((error, now()));
             }
+        }
+    }
+}
+
+/// Waits until the next load is due, which a token with an unknown key can bring forward.
+async fn until_due(shard: &Shard, refresh: &mut KeyRefresh, now: &impl Fn() -> u64) {
+    while let left @ 1.. = refresh.due_ms().saturating_sub(now()) {
+        let missing = shard
+            .service::<KafkaShard>()
+            .issuer()
+            .key_is_missing
+            .notified();
+        let due = async {
+            sleep(Duration::from_millis(left)).await;
+            false
+        };
+        let missing = async {
+            missing.await;
+            true
+        };
+        if or(due, missing).await {
+            refresh.key_is_missing();
         }
     }
 }

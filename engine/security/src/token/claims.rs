@@ -18,7 +18,7 @@ pub(super) struct Header {
 /// A token's issuer, audiences, subject and validity period.
 #[derive(Debug)]
 pub(super) struct Claims {
-    pub(super) issuer: String,
+    pub(super) issuer: Option<String>,
     pub(super) audiences: Vec<String>,
     pub(super) subject: String,
     issued_ms: i64,
@@ -63,7 +63,7 @@ impl Claims {
             date => Some(date_ms(date).ok_or(TokenError::Claim("nbf"))?),
         };
         Ok(Self {
-            issuer: text(claims.get("iss")).ok_or(TokenError::Claim("iss"))?,
+            issuer: text(claims.get("iss")),
             audiences,
             subject: text(claims.get(subject_claim)).ok_or(TokenError::Claim("sub"))?,
             issued_ms: date_ms(claims.get("iat")).ok_or(TokenError::Claim("iat"))?,

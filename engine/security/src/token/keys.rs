@@ -4,7 +4,10 @@ use std::fmt;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use p521::ecdsa::signature::Verifier as _;
+use ring::signature::{
+    self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
+};
 use serde_json::Value;
 
 use super::TokenError;
@@ -18,10 +21,22 @@ pub const MAX_KEYS: usize = 100;
 pub enum Algorithm {
     /// RSA with SHA-256 and PKCS #1 padding.
     Rs256,
+    /// RSA with SHA-384 and PKCS #1 padding.
+    Rs384,
+    /// RSA with SHA-512 and PKCS #1 padding.
+    Rs512,
     /// RSA with SHA-256 and PSS padding.
     Ps256,
+    /// RSA with SHA-384 and PSS padding.
+    Ps384,
+    /// RSA with SHA-512 and PSS padding.
+    Ps512,
     /// ECDSA on P-256 with SHA-256.
     Es256,
+    /// ECDSA on P-384 with SHA-384.
+    Es384,
+    /// ECDSA on P-521 with SHA-512.
+    Es512,
     /// Ed25519.
     EdDsa,
 }
@@ -34,13 +49,13 @@ pub struct KeySet(Vec<Key>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
     /// The text is not JSON with a `keys` list.
-    #[error("a key set must be JSON with a list `keys`")]
+    #[error("a key set must be JSON with a list `keys`, as served at the provider's `jwks_uri`")]
     Malformed,
     /// The set has too many keys.
     #[error("a key set may have at most {MAX_KEYS} keys")]
     TooMany,
     /// No key can verify a token.
-    #[error("the key set has no key for RS256, PS256, ES256 or EdDSA")]
+    #[error("the key set has no signing key of type RSA, P-256, P-384, P-521 or Ed25519")]
     NoneUsable,
 }
 
@@ -57,17 +72,38 @@ pub(super) struct Key {
 enum Material {
     Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
     P256(Vec<u8>),
+    P384(Vec<u8>),
+    P521(Vec<u8>),
     Ed25519(Vec<u8>),
 }
 
 impl Algorithm {
+    const ALL: [Self; 10] = [
+        Self::Rs256,
+        Self::Rs384,
+        Self::Rs512,
+        Self::Ps256,
+        Self::Ps384,
+        Self::Ps512,
+        Self::Es256,
+        Self::Es384,
+        Self::Es512,
+        Self::EdDsa,
+    ];
+
     /// Returns the algorithm's name in tokens.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
+            Self::Rs384 => "RS384",
+            Self::Rs512 => "RS512",
             Self::Ps256 => "PS256",
+            Self::Ps384 => "PS384",
+            Self::Ps512 => "PS512",
             Self::Es256 => "ES256",
+            Self::Es384 => "ES384",
+            Self::Es512 => "ES512",
             Self::EdDsa => "EdDSA",
         }
     }
@@ -75,8 +111,20 @@ impl Algorithm {
     /// Returns the algorithm with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::Rs256, Self::Ps256, Self::Es256, Self::EdDsa];
-        all.into_iter().find(|known| known.name() == name)
+        Self::ALL.into_iter().find(|known| known.name() == name)
+    }
+
+    /// Returns the padding and hash function, or `None` if the algorithm does not use RSA.
+    fn rsa(self) -> Option<&'static RsaParameters> {
+        match self {
+            Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
+            Self::Rs384 => Some(&signature::RSA_PKCS1_2048_8192_SHA384),
+            Self::Rs512 => Some(&signature::RSA_PKCS1_2048_8192_SHA512),
+            Self::Ps256 => Some(&signature::RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => Some(&signature::RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => Some(&signature::RSA_PSS_2048_8192_SHA512),
+            Self::Es256 | Self::Es384 | Self::Es512 | Self::EdDsa => None,
+        }
     }
 }
 
@@ -86,6 +134,7 @@ impl KeySet {
     /// # Errors
     /// The set is malformed, too large or has no usable key.
     pub fn from_json(json: &[u8]) -> Result<Self, KeySetError> {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let set: Value = serde_json::from_slice(json).map_err(|_| KeySetError::Malformed)?;
         let keys = set.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or(KeySetError::Malformed)?;
@@ -130,7 +179,12 @@ fn short(id: &str) -> String {
 impl Key {
     fn from_json(json: &Value) -> Option<Self> {
         let text = |name: &str| json.get(name).and_then(Value::as_str);
-        let bytes = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(text(name)?).ok();
+        let bytes = |name: &str| decode_leniently(text(name)?);
+        // An uncompressed point (SEC 1, 2.3.3).
+        let point = |len: usize| {
+            let (x, y) = (padded(bytes("x")?, len)?, padded(bytes("y")?, len)?);
+            Some([vec![4], x, y].concat())
+        };
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
@@ -143,12 +197,9 @@ impl Key {
                 modulus: without_zeros(bytes("n")?),
                 exponent: without_zeros(bytes("e")?),
             },
-            ("EC", Some("P-256")) => {
-                let (x, y) = (bytes("x")?, bytes("y")?);
-                (x.len() == 32 && y.len() == 32).then_some(())?;
-                // An uncompressed point (SEC 1, 2.3.3).
-                Material::P256([&[4], x.as_slice(), y.as_slice()].concat())
-            }
+            ("EC", Some("P-256")) => Material::P256(point(32)?),
+            ("EC", Some("P-384")) => Material::P384(point(48)?),
+            ("EC", Some("P-521")) => Material::P521(point(66)?),
             ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
             _ => return None,
         };
@@ -157,12 +208,13 @@ impl Key {
     }
 
     fn fits(&self, algorithm: Algorithm) -> bool {
-        let is_kind = matches!(
-            (&self.material, algorithm),
-            (Material::Rsa { .. }, Algorithm::Rs256 | Algorithm::Ps256)
-                | (Material::P256(_), Algorithm::Es256)
-                | (Material::Ed25519(_), Algorithm::EdDsa)
-        );
+        let is_kind = match self.material {
+            Material::Rsa { .. } => algorithm.rsa().is_some(),
+            Material::P256(_) => algorithm == Algorithm::Es256,
+            Material::P384(_) => algorithm == Algorithm::Es384,
+            Material::P521(_) => algorithm == Algorithm::Es512,
+            Material::Ed25519(_) => algorithm == Algorithm::EdDsa,
+        };
         is_kind && self.only.is_none_or(|only| only == algorithm)
     }
 
@@ -170,24 +222,29 @@ impl Key {
     /// 8,192 bits.
     pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
         let with = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
-            UnparsedPublicKey::new(algorithm, key).verify(message, signed)
+            let key = UnparsedPublicKey::new(algorithm, key);
+            key.verify(message, signed).is_ok()
         };
-        let verified = match (&self.material, algorithm) {
-            (Material::Rsa { modulus, exponent }, Algorithm::Rs256 | Algorithm::Ps256) => {
-                let parameters = match algorithm {
-                    Algorithm::Ps256 => &signature::RSA_PSS_2048_8192_SHA256,
-                    _ => &signature::RSA_PKCS1_2048_8192_SHA256,
+        match (&self.material, algorithm) {
+            (Material::Rsa { modulus, exponent }, _) => algorithm.rsa().is_some_and(|parameters| {
+                let key = RsaPublicKeyComponents {
+                    n: modulus,
+                    e: exponent,
                 };
-                let (n, e) = (modulus, exponent);
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signed)
-            }
+                key.verify(parameters, message, signed).is_ok()
+            }),
             (Material::P256(point), Algorithm::Es256) => {
                 with(&signature::ECDSA_P256_SHA256_FIXED, point)
             }
+            (Material::P384(point), Algorithm::Es384) => {
+                with(&signature::ECDSA_P384_SHA384_FIXED, point)
+            }
+            (Material::P521(point), Algorithm::Es512) => {
+                verify_p521(point, message, signed).is_ok()
+            }
             (Material::Ed25519(key), Algorithm::EdDsa) => with(&signature::ED25519, key),
-            _ => return false,
-        };
-        verified.is_ok()
+            _ => false,
+        }
     }
 }
 
@@ -201,4 +258,25 @@ impl fmt::Debug for Key {
 fn without_zeros(number: Vec<u8>) -> Vec<u8> {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     number[zeros..].to_vec()
+}
+
+/// Gives a coordinate exactly `len` bytes. Some providers omit leading zeros or add a sign byte.
+fn padded(number: Vec<u8>, len: usize) -> Option<Vec<u8>> {
+    let number = without_zeros(number);
+    Some([vec![0; len.checked_sub(number.len())?], number].concat())
+}
+
+/// Decodes base64 in either alphabet, with or without padding, as Kafka does for keys.
+fn decode_leniently(text: &str) -> Option<Vec<u8>> {
+    let text = text
+        .trim_end_matches('=')
+        .replace('+', "-")
+        .replace('/', "_");
+    BASE64_URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+/// Verifies an ES512 signature, which ring does not support.
+fn verify_p521(point: &[u8], message: &[u8], signed: &[u8]) -> Result<(), p521::ecdsa::Error> {
+    let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(point)?;
+    key.verify(message, &p521::ecdsa::Signature::from_slice(signed)?)
 }

@@ -1,8 +1,8 @@
 //! Verifies signed JWTs (RFC 7515, RFC 7519) from an OpenID provider with the provider's keys.
 //!
-//! A [`TokenVerifier`] requires an issuer, an audience and keys, so unverified tokens can never be
-//! accepted. The algorithm must be on an allowlist and match the key; the token's header alone is
-//! never trusted (RFC 8725).
+//! A [`TokenVerifier`] always checks the signature. It also checks the issuer and the audience,
+//! unless [`IssuerSettings`] explicitly waive them. The algorithm must be on an allowlist and match
+//! the key; the token's header alone is never trusted (RFC 8725).
 //!
 //! This module does not fetch keys. [`TokenError::UnknownKey`] indicates that newer keys may help,
 //! and [`KeyRefresh`] schedules the fetch.
@@ -10,6 +10,7 @@
 mod claims;
 mod keys;
 mod refresh;
+mod settings;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -19,13 +20,15 @@ use claims::Claims;
 
 pub use keys::{Algorithm, KeySet, KeySetError, MAX_KEYS};
 pub use refresh::{KeyRefresh, RefreshIntervals};
+pub use settings::{IssuerSettingError, IssuerSettings, KeySetSource};
 
 /// The claims that a token must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {
-    /// The required `iss`, compared exactly.
+    /// The required `iss`, compared exactly. Empty only if [`IssuerSettings`] waive the check.
     pub issuer: String,
-    /// The accepted audiences, one of which must be in `aud`.
+    /// The accepted audiences, one of which must be in `aud`. Empty only if [`IssuerSettings`]
+    /// waive the check.
     pub audiences: Vec<String>,
     /// The claim with the user name, by default `sub`.
     pub subject_claim: String,
@@ -100,13 +103,6 @@ impl TokenVerifier {
         is_strict.then_some(Self { rules, keys }).ok_or(RulesError)
     }
 
-    /// Returns a verifier with the same rules and new keys.
-    #[must_use]
-    pub fn with_keys(&self, keys: KeySet) -> Self {
-        let rules = self.rules.clone();
-        Self { rules, keys }
-    }
-
     /// Verifies a token at the given time.
     ///
     /// # Errors
@@ -121,11 +117,13 @@ impl TokenVerifier {
             return Err(TokenError::Signature);
         }
         let claims = Claims::parse(&decode(payload)?, &self.rules.subject_claim)?;
-        if claims.issuer != self.rules.issuer {
+        if !self.rules.issuer.is_empty()
+            && claims.issuer.as_ref().ok_or(TokenError::Claim("iss"))? != &self.rules.issuer
+        {
             return Err(TokenError::Issuer);
         }
         let is_ours = |audience: &String| self.rules.audiences.contains(audience);
-        if !claims.audiences.iter().any(is_ours) {
+        if !self.rules.audiences.is_empty() && !claims.audiences.iter().any(is_ours) {
             return Err(TokenError::Audience);
         }
         let left_ms = claims.left_ms(unix_ms, self.rules.clock_difference_ms)?;

@@ -4,6 +4,9 @@
 /// any key id.
 const MISSING_KEY_PAUSE_MS: u64 = 60_000;
 
+/// Maximum retry delay before the first load, because the broker serves no clients until then.
+const FIRST_LOAD_RETRY_MS: u64 = 1_000;
+
 /// The intervals at which keys are reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefreshIntervals {
@@ -52,7 +55,10 @@ impl KeyRefresh {
 
     /// Records a failed load and backs off.
     pub fn failed(&mut self, now_ms: u64) {
-        let pause = self.retry_ms.min(self.intervals.longest_retry_ms).max(1);
+        let mut pause = self.retry_ms.min(self.intervals.longest_retry_ms).max(1);
+        if self.read_ms.is_none() {
+            pause = pause.min(FIRST_LOAD_RETRY_MS.max(self.intervals.retry_ms));
+        }
         self.retry_ms = pause.saturating_mul(2);
         self.due_ms = now_ms.saturating_add(pause);
     }
@@ -88,6 +94,22 @@ mod tests {
         assert_eq!(refresh.due_ms(), 3_604_000);
         refresh.failed(3_604_000);
         assert_eq!(refresh.due_ms(), 3_604_100);
+    }
+
+    #[test]
+    fn long_pauses_begin_only_after_the_first_load() {
+        let intervals = RefreshIntervals {
+            longest_retry_ms: 10_000,
+            ..INTERVALS
+        };
+        let last_pause = |refresh: &mut KeyRefresh| {
+            (0..20).for_each(|_| refresh.failed(0));
+            refresh.due_ms()
+        };
+        let mut refresh = KeyRefresh::new(0, intervals);
+        assert_eq!(last_pause(&mut refresh), FIRST_LOAD_RETRY_MS);
+        refresh.succeeded(0);
+        assert_eq!(last_pause(&mut refresh), 10_000);
     }
 
     #[test]
