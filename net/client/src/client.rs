@@ -193,7 +193,7 @@ impl Client {
         match self.request(request).await? {
             Response::Metadata(metadata) => {
                 let reached = self.links.answered().addr();
-                self.shared().directory().learn(&metadata, reached);
+                self.shared().learn(&metadata, reached).await;
                 Ok(metadata)
             }
             other => Err(control::unexpected(other)),

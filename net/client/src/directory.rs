@@ -4,13 +4,15 @@
 //! leader is accepted only if its epoch is at least the cached epoch.
 
 use std::collections::HashMap;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
 use millrace_model::{
     BrokerId, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, PartitionId, ShardCount, ShardId, TopicId,
     coordinator_partition,
 };
 use millrace_wire::{Metadata, PartitionLeader, Topic};
+
+use crate::hosts::Hosts;
 
 /// The cached brokers, partition leaders and topic names.
 #[derive(Debug, Default)]
@@ -42,9 +44,12 @@ pub(crate) struct ShardAddress {
 
 impl Directory {
     /// Merges a metadata response from the broker at `reached`.
-    pub(crate) fn learn(&mut self, metadata: &Metadata, reached: SocketAddr) {
+    pub(crate) fn learn(&mut self, metadata: &Metadata, reached: SocketAddr, hosts: &Hosts) {
         for broker in &metadata.brokers {
-            let said = broker.address.as_ref().and_then(resolve);
+            let said = broker
+                .address
+                .as_ref()
+                .and_then(|it| hosts.address(it, reached));
             let own = (broker.id == metadata.broker).then_some(reached);
             let Some(addr) = own.or(said) else { continue };
             let known = BrokerEntry {
@@ -160,14 +165,6 @@ fn count(shards: u8) -> ShardCount {
     ShardCount::new(shards.max(1)).unwrap_or(ShardCount::MIN)
 }
 
-/// Parses an IP address, or resolves a host name with the system resolver, which may block.
-fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
-    match host.parse() {
-        Ok(ip) => Some(SocketAddr::new(ip, *port)),
-        Err(_) => (host.as_str(), *port).to_socket_addrs().ok()?.next(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -225,6 +222,7 @@ mod tests {
         directory.learn(
             &metadata(&[leader(Some(1), 1), leader(Some(2), 1)]),
             reached(),
+            &Hosts::default(),
         );
         assert_eq!(directory.place(log(0)).unwrap().addr, reached());
         let other = directory.place(log(1)).unwrap();
@@ -239,10 +237,18 @@ mod tests {
     #[test]
     fn what_is_older_does_not_count() {
         let mut directory = Directory::default();
-        directory.learn(&metadata(&[leader(Some(2), 5)]), reached());
-        directory.learn(&metadata(&[leader(Some(1), 4)]), reached());
+        directory.learn(
+            &metadata(&[leader(Some(2), 5)]),
+            reached(),
+            &Hosts::default(),
+        );
+        directory.learn(
+            &metadata(&[leader(Some(1), 4)]),
+            reached(),
+            &Hosts::default(),
+        );
         assert_eq!(directory.place(log(0)).unwrap().broker, BrokerId(2));
-        directory.learn(&metadata(&[leader(None, 6)]), reached());
+        directory.learn(&metadata(&[leader(None, 6)]), reached(), &Hosts::default());
         assert_eq!(directory.place(log(0)), None);
         assert_eq!(directory.leader(log(0)), Some((None, LeaderEpoch(6))));
     }

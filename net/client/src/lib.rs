@@ -60,6 +60,7 @@ mod credentials;
 mod directory;
 mod error;
 mod group;
+mod hosts;
 mod isolation;
 mod known_brokers;
 mod link;

@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 
 use crate::bootstrap::Bootstrap;
 use crate::directory::{Directory, ShardAddress};
+use crate::hosts::Hosts;
 use crate::login::{self, KnownKeys};
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KnownKeys,
     directory: std::sync::Mutex<Directory>,
+    hosts: Hosts,
 }
 
 impl Shared {
@@ -45,7 +47,15 @@ impl Shared {
             outstanding: Outstanding::default(),
             login_keys: KnownKeys::default(),
             directory: std::sync::Mutex::default(),
+            hosts: Hosts::default(),
         }
+    }
+
+    /// Resolves the host names in a metadata response from the broker at `reached`, and merges the
+    /// response into the cache.
+    pub(crate) async fn learn(&self, metadata: &millrace_wire::Metadata, reached: SocketAddr) {
+        self.hosts.refresh(metadata, &self.runtime).await;
+        self.directory().learn(metadata, reached, &self.hosts);
     }
 
     /// Returns the host names that a certificate for this address may have.
@@ -303,7 +313,7 @@ impl Link {
                     let broker = self.addr();
                     return Err(ClientError::Connect { broker, reason });
                 }
-                self.remote.directory().learn(&metadata, self.addr());
+                self.remote.learn(&metadata, self.addr()).await;
                 tracing::debug!(%broker, %wanted, %landed, "connected");
                 Ok(())
             }
