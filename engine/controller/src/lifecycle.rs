@@ -11,6 +11,7 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::{Index, Input, PeerStatus};
 
 use super::core::Core;
+use super::listeners::QUIC_LISTENER;
 use super::state::asks::ChangeOrigin;
 use super::state::later;
 use super::state::lifecycle::{OwnProposal, Stop};
@@ -25,7 +26,7 @@ const REGISTER_AGAIN_MS: u64 = 200;
 const USUAL_REFUSALS: u32 = 10;
 
 /// After this many successful registrations that never appear in its own metadata, the broker logs
-/// an error and backs off.
+/// the likely cause and backs off.
 const SOON_HEARD: u32 = 15;
 
 /// Interval at which a founding leader checks whether the cluster has been founded.
@@ -60,6 +61,7 @@ impl Core {
         match self.registered_as() {
             Some(epoch) => {
                 self.lifecycle.unheard = 0;
+                self.lifecycle.unheard_in_contact = 0;
                 self.beat_when_due(now, epoch);
             }
             None => self.register_when_due(now),
@@ -139,16 +141,7 @@ impl Core {
                     .struck_off
                     .take_if(|epoch| *answer == Answer::Registered(*epoch));
                 self.lifecycle.beat_at = now;
-                self.lifecycle.unheard += 1;
-                match self.lifecycle.unheard {
-                    1 => tracing::info!("this broker is registered in the cluster"),
-                    SOON_HEARD => tracing::error!(
-                        "this broker is registered, but does not receive the metadata of its cluster. If its data directory was \
-                         lost or is an older copy, run `millctl cluster remove-voter {}` and start it again with an empty directory",
-                        self.identity().broker
-                    ),
-                    _ => {}
-                }
+                self.count_unheard_registration();
             }
             Err(refusal) => {
                 self.lifecycle.refusals += 1;
@@ -157,6 +150,39 @@ impl Core {
                     false => tracing::debug!(%refusal, "this broker is not registered yet"),
                 }
             }
+        }
+    }
+
+    /// Counts a registration that has not appeared in this broker's metadata, and logs the likely
+    /// cause if that persists.
+    fn count_unheard_registration(&mut self) {
+        let hears_leader = self.quorum().leader().is_some();
+        let lifecycle = &mut self.lifecycle;
+        lifecycle.unheard += 1;
+        lifecycle.unheard_in_contact = match hears_leader {
+            true => lifecycle.unheard_in_contact + 1,
+            false => 0,
+        };
+        match (lifecycle.unheard, lifecycle.unheard_in_contact) {
+            (1, _) => tracing::info!("this broker is registered in the cluster"),
+            (SOON_HEARD, 0) => {
+                let mut endpoints = self.identity().endpoints.iter();
+                let quic = endpoints.find(|it| it.listener == QUIC_LISTENER);
+                let address = quic.map(|it| format!("{}:{}", it.host, it.port));
+                tracing::warn!(
+                    address = address.unwrap_or_default(),
+                    "this broker is registered, but receives no messages from the controller, which may not reach its advertised \
+                     address over UDP. If the address of this host has just changed, the broker joins when DNS has caught up; \
+                     otherwise check advertised.quic and the firewall"
+                );
+            }
+            (_, SOON_HEARD) => tracing::error!(
+                "this broker is registered and the controller reaches it, but it does not receive the metadata of its cluster. \
+                 If this persists and its data directory was lost or is an older copy, run `millctl cluster remove-voter {}` and \
+                 start it again with an empty directory",
+                self.identity().broker
+            ),
+            _ => {}
         }
     }
 

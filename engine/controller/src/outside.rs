@@ -48,7 +48,7 @@ pub trait PeerTransport: 'static {
     async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal>;
 
     /// Returns whether the broker's host reports its port as closed, which means that the process
-    /// has exited. Returns `false` within a second if that is unknown.
+    /// has exited. Returns `false` after about a second if that is unknown.
     async fn is_gone(&self, broker: BrokerId) -> bool {
         let _ = broker;
         false

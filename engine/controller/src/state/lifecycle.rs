@@ -34,6 +34,8 @@ pub(crate) struct Lifecycle {
     pub(crate) struck_off: Option<BrokerEpoch>,
     /// Number of successful registrations that have not appeared in this broker's metadata.
     pub(crate) unheard: u32,
+    /// How many of the latest of those happened while the quorum leader was reaching this broker.
+    pub(crate) unheard_in_contact: u32,
     /// The last registration error that was logged, to avoid repeating it.
     pub(crate) complaint: Option<ErrorCode>,
     /// Number of consecutive rejected registrations.
@@ -69,6 +71,7 @@ impl Lifecycle {
             stop: None,
             struck_off: None,
             unheard: 0,
+            unheard_in_contact: 0,
             complaint: None,
             refusals: 0,
         }

@@ -42,8 +42,8 @@ impl BrokerAddress {
 pub(super) struct Addresses {
     /// Addresses from broker registrations.
     registered: BTreeMap<BrokerId, BrokerAddress>,
-    /// The brokers' Kafka listeners.
-    listeners: BTreeMap<BrokerId, (String, u16)>,
+    /// The advertised ports of the brokers' Kafka listeners.
+    kafka_ports: BTreeMap<BrokerId, u16>,
     /// Addresses from another broker or an earlier image, kept until an image contains the broker.
     told: BTreeMap<BrokerId, BrokerAddress>,
     /// Configured voter addresses, used before the first image and when all voters have moved.
@@ -59,7 +59,7 @@ impl Addresses {
         };
         Self {
             registered: BTreeMap::new(),
-            listeners: BTreeMap::new(),
+            kafka_ports: BTreeMap::new(),
             told: BTreeMap::new(),
             voters: voters
                 .iter()
@@ -78,9 +78,7 @@ impl Addresses {
         let listeners = image
             .brokers()
             .filter_map(|broker| Some((broker.id, broker.endpoint(KAFKA_LISTENER)?)));
-        self.listeners = listeners
-            .map(|(id, kafka)| (id, (kafka.host.clone(), kafka.port)))
-            .collect();
+        self.kafka_ports = listeners.map(|(id, kafka)| (id, kafka.port)).collect();
         // An image supersedes the addresses that peers reported before it.
         self.told
             .retain(|broker, _| !self.registered.contains_key(broker));
@@ -98,9 +96,9 @@ impl Addresses {
         self.registered.get(&broker)
     }
 
-    /// Returns a broker's Kafka listener, if it has registered one.
-    pub(super) fn listener(&self, broker: BrokerId) -> Option<&(String, u16)> {
-        self.listeners.get(&broker)
+    /// Returns the port of a broker's Kafka listener, if it has registered one.
+    pub(super) fn kafka_port(&self, broker: BrokerId) -> Option<u16> {
+        self.kafka_ports.get(&broker).copied()
     }
 
     /// Returns the address for the `nth` consecutive attempt to reach a broker, counted from 0.
@@ -220,8 +218,8 @@ mod tests {
         assert_eq!((place.host.as_str(), place.port), ("moved", 7));
         assert!(place.first_id(ShardId(1)).is_some());
         assert!(place.first_id(ShardId(2)).is_none());
-        assert_eq!(addresses.listener(ONE), Some(&("moved".to_owned(), 1)));
-        assert_eq!(addresses.listener(TWO), None);
+        assert_eq!(addresses.kafka_port(ONE), Some(1));
+        assert_eq!(addresses.kafka_port(TWO), None);
         let place = addresses.of(ONE, 1).unwrap();
         assert_eq!(place.port, 9001, "the other place in turn");
         addresses.learn(&image("voter", 9001));

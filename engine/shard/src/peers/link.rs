@@ -181,7 +181,7 @@ impl Link {
         let _making = ConnectGuard(self);
         self.pause().await;
         let nth = self.state.borrow().failures;
-        let outcome = peers.timely_attempt(self.broker, self.shard, nth).await;
+        let outcome = peers.attempt(self.broker, self.shard, nth).await;
         self.attempts.set(self.attempts.get() + 1);
         let mut state = self.state.borrow_mut();
         match outcome {

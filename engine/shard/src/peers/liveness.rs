@@ -1,14 +1,16 @@
 //! Detects promptly that a broker's process has exited.
 //!
-//! An idle TCP connection is kept to the broker's Kafka listener. The kernel closes it when the
-//! process exits. QUIC gives no such signal, because the process itself would have to send it. A
-//! closed connection alone proves nothing, so the broker's port is then probed
-//! ([`super::port_probe`]). If the listener is unreachable, only periodic probes remain.
+//! An idle TCP connection is kept to the Kafka port on the broker's host. The kernel closes it when
+//! the process exits. QUIC gives no such signal, because the process itself would have to send it.
+//! Nothing is sent on the connection, so the listener's security protocol does not matter.
+//!
+//! **Invariant:** the connection only decides when the QUIC port is probed
+//! ([`super::port_probe`]), and the probe alone decides whether the broker has exited. The Kafka
+//! port may be unreachable, close idle connections, or belong to another process.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_model::BrokerId;
@@ -23,16 +25,26 @@ const WATCH: Duration = Duration::from_secs(1);
 /// Connect timeout. After it, this watch proceeds without the listener.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// Delay before connecting again to a running broker's port that has refused or closed the
+/// connection. Each close delays Metadata responses for the duration of a probe.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+
 /// The idle connections, one per watched broker.
 pub(super) struct Liveness {
-    kept: RefCell<HashMap<BrokerId, TcpSocket>>,
+    watches: RefCell<HashMap<BrokerId, Watch>>,
     doubt: Box<dyn Fn(BrokerId, bool)>,
+}
+
+enum Watch {
+    Connected(TcpSocket),
+    /// Only periodic probes are used until this time.
+    Paused(Instant),
 }
 
 impl Liveness {
     pub(super) fn new(doubt: impl Fn(BrokerId, bool) + 'static) -> Self {
         Self {
-            kept: RefCell::default(),
+            watches: RefCell::default(),
             doubt: Box::new(doubt),
         }
     }
@@ -40,35 +52,59 @@ impl Liveness {
     /// Watches a broker briefly and returns whether its process has exited. At most one call per
     /// broker may be in progress.
     pub(super) async fn is_gone(&self, peers: &Peers, broker: BrokerId) -> bool {
-        let kept = self.kept.borrow_mut().remove(&broker);
-        let kept = match kept {
-            Some(stream) => Some(stream),
-            None => connect(peers, broker).await,
+        let before = self.watches.borrow_mut().remove(&broker);
+        let mut watch = match before {
+            Some(Watch::Paused(until)) if millrace_runtime::now() >= until => None,
+            other => other,
         };
-        if let Some(stream) = kept {
-            if !ends(&stream).await {
-                self.kept.borrow_mut().insert(broker, stream);
-                return false;
-            }
-            (self.doubt)(broker, true);
+        if watch.is_none() {
+            watch = connect(peers, broker).await;
         }
-        let is_gone = peers.is_gone(broker).await;
+        if let Some(Watch::Connected(stream)) = &watch
+            && ends(stream).await
+        {
+            (self.doubt)(broker, true);
+            watch = Some(Watch::paused());
+        }
         // An exited broker remains suspected until the metadata reflects it.
-        if !is_gone {
+        if peers.is_gone(broker).await {
+            return true;
+        }
+        if !matches!(watch, Some(Watch::Connected(_))) {
             (self.doubt)(broker, false);
         }
-        is_gone
+        if let Some(watch) = watch {
+            self.watches.borrow_mut().insert(broker, watch);
+        }
+        false
     }
 }
 
-async fn connect(peers: &Peers, broker: BrokerId) -> Option<TcpSocket> {
-    let address: SocketAddr = peers.listener(broker).await?;
-    let connected = async { TcpSocket::connect(address).await.ok() };
+impl Watch {
+    fn paused() -> Self {
+        Self::Paused(millrace_runtime::now() + RECONNECT_DELAY)
+    }
+}
+
+/// Connects to the broker's Kafka port. Returns `None` if its address is not known.
+async fn connect(peers: &Peers, broker: BrokerId) -> Option<Watch> {
+    let addresses = peers.listeners(broker);
+    if addresses.is_empty() {
+        return None;
+    }
+    let connected = async {
+        for address in addresses {
+            if let Ok(stream) = TcpSocket::connect(address).await {
+                return Watch::Connected(stream);
+            }
+        }
+        Watch::paused()
+    };
     let over = async {
         sleep(CONNECT_TIMEOUT).await;
-        None
+        Watch::paused()
     };
-    or(connected, over).await
+    Some(or(connected, over).await)
 }
 
 /// Returns whether the connection closes before the watch ends.

@@ -8,7 +8,8 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | `addresses` | broker addresses from the cluster image and the configured voters |
-//! | `resolver` | resolves host names on a separate thread |
+//! | `resolver` | resolves host names on separate threads, and caches their addresses |
+//! | `attempt` | one connection attempt, to all addresses of a host |
 //! | `port_probe` | checks whether a broker's process has exited |
 //! | `link` | one connection: one attempt at a time, backoff, idle close |
 //! | `peer_queue` | bounded queue of messages for a slow broker |
@@ -25,6 +26,7 @@
 //! the peer, and the link limits the rate of attempts.
 
 mod addresses;
+mod attempt;
 mod controllers;
 mod link;
 mod liveness;
@@ -37,23 +39,19 @@ use millrace_config::config::{Config, Voter};
 use millrace_runtime::collections::HashMap;
 use std::cell::{OnceCell, RefCell};
 use std::future::Future;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::future::or;
 use millrace_model::{BrokerId, ClusterId, ShardId};
 use millrace_net::task_watch::{Work, named};
 use millrace_net::tls::{PeerFault, TlsError};
 use millrace_net::transport::Connection;
-use millrace_net::{
-    PeerFiles, PeerIdentity, ShardRuntime, TransportLimits, outgoing_endpoint, proven_peer,
-};
+use millrace_net::{PeerIdentity, ShardRuntime, proven_peer};
 use millrace_replication::cluster::{Cluster, PeerAddress};
-use millrace_runtime::{Class, sleep, spawn};
+use millrace_runtime::{Class, spawn};
 use millrace_wire::PeerName;
-use quinn::{ClientConfig, Endpoint};
+use quinn::Endpoint;
 
 use addresses::Addresses;
 use link::Link;
@@ -63,14 +61,8 @@ pub use controllers::ControllerPeers;
 pub use link::PeerConnection;
 pub use requests::strange;
 
-/// Timeout for one connection attempt. It covers three retransmissions of a lost datagram, and
-/// reaches a broker that starts meanwhile.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// Initial round-trip estimate. With the 333 ms of RFC 9002, one lost packet would cost a second.
-const INITIAL_RTT: Duration = Duration::from_millis(50);
-
-/// Loads this broker's TLS identity within its cluster. Returns `None` for a standalone broker.
+/// Loads this broker's TLS identity within its cluster, or derives it from the cluster ID if the
+/// cluster has no certificates. Returns `None` for a standalone broker.
 ///
 /// # Errors
 /// A file is unreadable or invalid, or the other brokers would reject the certificate.
@@ -78,16 +70,17 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, TlsError> {
     let Some(cluster) = config.cluster() else {
         return Ok(None);
     };
-    let files = PeerFiles {
-        certificate: cluster.certificate,
-        key: cluster.key,
-        authority: cluster.authority,
+    let Some(files) = cluster.files else {
+        return PeerIdentity::derived(cluster.id, cluster.broker).map(Some);
     };
+    let key = config
+        .own_key()
+        .expect("a broker with certificate files has a key");
     let name = PeerName {
         broker: cluster.broker,
         cluster: cluster.id,
     };
-    PeerIdentity::from_files(files, name).map(Some)
+    PeerIdentity::from_source(&key, files.authority, name).map(Some)
 }
 
 /// One shard's connections to the other brokers. Cheap to clone.
@@ -120,8 +113,9 @@ pub enum PeerError {
         /// The requested shard.
         shard: ShardId,
     },
-    /// The broker's host name does not resolve.
-    #[error("broker {broker}: {host} has no address: {reason}")]
+    /// The lookup of the broker's host name has failed or is still running, and no earlier address
+    /// of the host leads to the broker.
+    #[error("broker {broker}: cannot look up {host}: {reason}")]
     Host {
         /// The broker.
         broker: BrokerId,
@@ -221,6 +215,7 @@ impl Peers {
     /// have left.
     pub fn learn(&self, image: &Cluster) {
         let gone = self.0.addresses.borrow_mut().learn(image);
+        self.0.resolver.forget_unused();
         self.0.links.borrow_mut().retain(|(broker, _), link| {
             let stays = !gone.contains(broker);
             if !stays {
@@ -264,22 +259,27 @@ impl Peers {
     /// Returns whether the broker's host reports its port as closed. Returns `false` if that is
     /// unknown.
     async fn is_gone(&self, broker: BrokerId) -> bool {
-        // Only the registered address is conclusive, not a former or reported one.
-        let place = self.0.addresses.borrow().registered(broker).cloned();
-        let Some(place) = place else {
-            return false;
-        };
-        match self.0.resolver.resolve(&place.host, place.port).await {
-            Ok(address) => port_probe::is_refused(address).await,
-            Err(_) => false,
-        }
+        port_probe::are_refused(&self.registered_addresses(broker)).await
     }
 
-    /// Resolves the address of a broker's Kafka listener.
-    async fn listener(&self, broker: BrokerId) -> Option<SocketAddr> {
-        let listener = self.0.addresses.borrow().listener(broker).cloned();
-        let (host, port) = listener?;
-        self.0.resolver.resolve(&host, port).await.ok()
+    /// Returns the known socket addresses of a broker's registered QUIC endpoint, without waiting
+    /// for a lookup. Only this endpoint is conclusive for a probe, not a former or reported one.
+    fn registered_addresses(&self, broker: BrokerId) -> Vec<SocketAddr> {
+        let addresses = self.0.addresses.borrow();
+        let place = addresses.registered(broker);
+        place.map_or_else(Vec::new, |it| self.0.resolver.cached(&it.host, it.port))
+    }
+
+    /// Returns the addresses at which a broker's own host may accept Kafka connections. The
+    /// advertised host is not used: it is meant for clients, and from here it may be unreachable or
+    /// lead to another process, as `localhost` does.
+    fn listeners(&self, broker: BrokerId) -> Vec<SocketAddr> {
+        let Some(port) = self.0.addresses.borrow().kafka_port(broker) else {
+            return Vec::new();
+        };
+        let mut addresses = self.registered_addresses(broker);
+        addresses.iter_mut().for_each(|it| it.set_port(port));
+        addresses
     }
 
     /// Closes all connections. Later requests open new ones.
@@ -291,112 +291,6 @@ impl Peers {
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         spawn(Class::Foreground, named(Work::Peers, task)).detach();
-    }
-
-    /// Makes the `nth` consecutive attempt to reach a shard of a broker. Attempts rotate through
-    /// the broker's known addresses.
-    async fn attempt(
-        &self,
-        broker: BrokerId,
-        shard: ShardId,
-        nth: u32,
-    ) -> Result<(Connection, SocketAddr), PeerError> {
-        let place = self.0.addresses.borrow().of(broker, nth).cloned();
-        let place = place.ok_or(PeerError::Unknown(broker))?;
-        let first_id = place.first_id(shard);
-        let first_id = first_id.ok_or(PeerError::NoSuchShard { broker, shard })?;
-        let resolved = self.0.resolver.resolve(&place.host, place.port).await;
-        let address = resolved.map_err(|reason| PeerError::Host {
-            broker,
-            host: place.host.clone(),
-            reason,
-        })?;
-        let name = PeerName {
-            broker,
-            cluster: self.cluster(),
-        };
-        #[cfg(feature = "simulated")]
-        if millrace_runtime::simulated::is_here() {
-            return self.simulated_attempt(name, shard, address).await;
-        }
-        let mut transport = TransportLimits::peer().to_quinn_towards(address.ip());
-        transport.initial_rtt(INITIAL_RTT);
-        let mut config = ClientConfig::new(self.0.identity.client());
-        config
-            .transport_config(Arc::new(transport))
-            .initial_dst_cid_provider(first_id);
-        let unreachable = |reason: String| PeerError::Unreachable {
-            broker,
-            address,
-            reason,
-        };
-        let connecting = self
-            .endpoint(address)?
-            .connect_with(config, address, &name.to_string())
-            .map_err(|error| unreachable(error.to_string()))?;
-        let connected = connecting.await;
-        let connection = connected.map_err(|error| match PeerFault::of(&error) {
-            Some(fault) => PeerError::Certificate {
-                broker,
-                address,
-                fault,
-            },
-            None => unreachable(error.to_string()),
-        })?;
-        Ok((connection.into(), address))
-    }
-
-    /// Makes a connection attempt in the simulated network.
-    #[cfg(feature = "simulated")]
-    async fn simulated_attempt(
-        &self,
-        wanted: PeerName,
-        shard: ShardId,
-        address: SocketAddr,
-    ) -> Result<(Connection, SocketAddr), PeerError> {
-        /// Idle timeout for a silent peer, as in `TransportLimits::peer`.
-        const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-        let own = self.0.identity.name().to_string();
-        let called = millrace_net::transport::call(address, shard, Some(&own), IDLE_TIMEOUT).await;
-        let unreachable = |reason: String| PeerError::Unreachable {
-            broker: wanted.broker,
-            address,
-            reason,
-        };
-        let connection = called.map_err(|error| unreachable(error.to_string()))?;
-        match proven_peer(&connection) {
-            Some(name) if name == wanted => Ok((connection, address)),
-            other => Err(unreachable(format!("{other:?} answers"))),
-        }
-    }
-
-    /// Makes a connection attempt with a timeout.
-    async fn timely_attempt(
-        &self,
-        broker: BrokerId,
-        shard: ShardId,
-        nth: u32,
-    ) -> Result<(Connection, SocketAddr), PeerError> {
-        let late = async {
-            sleep(ATTEMPT_TIMEOUT).await;
-            let place = self.0.addresses.borrow().of(broker, nth).cloned();
-            let host = place.map_or_else(String::new, |place| place.host);
-            Err(PeerError::Late { broker, host })
-        };
-        or(self.attempt(broker, shard, nth), late).await
-    }
-
-    fn endpoint(&self, address: SocketAddr) -> Result<&Endpoint, PeerError> {
-        let (cell, any): (_, SocketAddr) = match address {
-            SocketAddr::V4(_) => (&self.0.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
-            SocketAddr::V6(_) => (&self.0.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
-        };
-        if let Some(endpoint) = cell.get() {
-            return Ok(endpoint);
-        }
-        let endpoint = outgoing_endpoint(any, self.0.runtime.clone());
-        let endpoint = endpoint.map_err(|error| PeerError::Socket(error.to_string()))?;
-        Ok(cell.get_or_init(|| endpoint))
     }
 }
 

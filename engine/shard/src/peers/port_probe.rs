@@ -16,8 +16,19 @@ const LOOKS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(9)
 /// Not a valid QUIC packet: it is too short, and the fixed bit of the first byte is not set.
 const PROBE: [u8; 1] = [0];
 
+/// Returns whether the port is reported as closed at every address of a host. One report is not
+/// enough, because a running broker may listen on only one of them.
+pub(super) async fn are_refused(addresses: &[SocketAddr]) -> bool {
+    for address in addresses {
+        if !is_refused(*address).await {
+            return false;
+        }
+    }
+    !addresses.is_empty()
+}
+
 /// Returns whether the host reports the port as closed.
-pub(super) async fn is_refused(address: SocketAddr) -> bool {
+async fn is_refused(address: SocketAddr) -> bool {
     #[cfg(feature = "simulated")]
     if millrace_runtime::simulated::is_here() {
         use millrace_runtime::simulated::network::{self, Transport};
@@ -54,6 +65,21 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
     use millrace_runtime::Kind;
+
+    #[test]
+    fn a_host_is_gone_only_if_all_of_its_addresses_refuse() {
+        let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
+        let (closed, open) = (bind(), bind());
+        let addresses = [&closed, &open].map(|socket| socket.local_addr().unwrap());
+        drop(closed);
+        let probes = async {
+            assert!(!are_refused(&[]).await, "no address is known");
+            assert!(!are_refused(&addresses).await);
+            drop(open);
+            assert!(are_refused(&addresses).await);
+        };
+        millrace_runtime::run(Kind::Uring, probes).unwrap();
+    }
 
     #[test]
     fn a_port_is_refused_when_nobody_has_it() {

@@ -1,89 +1,278 @@
-//! Resolves host names. The system's lookup blocks, for seconds if a name server is down, so it
-//! runs on a separate thread that starts with the first lookup.
+//! Resolves host names and caches their addresses.
+//!
+//! The system's lookup blocks, for seconds if a name server is down. Each lookup therefore runs on
+//! its own thread, and continues when its caller gives up. A name keeps its last addresses while
+//! lookups are slow or fail, so that a DNS outage does not prevent reconnecting.
+//!
+//! **Invariant:** at most one lookup per name is running.
 
-use std::cell::OnceCell;
+use millrace_runtime::collections::HashMap;
+use std::cell::RefCell;
+use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-/// Maximum number of queued lookups. Each connection attempt has at most one.
-const MAX_WAITING: usize = 256;
+use futures_lite::future::or;
+use millrace_net::task_watch::{Work, named};
+use millrace_runtime::{Class, detached, elapsed, now, sleep, spawn};
 
-struct Lookup {
-    host: String,
-    port: u16,
-    reply: flume::Sender<Result<SocketAddr, String>>,
+use crate::notice::Notice;
+
+/// Maximum number of addresses used per name.
+const MAX_ADDRESSES: usize = 8;
+
+/// Maximum wait for a name without a known address. A slower lookup is also logged.
+const FIRST_WAIT: Duration = Duration::from_secs(1);
+
+/// Time after the start of a lookup for which its result is preferred to the known addresses.
+const REFRESH_WAIT: Duration = Duration::from_millis(50);
+
+/// Minimum interval between the lookups that [`Resolver::cached`] starts.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after its last lookup at which a name may be forgotten if there are too many.
+const UNUSED_AFTER: Duration = Duration::from_secs(600);
+
+/// Number of names that are kept however old they are.
+const KEPT_NAMES: usize = 1_024;
+
+/// A blocking lookup. The port of the returned addresses is ignored.
+type Lookup = fn(&str) -> io::Result<Vec<SocketAddr>>;
+
+/// A shard's cache of host names.
+pub(super) struct Resolver {
+    names: RefCell<HashMap<String, Rc<Name>>>,
+    lookup: Lookup,
 }
 
-/// A host name resolver. Its thread exits when it is dropped.
+/// The addresses of a host.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Resolved {
+    /// The last known addresses, with IPv4 first. Empty only if there is a failure.
+    pub(super) addresses: Vec<SocketAddr>,
+    /// The reason why the addresses are missing or may be outdated.
+    pub(super) failure: Option<String>,
+}
+
 #[derive(Default)]
-pub(super) struct Resolver {
-    lookups: OnceCell<flume::Sender<Lookup>>,
+struct Name {
+    state: RefCell<State>,
+    /// Fires when a lookup ends.
+    ended: Notice,
+}
+
+#[derive(Default)]
+struct State {
+    addresses: Vec<SocketAddr>,
+    /// The error of the last completed lookup.
+    error: Option<String>,
+    /// The start of the latest lookup.
+    started: Option<Instant>,
+    is_running: bool,
+    /// Whether a slow lookup has been logged since the last fast one.
+    is_slow: bool,
+}
+
+impl Default for Resolver {
+    fn default() -> Self {
+        Self {
+            names: RefCell::default(),
+            lookup: |host| Ok((host, 0).to_socket_addrs()?.collect()),
+        }
+    }
 }
 
 impl Resolver {
-    /// Resolves `host`, which may be a name or an IP address.
-    ///
-    /// # Errors
-    /// A message that describes why the lookup failed.
-    pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<SocketAddr, String> {
+    /// Resolves `host`, which may be a name or an IP address. Waits at most [`FIRST_WAIT`].
+    pub(super) async fn resolve(&self, host: &str, port: u16) -> Resolved {
         if let Ok(ip) = host.parse::<IpAddr>() {
-            return Ok(SocketAddr::new(ip, port));
+            return Resolved {
+                addresses: vec![SocketAddr::new(ip, port)],
+                failure: None,
+            };
         }
-        let (reply, answer) = flume::bounded(1);
-        let host = host.to_owned();
-        let asked = self.thread()?.try_send(Lookup { host, port, reply });
-        asked.map_err(|_| "too many pending host name lookups".to_owned())?;
-        let ended = |_| "the resolver thread has exited".to_owned();
-        millrace_runtime::across(answer.recv_async())
-            .await
-            .map_err(ended)?
+        let name = self.refresh(host, Duration::ZERO);
+        let wait = name.state.borrow().wait();
+        if !wait.is_zero() {
+            or(name.ended.notified(), sleep(wait)).await;
+        }
+        let state = name.state.borrow();
+        // A lookup that is merely slow does not make the addresses from the last one doubtful.
+        let is_waiting = state.addresses.is_empty() || state.running_for() > FIRST_WAIT;
+        let unanswered = (state.is_running && is_waiting).then(|| {
+            let waited = state.running_for();
+            format!("no response from the name server after {waited:.1?}")
+        });
+        Resolved {
+            addresses: state.with_port(port),
+            failure: state.error.clone().or(unanswered),
+        }
     }
 
-    fn thread(&self) -> Result<&flume::Sender<Lookup>, String> {
-        if let Some(lookups) = self.lookups.get() {
-            return Ok(lookups);
+    /// Returns the known addresses of `host` at once, and refreshes them in the background.
+    pub(super) fn cached(&self, host: &str, port: u16) -> Vec<SocketAddr> {
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return vec![SocketAddr::new(ip, port)];
         }
-        let (sender, lookups) = flume::bounded(MAX_WAITING);
-        std::thread::Builder::new()
-            .name("resolver".into())
-            .spawn(move || look_up(&lookups))
-            .map_err(|error| format!("cannot start the resolver thread: {error}"))?;
-        Ok(self.lookups.get_or_init(|| sender))
+        let name = self.refresh(host, REFRESH_INTERVAL);
+        name.state.borrow().with_port(port)
+    }
+
+    /// Bounds the cache in a cluster whose brokers keep getting new names.
+    pub(super) fn forget_unused(&self) {
+        let mut names = self.names.borrow_mut();
+        if names.len() > KEPT_NAMES {
+            names.retain(|_, name| !name.state.borrow().is_due(UNUSED_AFTER));
+        }
+    }
+
+    /// Starts a lookup, unless one is running or has started within `interval`.
+    fn refresh(&self, host: &str, interval: Duration) -> Rc<Name> {
+        let name = Rc::clone(self.names.borrow_mut().entry(host.to_owned()).or_default());
+        let mut state = name.state.borrow_mut();
+        if state.is_due(interval) {
+            (state.started, state.is_running) = (Some(now()), true);
+            let task = look_up(Rc::clone(&name), host.to_owned(), self.lookup);
+            spawn(Class::Foreground, named(Work::Peers, task)).detach();
+        }
+        drop(state);
+        name
     }
 }
 
-fn look_up(lookups: &flume::Receiver<Lookup>) {
-    while let Ok(Lookup { host, port, reply }) = lookups.recv() {
-        // The caller has been cancelled.
-        if reply.is_disconnected() {
-            continue;
-        }
-        let found = (host.as_str(), port).to_socket_addrs();
-        let found = found
-            .map_err(|error| error.to_string())
-            .and_then(|mut all| {
-                all.next()
-                    .ok_or_else(|| "the name has no address".to_owned())
-            });
-        let _ = reply.send(found);
+impl State {
+    fn is_due(&self, interval: Duration) -> bool {
+        !self.is_running && self.started.is_none_or(|at| elapsed(at) >= interval)
     }
+
+    fn running_for(&self) -> Duration {
+        self.started.map_or(Duration::ZERO, elapsed)
+    }
+
+    /// Returns how long a caller waits for the running lookup.
+    fn wait(&self) -> Duration {
+        match self.addresses.is_empty() {
+            true => FIRST_WAIT,
+            false => REFRESH_WAIT.saturating_sub(self.running_for()),
+        }
+    }
+
+    fn with_port(&self, port: u16) -> Vec<SocketAddr> {
+        let mut addresses = self.addresses.clone();
+        addresses.iter_mut().for_each(|it| it.set_port(port));
+        addresses
+    }
+}
+
+async fn look_up(name: Rc<Name>, host: String, lookup: Lookup) {
+    let wanted = host.clone();
+    let found = detached(move || lookup(&wanted)).await.and_then(|it| it);
+    let mut state = name.state.borrow_mut();
+    let took = state.running_for();
+    if took > FIRST_WAIT && !state.is_slow {
+        millrace_log::warn!(
+            host,
+            ?took,
+            "the lookup of a broker's host name is slow; check the name servers"
+        );
+    }
+    (state.is_running, state.is_slow) = (false, took > FIRST_WAIT);
+    state.error = match found {
+        Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
+        Ok(mut addresses) => {
+            // Brokers listen on IPv4 by default.
+            addresses.sort_by_key(SocketAddr::is_ipv6);
+            addresses.dedup();
+            addresses.truncate(MAX_ADDRESSES);
+            state.addresses = addresses;
+            None
+        }
+        Err(error) => Some(error.to_string()),
+    };
+    drop(state);
+    name.ended.notify();
 }
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use futures_lite::future::block_on;
+    use millrace_runtime::Kind;
+    use std::sync::LazyLock;
+
+    type Answer = io::Result<Vec<SocketAddr>>;
+
+    /// A name server that answers each lookup of `slow` only when the test sends the answer.
+    static ANSWERS: LazyLock<(flume::Sender<Answer>, flume::Receiver<Answer>)> =
+        LazyLock::new(flume::unbounded);
+
+    fn scripted(host: &str) -> Answer {
+        match host {
+            "slow" => ANSWERS.1.recv().unwrap(),
+            _ => Ok(addresses(&["[fd00::1]:0", "10.0.0.1:0", "10.0.0.1:0"])),
+        }
+    }
+
+    fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
+        texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    /// Completes the running lookup of `slow`.
+    async fn answer(resolver: &Resolver, answer: Answer) {
+        let name = Rc::clone(&resolver.names.borrow()["slow"]);
+        let ended = name.ended.notified();
+        ANSWERS.0.send(answer).unwrap();
+        ended.await;
+    }
 
     #[test]
-    fn names_and_addresses_are_resolved() {
-        let resolver = Resolver::default();
-        let found = block_on(resolver.resolve("::1", 7));
-        assert_eq!(found, Ok("[::1]:7".parse().expect("an address")));
-        assert!(
-            resolver.lookups.get().is_none(),
-            "an address needs no thread"
-        );
-        let found = block_on(resolver.resolve("localhost", 7)).expect("every system has it");
-        assert!(found.ip().is_loopback() && found.port() == 7, "{found}");
-        assert!(block_on(resolver.resolve("no such host", 7)).is_err());
+    fn the_system_resolves_names_and_addresses_need_no_lookup() {
+        let test = async {
+            let resolver = Resolver::default();
+            let found = resolver.resolve("::1", 7).await;
+            assert_eq!(found.addresses, addresses(&["[::1]:7"]));
+            assert!(resolver.names.borrow().is_empty());
+            while resolver.resolve("localhost", 7).await.failure.is_some() {}
+            let found = resolver.cached("localhost", 7);
+            assert!(found[0].ip().is_loopback() && found[0].port() == 7);
+        };
+        millrace_runtime::run(Kind::Uring, test).unwrap();
+    }
+
+    #[test]
+    fn late_answers_are_used_and_the_last_addresses_outlive_failures() {
+        let test = async {
+            let resolver = Resolver {
+                lookup: scripted,
+                ..Resolver::default()
+            };
+            let found = resolver.resolve("slow", 7).await;
+            assert!(found.addresses.is_empty());
+            assert!(found.failure.unwrap().contains("name server"));
+
+            // Other names do not wait behind it.
+            while resolver.resolve("both", 7).await.failure.is_some() {}
+            let both = addresses(&["10.0.0.1:7", "[fd00::1]:7"]);
+            assert_eq!(resolver.cached("both", 7), both);
+
+            answer(&resolver, Ok(addresses(&["10.0.0.2:0"]))).await;
+            let known = addresses(&["10.0.0.2:7"]);
+            assert_eq!(resolver.resolve("slow", 7).await.addresses, known);
+
+            answer(&resolver, Err(io::Error::other("no such name"))).await;
+            let found = resolver.resolve("slow", 7).await;
+            assert_eq!(found.addresses, known);
+            assert_eq!(found.failure.as_deref(), Some("no such name"));
+
+            answer(&resolver, Ok(addresses(&["10.0.0.3:0"]))).await;
+            let state = Rc::clone(&resolver.names.borrow()["slow"]);
+            assert_eq!(
+                state.state.borrow().with_port(7),
+                addresses(&["10.0.0.3:7"])
+            );
+            assert_eq!(state.state.borrow().error, None);
+        };
+        millrace_runtime::run(Kind::Uring, test).unwrap();
     }
 }

@@ -1,0 +1,172 @@
+//! Tests clusters of three that are configured as for Kafka, with a plaintext controller listener
+//! and no certificates.
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+
+use millrace_kafka::{MetadataRequest, MetadataResponsePartition};
+use millrace_testkit::client::{Kafka, batch, from, metadata, only, produce_request, records};
+use tempfile::TempDir;
+
+use crate::process::{Process, eventually};
+
+const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
+
+/// The settings of every broker. Leases are long, so that only a probe can detect a kill in time.
+const COMMON: &str = "default.replication.factor=3\nbroker.session.timeout.ms=120000\n";
+
+/// A broker's ID and ports.
+struct Node {
+    id: i32,
+    inside: u16,
+    outside: u16,
+    controller: u16,
+    directory: TempDir,
+}
+
+fn nodes() -> [Node; 3] {
+    // The sockets stay open until all ports are chosen.
+    let mut reserved = Vec::new();
+    let mut port = || loop {
+        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = tcp.local_addr().unwrap();
+        if let Ok(udp) = UdpSocket::bind(address) {
+            reserved.push((tcp, udp));
+            break address.port();
+        }
+    };
+    [1, 2, 3].map(|id| Node {
+        id,
+        inside: port(),
+        outside: port(),
+        controller: port(),
+        directory: tempfile::tempdir().unwrap(),
+    })
+}
+
+fn voters(nodes: &[Node; 3]) -> String {
+    let voter = |node: &Node| format!("{}@localhost:{}", node.id, node.controller);
+    nodes.each_ref().map(voter).join(",")
+}
+
+/// Starts a broker from a file that names one client listener.
+fn start_from_properties(node: &Node, voters: &str, more: &str) -> Process {
+    let Node {
+        id,
+        outside,
+        controller,
+        ..
+    } = node;
+    let properties = format!(
+        "{COMMON}node.id={id}\nprocess.roles=broker,controller\ncluster.id={CLUSTER_ID}\n\
+         listeners=PLAINTEXT://:{outside},CONTROLLER://:{controller}\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.voters={voters}\n{more}"
+    );
+    Process::start(node.directory.path(), &properties, &[])
+}
+
+/// Starts a broker from the variables of Apache's image, with an inside and an outside listener.
+fn start_from_variables(node: &Node, voters: &str) -> Process {
+    let Node {
+        id,
+        inside,
+        outside,
+        controller,
+        ..
+    } = node;
+    let protocols = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
+    let listeners =
+        format!("PLAINTEXT://:{inside},CONTROLLER://:{controller},PLAINTEXT_HOST://:{outside}");
+    let advertised = format!("PLAINTEXT://localhost:{inside},PLAINTEXT_HOST://localhost:{outside}");
+    let variables = [
+        ("CLUSTER_ID", CLUSTER_ID.to_owned()),
+        ("KAFKA_NODE_ID", id.to_string()),
+        ("KAFKA_PROCESS_ROLES", "broker,controller".to_owned()),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS", voters.to_owned()),
+        ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER".to_owned()),
+        ("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT".to_owned()),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", protocols.to_owned()),
+        ("KAFKA_LISTENERS", listeners),
+        ("KAFKA_ADVERTISED_LISTENERS", advertised),
+    ];
+    Process::start(node.directory.path(), COMMON, &variables)
+}
+
+fn connect(node: &Node) -> Kafka {
+    Kafka::connect((Ipv4Addr::LOCALHOST, node.outside).into())
+}
+
+/// Waits until the test's partition has `in_sync` replicas in sync, including its leader.
+fn partition(node: &Node, in_sync: usize) -> MetadataResponsePartition {
+    eventually("the in-sync replicas", || {
+        let partition = connect(node).topic("t").partitions.pop()?;
+        let isr = &partition.isr_nodes;
+        (isr.len() == in_sync && isr.contains(&partition.leader_id)).then_some(partition)
+    })
+}
+
+fn produce(leader: &Node, value: &str) {
+    eventually("the acknowledgement", || {
+        let request = produce_request(-1, "t", [(0, Some(batch(&[value])))]);
+        (only(connect(leader).ask(9, request)).error_code == 0).then_some(())
+    });
+}
+
+/// Forms a cluster, kills the leader of a partition, and starts it again.
+fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> Process) {
+    let mut brokers = nodes.each_ref().map(&start);
+    for broker in &mut brokers {
+        broker.ready();
+    }
+    eventually("three brokers", || {
+        let response = metadata(connect(&nodes[0]).ask(12, MetadataRequest::default()));
+        (response.brokers.len() == 3).then_some(())
+    });
+    let index = |id: i32| nodes.iter().position(|node| node.id == id).unwrap();
+    let killed = index(partition(&nodes[0], 3).leader_id);
+    produce(&nodes[killed], "before");
+
+    brokers[killed].signal("KILL");
+    assert_eq!(brokers[killed].exit_code(), None);
+    let survivor = (killed + 1) % 3;
+    let leader = eventually("a new leader", || {
+        Some(index(partition(&nodes[survivor], 2).leader_id)).filter(|it| *it != killed)
+    });
+    produce(&nodes[leader], "after");
+    let fetched = connect(&nodes[leader]).fetch("t", 0, 0);
+    assert_eq!(records(&fetched), from(0, &["before", "after"]));
+
+    // Only the killed broker is reported as gone.
+    brokers[survivor].logged("port is closed");
+    let log = brokers[survivor].log();
+    let killed_id = format!("broker={}", nodes[killed].id);
+    let mut reports = log.lines().filter(|line| line.contains("port is closed"));
+    assert!(reports.all(|line| line.contains(&killed_id)), "{log}");
+
+    brokers[killed] = start(&nodes[killed]);
+    partition(&nodes[survivor], 3);
+}
+
+#[test]
+fn a_properties_file_forms_a_cluster() {
+    let nodes = nodes();
+    survives_a_kill(&nodes, |node| {
+        start_from_properties(node, &voters(&nodes), "")
+    });
+}
+
+#[test]
+fn the_variables_of_a_compose_file_form_a_cluster() {
+    let nodes = nodes();
+    survives_a_kill(&nodes, |node| start_from_variables(node, &voters(&nodes)));
+}
+
+#[test]
+fn a_kill_is_detected_although_the_advertised_listener_is_another_process() {
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = other.local_addr().unwrap().port();
+    let advertised = format!("advertised.listeners=PLAINTEXT://localhost:{port}\n");
+    let nodes = nodes();
+    survives_a_kill(&nodes, |node| {
+        start_from_properties(node, &voters(&nodes), &advertised)
+    });
+}
