@@ -147,6 +147,7 @@ impl Name {
 
 #[cfg(all(test, feature = "tokio"))]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
     use crate::RuntimeKind;
     use millrace_model::{BrokerId, ShardId};
