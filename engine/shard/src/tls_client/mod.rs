@@ -88,6 +88,11 @@ pub enum RequestError {
         "{0}; the certificate must name the host and be signed by a CA that the system trusts or that SSL_CERT_FILE contains"
     )]
     Certificate(String),
+    /// The server presents a CA certificate as its own, which Java accepts and rustls does not.
+    #[error(
+        "the server's certificate is marked as a CA; create it with `openssl req -x509 -addext basicConstraints=CA:FALSE`, or have a CA sign it"
+    )]
+    CaAsServer,
     /// The connection failed, or the response is not HTTP.
     #[error("{0}")]
     Transport(String),
@@ -255,6 +260,10 @@ impl HttpClient {
             _ => None,
         };
         match (tls, &error) {
+            // rustls has no variant for this error of webpki.
+            (Some(tls), _) if tls.to_string().contains("CaUsedAsEndEntity") => {
+                RequestError::CaAsServer
+            }
             (Some(tls @ rustls::Error::InvalidCertificate(_)), _) => {
                 RequestError::Certificate(tls.to_string())
             }
