@@ -7,7 +7,7 @@
 //! coordinator at startup.
 //!
 //! **Invariant:** the durable state is a function of the log's records, in order. Replaying them
-//! restores the writer's state, except for timers.
+//! restores the writer's state, except for timers and the members' permissions.
 //! **Invariant:** a response is sent only after the records it depends on are durable.
 //!
 //! Modules:
@@ -44,6 +44,7 @@ pub mod planted;
 pub mod record;
 mod request;
 mod response;
+mod rights;
 mod settings;
 mod size;
 
@@ -60,4 +61,5 @@ pub use response::{
     ConsumerAssignment, DescribedGroup, DescribedMember, DescribedOffset, Failure, GroupState,
     GroupType, JoinedGroup, JoinedMember, ListedGroup, Response,
 };
+pub use rights::{Identity, TopicAcls, TopicRights};
 pub use settings::{AssignorName, GroupSettings, MigrationPolicy, OwnSettings};

@@ -7,6 +7,8 @@ use millrace_model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TransactionFlow, TransactionMarker,
 };
 
+use crate::TopicRights;
+
 /// The requesting client, as shown in group descriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
@@ -175,6 +177,8 @@ pub struct ConsumerHeartbeat {
     pub assignor: Option<String>,
     /// The partitions that the member currently owns.
     pub owned: Option<Vec<OwnedPartitions>>,
+    /// The member's permissions, which restrict its regular expression. `None` if no ACLs apply.
+    pub rights: Option<TopicRights>,
 }
 
 /// Partitions of a topic that a member owns.

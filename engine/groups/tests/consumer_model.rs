@@ -283,6 +283,7 @@ impl World {
             subscribed_regex: all.then(|| client.regex.clone().unwrap_or_default()),
             assignor: None,
             owned: says_owned.then_some(owned),
+            rights: None,
         };
         let answer = self
             .ask(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
@@ -435,6 +436,7 @@ impl World {
             subscribed_regex: None,
             assignor: None,
             owned: None,
+            rights: None,
         };
         let _ = self
             .ask(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));

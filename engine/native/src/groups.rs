@@ -158,6 +158,7 @@ fn asked_heartbeat(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
         subscribed_regex: Some(heartbeat.pattern.unwrap_or_default()),
         assignor: heartbeat.assignor,
         owned: Some(owned.collect()),
+        rights: None,
     }
 }
 

@@ -67,6 +67,7 @@ impl ConsumerGroup {
             admission,
             details,
             regex: None,
+            rights: None,
             owned: Some(by_id(&subscription.owned, moment.topics)),
         };
         self.admit_and_reconcile(moment, arrival, &mut records);

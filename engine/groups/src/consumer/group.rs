@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::{Timestamp, TopicId};
 
+use super::denials::Denials;
 use super::timers::{TimerKind, Timers};
 use super::{Current, Member, Moment, Partitions};
 use crate::record::{
@@ -31,6 +32,7 @@ pub struct ConsumerGroup {
     /// an upper bound: the epoch of the member's last record.
     given: BTreeMap<String, BTreeMap<(TopicId, u32), i32>>,
     pub(super) timers: Timers,
+    pub(super) denials: Denials,
 }
 
 impl ConsumerGroup {
@@ -394,6 +396,7 @@ impl ConsumerGroup {
             self.release(&member.current);
         }
         self.timers.forget(id);
+        self.denials.forget(id);
     }
 
     /// Removes the member's instance id, unless another member has taken it over.

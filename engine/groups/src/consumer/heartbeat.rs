@@ -9,7 +9,7 @@ use super::{
     Partitions, failure, reconcile, request,
 };
 use crate::record::ConsumerMemberValue;
-use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response};
+use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response, TopicRights};
 
 /// How a validated member is admitted to the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(super) struct Arrival {
     pub(super) details: ConsumerMemberValue,
     /// The topics that match the member's regular expression, if it is new to the group.
     pub(super) regex: Option<Vec<String>>,
+    /// The permissions that restrict the regular expression.
+    pub(super) rights: Option<TopicRights>,
     /// The partitions that the member reports as owned.
     pub(super) owned: Option<Partitions>,
 }
@@ -116,6 +118,7 @@ impl ConsumerGroup {
             admission,
             details,
             regex,
+            rights: request.rights.clone(),
             owned,
         };
         self.admit_and_reconcile(moment, arrival, &mut records);
@@ -150,6 +153,7 @@ impl ConsumerGroup {
             admission,
             details,
             regex,
+            rights,
             owned,
         } = arrival;
         let before = self.arriving(&id, &admission).map(|member| &member.details);
@@ -169,6 +173,10 @@ impl ConsumerGroup {
         }
         if subscribes_anew {
             self.drop_unused_regexes(records);
+            self.raise_epoch(moment.topics, records);
+            self.denials.forget(&id);
+        }
+        if self.apply_rights(&id, rights, moment.topics) && self.epoch <= self.target_epoch {
             self.raise_epoch(moment.topics, records);
         }
         self.retarget(moment, records);

@@ -20,6 +20,7 @@
 
 pub mod assignor;
 mod classic;
+mod denials;
 mod describe;
 mod group;
 mod heartbeat;

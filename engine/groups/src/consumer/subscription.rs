@@ -58,14 +58,14 @@ impl ConsumerGroup {
     /// Returns whether any member subscribes to the topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| {
-            let names = &member.details.subscribed_topics;
-            names
-                .binary_search_by(|name| name.as_str().cmp(topic))
-                .is_ok()
-                || self
-                    .topics_of_regex(member.details.subscribed_regex.as_deref())
-                    .any(|name| name == topic)
+        self.members.iter().any(|(id, member)| {
+            let (names, regex) = spoken(member);
+            let is_in = |sorted: &[String]| {
+                let found = sorted.binary_search_by(|name| name.as_str().cmp(topic));
+                found.is_ok()
+            };
+            let is_denied = self.denials.of(id).is_some_and(|it| it.contains(topic));
+            is_in(names) || is_in(self.matches_of(regex)) && !is_denied
         })
     }
 
@@ -117,6 +117,7 @@ impl ConsumerGroup {
     ) {
         let known = self.regexes.get(&expression);
         if known.is_none_or(|known| known.topics != topics) {
+            self.deny_new_matches(&expression, &topics);
             let resolved = GroupRecord::Regex {
                 group: self.name.clone(),
                 regex: expression,
@@ -152,17 +153,19 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns each member's subscribed topics that exist. Members with equal subscriptions share
-    /// the set.
+    /// Returns each member's subscribed topics that exist. Members with equal subscriptions and
+    /// permissions share the set.
     pub(super) fn subscriptions(
         &self,
         topics: &TopicsImage,
     ) -> BTreeMap<&str, Rc<BTreeSet<TopicId>>> {
-        let mut known: BTreeMap<Subscription<'_>, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
+        let mut known: BTreeMap<_, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
         for (id, member) in &self.members {
-            let shared = known.entry(spoken(member)).or_insert_with(|| {
-                let names = self.names_of(spoken(member));
+            // Equal denials are shared, so their address identifies them.
+            let denials = self.denials.of(id).map(std::ptr::from_ref);
+            let shared = known.entry((spoken(member), denials)).or_insert_with(|| {
+                let names = self.topics_of_member(id);
                 Rc::new(
                     names
                         .filter_map(|name| topics.by_name.get(name))
@@ -173,6 +176,21 @@ impl ConsumerGroup {
             subscriptions.insert(id.as_str(), Rc::clone(shared));
         }
         subscriptions
+    }
+
+    /// Returns the topics that a member names, and the matches of its expression that it may describe.
+    pub(super) fn topics_of_member(&self, id: &str) -> impl Iterator<Item = &str> {
+        let (names, regex) = spoken(&self.members[id]);
+        let denied = self.denials.of(id);
+        let matches = self.matches_of(regex).iter();
+        let permitted = matches.filter(move |name| denied.is_none_or(|it| !it.contains(*name)));
+        names.iter().chain(permitted).map(String::as_str)
+    }
+
+    /// Returns the topics that match an expression, sorted.
+    pub(super) fn matches_of(&self, regex: Option<&str>) -> &[String] {
+        let resolved = regex.and_then(|regex| self.regexes.get(regex));
+        resolved.map_or(&[], |resolved| &resolved.topics)
     }
 
     /// Returns the FNV-1a hash of the existing subscribed topics. It is never 0, which means
@@ -193,18 +211,8 @@ impl ConsumerGroup {
     }
 
     fn names_of<'a>(&'a self, (names, regex): Subscription<'a>) -> impl Iterator<Item = &'a str> {
-        names
-            .iter()
-            .map(String::as_str)
-            .chain(self.topics_of_regex(regex))
-    }
-
-    fn topics_of_regex(&self, regex: Option<&str>) -> impl Iterator<Item = &str> {
-        let resolved = regex.and_then(|regex| self.regexes.get(regex));
-        resolved
-            .into_iter()
-            .flat_map(|resolved| &resolved.topics)
-            .map(String::as_str)
+        let names = names.iter().chain(self.matches_of(regex));
+        names.map(String::as_str)
     }
 }
 

@@ -57,6 +57,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
         subscribed_regex: request.subscribed_topic_regex,
         assignor: request.server_assignor,
         owned,
+        rights: None,
     };
     let asked = ask_group(shard, context, Request::ConsumerHeartbeat(heartbeat));
     match asked.await {

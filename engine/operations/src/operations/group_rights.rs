@@ -3,15 +3,22 @@
 //! A request for several topics proceeds without the unauthorized ones, and their errors are
 //! inserted into the response in the original order.
 
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use millrace_groups::{
-    AlterOffsets, DescribedGroup, DescribedOffset, Failure, GroupType, Request, Response,
+    AlterOffsets, DescribedGroup, DescribedOffset, Failure, GroupType, Identity, Request, Response,
+    TopicAcls, TopicRights,
 };
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
-use millrace_security::rules::Resource;
+use millrace_security::Principal;
+use millrace_security::rules::{Resource, Rules, Subject};
+use millrace_shard::shard::Shard;
 
-use super::Caller;
+use super::{Caller, CallerIdentity};
 
 /// The error code for an unauthorized topic.
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
@@ -69,6 +76,46 @@ pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withhe
         Request::List if !caller.can(Operation::Describe, Resource::CLUSTER) => Withheld::FromLists,
         _ => Withheld::Nothing,
     })
+}
+
+/// Returns the permissions with which the caller's regular expression is resolved, or `None` if no
+/// ACLs apply to it.
+pub(super) fn topic_rights(shard: &Shard, caller: &Caller<'_>) -> Option<TopicRights> {
+    caller.rights?;
+    let principal = match caller.who {
+        CallerIdentity::User(user) => user.clone(),
+        CallerIdentity::Anonymous | CallerIdentity::Broker(_) => Principal::anonymous(),
+    };
+    Some(TopicRights {
+        identity: Identity {
+            principal: principal.as_str().to_owned(),
+            address: caller.address,
+        },
+        acls: Arc::new(SharedAcls(shard.access().rules()?)),
+    })
+}
+
+/// The ACL index, as the group coordinator uses it.
+struct SharedAcls(Arc<Rules>);
+
+impl TopicAcls for SharedAcls {
+    fn denied(&self, identity: &Identity, topics: &[String]) -> BTreeSet<String> {
+        let principal = identity.principal.parse::<Principal>().ok();
+        let subject = principal.as_ref().map(|principal| Subject {
+            principal,
+            address: identity.address,
+        });
+        let is_denied = |topic: &&String| {
+            let topic = Resource::topic(topic);
+            subject.is_none_or(|subject| !self.0.allows(subject, Operation::Describe, topic))
+        };
+        topics.iter().filter(is_denied).cloned().collect()
+    }
+
+    fn is_same(&self, other: &dyn TopicAcls) -> bool {
+        let other = (other as &dyn Any).downcast_ref::<Self>();
+        other.is_some_and(|other| other.0.version() == self.0.version())
+    }
 }
 
 /// Returns the group permission that a request needs. Listings are filtered per group instead.

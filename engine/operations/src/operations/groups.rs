@@ -8,7 +8,7 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::Caller;
-use super::group_rights::{Withheld, judge, refused};
+use super::group_rights::{Withheld, judge, refused, topic_rights};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
 
@@ -21,6 +21,9 @@ pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -
     };
     if let Some(answer) = withheld.is_all_of(&request) {
         return answer;
+    }
+    if let Request::ConsumerHeartbeat(heartbeat) = &mut request {
+        heartbeat.rights = topic_rights(shard, caller);
     }
     let deleted = match &request {
         Request::Delete { group } => Some(group.clone()),
@@ -48,8 +51,8 @@ pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -
     without_unknown(shard, caller, response)
 }
 
-/// Removes from an assignment the topics that the member may not describe. A regex subscription
-/// matches all topics for the whole group.
+/// Removes from an assignment the topics that the member may not describe. The names of a
+/// subscription are authorized only when they are sent, and the ACLs may have changed since.
 fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -> Response {
     if let Response::ConsumerHeartbeat {
         assignment: Some(assigned),

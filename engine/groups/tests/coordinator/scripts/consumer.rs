@@ -229,6 +229,7 @@ impl Machine {
             subscribed_regex: text("regex"),
             assignor: text("assignor"),
             owned: owned.or_else(|| joins.then(Vec::new)),
+            rights: None,
         }
     }
 

@@ -1,0 +1,217 @@
+//! A regular expression gives each member only the topics that it may describe.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_groups::consumer::{ConsumerGroup, Moment};
+use millrace_groups::{
+    Client, ConsumerHeartbeat, GroupSettings, Identity, OwnedPartitions, Response, TopicAcls,
+    TopicImage, TopicRights, TopicsImage,
+};
+use millrace_model::{Timestamp, TopicId};
+
+/// The topics that each principal may describe. Topic names are single letters.
+#[derive(Clone, Default, PartialEq)]
+struct Acls(BTreeMap<String, String>);
+
+impl TopicAcls for Acls {
+    fn denied(&self, identity: &Identity, topics: &[String]) -> BTreeSet<String> {
+        let allowed = &self.0[&identity.principal];
+        let denied = topics.iter().filter(|topic| !allowed.contains(*topic));
+        denied.cloned().collect()
+    }
+
+    fn is_same(&self, other: &dyn TopicAcls) -> bool {
+        (other as &dyn Any).downcast_ref() == Some(self)
+    }
+}
+
+/// A group whose members subscribe to `.*` and are named after their principals.
+struct Scene {
+    group: ConsumerGroup,
+    topics: TopicsImage,
+    settings: GroupSettings,
+    acls: Acls,
+    /// The epoch and assignment that each member last received.
+    members: BTreeMap<String, (i32, Vec<OwnedPartitions>)>,
+}
+
+fn moment<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> Moment<'a> {
+    Moment {
+        now: Timestamp(0),
+        topics,
+        settings,
+    }
+}
+
+impl Scene {
+    fn new(topics: &str, members: &[(&str, &str)]) -> Self {
+        let mut scene = Self {
+            group: ConsumerGroup::new("g"),
+            topics: TopicsImage::default(),
+            settings: GroupSettings::default(),
+            acls: Acls::default(),
+            members: BTreeMap::new(),
+        };
+        topics.bytes().for_each(|name| scene.create(name));
+        for (member, allowed) in members {
+            scene.allow(member, allowed);
+            scene.members.insert((*member).to_owned(), (0, Vec::new()));
+        }
+        scene
+    }
+
+    fn allow(&mut self, member: &str, topics: &str) {
+        self.acls.0.insert(member.to_owned(), topics.to_owned());
+    }
+
+    fn create(&mut self, letter: u8) {
+        let (id, name) = (TopicId([letter; 16]), char::from(letter).to_string());
+        let image = TopicImage { id, partitions: 4 };
+        self.topics.by_name.insert(name.clone(), image);
+        self.topics.by_id.insert(id, name);
+        self.group
+            .topics_changed(&moment(&self.topics, &self.settings));
+    }
+
+    /// Replaces the group with one that knows only its records.
+    fn fail_over(&mut self) {
+        let records = self.group.records();
+        self.group = ConsumerGroup::new("g");
+        records.iter().for_each(|record| self.group.replay(record));
+        let moment = moment(&self.topics, &self.settings);
+        self.group.started(&moment);
+        self.group.topics_changed(&moment);
+    }
+
+    /// Sends a heartbeat, and checks that the member is assigned no denied topic. A member without
+    /// an entry in the ACLs is unrestricted.
+    fn beat(&mut self, member: &str) {
+        let (epoch, owned) = self.members.get_mut(member).unwrap();
+        let allowed = self.acls.0.get(member);
+        let request = ConsumerHeartbeat {
+            group: "g".to_owned(),
+            member: member.to_owned(),
+            member_epoch: *epoch,
+            instance: None,
+            rack: None,
+            rebalance_timeout_ms: 1_000,
+            subscribed_topics: None,
+            subscribed_regex: Some(".*".to_owned()),
+            assignor: None,
+            owned: Some(owned.clone()),
+            rights: allowed.map(|_| TopicRights {
+                identity: Identity {
+                    principal: member.to_owned(),
+                    address: [10, 0, 0, 1].into(),
+                },
+                acls: Arc::new(self.acls.clone()),
+            }),
+        };
+        let moment = moment(&self.topics, &self.settings);
+        let outcome = self
+            .group
+            .heartbeat(&moment, &Client::default(), &request, "");
+        let Response::ConsumerHeartbeat {
+            member_epoch,
+            assignment,
+            ..
+        } = outcome.unwrap().response
+        else {
+            panic!("another response");
+        };
+        (*epoch, *owned) = (member_epoch, assignment.unwrap());
+        let is_allowed = |it: &OwnedPartitions| allowed.is_none_or(|all| all.contains(letter(it)));
+        assert!(owned.iter().all(is_allowed), "{member} has {owned:?}");
+    }
+
+    /// Lets the group converge, and returns the topics of each member.
+    fn settle(&mut self) -> Vec<String> {
+        let names: Vec<String> = self.members.keys().cloned().collect();
+        for _ in 0..5 {
+            names.iter().for_each(|member| self.beat(member));
+        }
+        let members = self.members.values();
+        members
+            .map(|(_, owned)| owned.iter().map(letter).collect())
+            .collect()
+    }
+}
+
+fn letter(partitions: &OwnedPartitions) -> char {
+    char::from(partitions.topic.0[0])
+}
+
+#[test]
+fn members_with_one_expression_get_their_own_topics() {
+    let mut scene = Scene::new("abc", &[("alice", "ad"), ("bob", "b")]);
+    assert_eq!(scene.settle(), ["a", "b"]);
+    assert!(scene.group.is_subscribed_to("a") && !scene.group.is_subscribed_to("c"));
+    scene.create(b'd');
+    scene.create(b'e');
+    assert_eq!(scene.settle(), ["ad", "b"]);
+}
+
+#[test]
+fn a_change_of_acls_rebalances_once_and_only_if_it_matters() {
+    let mut scene = Scene::new("ab", &[("alice", "a"), ("bob", "a")]);
+    scene.settle();
+    let epoch = scene.group.epoch();
+    scene.allow("carol", "ab");
+    assert_eq!(scene.settle(), ["a", "a"]);
+    assert_eq!(scene.group.epoch(), epoch);
+    scene.allow("alice", "b");
+    scene.allow("bob", "b");
+    assert_eq!(scene.settle(), ["b", "b"]);
+    assert_eq!(scene.group.epoch(), epoch + 1);
+}
+
+#[test]
+fn a_new_coordinator_rebalances_only_if_the_rights_have_changed() {
+    let mut scene = Scene::new("abc", &[("alice", "a"), ("bob", "b")]);
+    scene.settle();
+    let epoch = scene.group.epoch();
+    scene.fail_over();
+    assert_eq!(scene.settle(), ["a", "b"]);
+    assert_eq!(scene.group.epoch(), epoch);
+    scene.fail_over();
+    scene.allow("alice", "ac");
+    assert_eq!(scene.settle(), ["ac", "b"]);
+    scene.fail_over();
+    scene.allow("bob", "");
+    assert_eq!(scene.settle(), ["ac", ""]);
+}
+
+#[test]
+fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
+    const MEMBERS: [&str; 3] = ["alice", "bob", "carol"];
+    for seed in 0..200 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut scene = Scene::new("ab", &MEMBERS.map(|member| (member, "")));
+        for _ in 0..40 {
+            let member = MEMBERS[random.usize(..MEMBERS.len())];
+            match random.u8(..10) {
+                0 => scene.fail_over(),
+                1 => scene.create(random.u8(b'a'..=b'e')),
+                2 => drop(scene.acls.0.remove(member)),
+                3 | 4 => {
+                    let allowed: String = ('a'..='e').filter(|_| random.bool()).collect();
+                    scene.allow(member, &allowed);
+                }
+                _ => scene.beat(member),
+            }
+        }
+        scene.settle();
+        for (name, topic) in scene.topics.by_name.iter() {
+            let may = |member: &&str| scene.acls.0.get(*member).is_none_or(|it| it.contains(name));
+            let owned = scene.members.values().flat_map(|(_, owned)| owned);
+            let owned = owned.filter(|it| it.topic == topic.id);
+            let assigned: usize = owned.map(|it| it.partitions.len()).sum();
+            let expected = 4 * usize::from(MEMBERS.iter().any(may));
+            assert_eq!(assigned, expected, "seed {seed}, topic {name}");
+        }
+    }
+}
