@@ -28,6 +28,7 @@ use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::transactions;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{
@@ -48,7 +49,8 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
     }
 }
 
-/// Handles AddPartitionsToTxn. Either all partitions are added or none.
+/// Handles AddPartitionsToTxn. Either all partitions are added or none, so the topics are
+/// authorized here instead of being removed by the guard.
 pub(super) async fn add_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -62,8 +64,13 @@ pub(super) async fn add_partitions(
     let mut wrong = Vec::new();
     let mut partitions = Partitions::default();
     for topic in &request.topics {
+        // Authorize first, so that the error does not reveal whether the topic exists.
+        let resource = Resource::topic(&topic.name);
+        let allowed = context.caller().may(Operation::Write, resource);
         for partition in &topic.partitions {
-            let checked = check(&topic.name, *partition);
+            let checked = allowed
+                .clone()
+                .and_then(|()| check(&topic.name, *partition));
             wrong.push(checked.map_or_else(|refusal| refusal.code, |()| ErrorCode::None));
             if let Ok(partition) = u32::try_from(*partition) {
                 partitions.insert(&topic.name, partition);
@@ -230,17 +237,16 @@ fn to_write(marker: &WritableTxnMarker) -> MarkerToWrite {
     }
 }
 
-/// Authorizes the transactional id and topics of an AddPartitionsToTxn request.
+/// Authorizes the transactional id of an AddPartitionsToTxn request.
 pub(super) fn authorize_add_partitions(
     caller: &Caller<'_>,
     request: &mut AddPartitionsToTxnRequest,
 ) -> Verdict {
-    let allowed = guard::may_write_transaction(caller, &request.transactional_id);
-    let denied = match allowed {
-        Ok(()) => guard::take_topics(caller, Operation::Write, &mut request.topics, |it| &it.name),
-        Err(_) => std::mem::take(&mut request.topics),
+    let Err(partition_error_code) = guard::may_write_transaction(caller, &request.transactional_id)
+    else {
+        return guard::allow();
     };
-    let partition_error_code = allowed.err().unwrap_or(guard::TOPIC_DENIED);
+    let denied = std::mem::take(&mut request.topics);
     let results_by_topic = guard::each(denied, |topic| AddPartitionsToTxnTopicResult {
         results_by_partition: guard::each(topic.partitions, |partition_index| {
             AddPartitionsToTxnPartitionResult {
@@ -250,14 +256,10 @@ pub(super) fn authorize_add_partitions(
         }),
         name: topic.name,
     });
-    let refusals = AddPartitionsToTxnResponse {
+    guard::refuse(AddPartitionsToTxnResponse {
         results_by_topic,
         ..Default::default()
-    };
-    match allowed {
-        Ok(()) => guard::withhold(refusals),
-        Err(_) => guard::refuse(refusals),
-    }
+    })
 }
 
 /// Authorizes the transactional id and group of an AddOffsetsToTxn request.

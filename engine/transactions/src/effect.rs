@@ -125,6 +125,12 @@ pub enum Effect {
         /// The leader's error code.
         code: ErrorCode,
     },
+    /// Log that a new id was rejected because the coordinator has the maximum number of ids. This
+    /// is reported at most once a minute, because clients retry.
+    IdLimitReached {
+        /// The rejected transactional id.
+        transactional_id: String,
+    },
     /// Deliver an [`Input::Tick`] at this time, in milliseconds. Replaces any earlier request.
     WakeAt(Timestamp),
 }

@@ -59,7 +59,9 @@ pub fn log(data: &[u8]) {
                 now = now.max(at);
                 vec![Input::Tick]
             }
-            Effect::Respond { .. } | Effect::GaveUp { .. } => Vec::new(),
+            Effect::Respond { .. } | Effect::GaveUp { .. } | Effect::IdLimitReached { .. } => {
+                Vec::new()
+            }
         };
         for input in inputs {
             coordinator.handle(now, &leaders, input, &mut effects);

@@ -40,6 +40,11 @@ impl Partitions {
         true
     }
 
+    /// Removes the partitions of the topics for which `keep` returns `false`.
+    pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
+        self.0.retain(|(topic, _)| keep(topic));
+    }
+
     /// Returns whether the set contains the partition.
     #[must_use]
     pub fn contains(&self, topic: &str, partition: u32) -> bool {

@@ -43,7 +43,7 @@ pub struct TransactionSettings {
     /// Maximum bytes of one write to the log. Partitions that would make a transaction's record
     /// larger are rejected.
     pub max_write_bytes: usize,
-    /// Maximum ids per coordinator, to bound memory. Further ids are rejected with
+    /// `transaction.coordinator.max.ids`, which bounds memory. Further ids are rejected with
     /// `COORDINATOR_NOT_AVAILABLE`.
     pub max_ids: u32,
 }

@@ -34,10 +34,15 @@ pub async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) 
         _ => Operation::Write,
     };
     let id = request.transactional_id().map(Resource::transactional_id);
-    match id.map_or(Ok(()), |id| caller.may(operation, id)) {
-        Ok(()) => Transactions::of(shard).ask_here(request).await,
-        Err(refusal) => Response::Failed(refusal.code),
+    if let Err(refusal) = id.map_or(Ok(()), |id| caller.may(operation, id)) {
+        return Response::Failed(refusal.code);
     }
+    let mut response = Transactions::of(shard).ask_here(request).await;
+    if let Response::Described(described) = &mut response {
+        let partitions = &mut described.partitions;
+        partitions.retain_topics(|topic| may_describe_topic(caller, topic));
+    }
+    response
 }
 
 /// Sends a request to its coordinator on any broker.
@@ -60,7 +65,17 @@ pub async fn ask(
     if let Some((operation, id)) = needed {
         caller.may(operation, Resource::transactional_id(id))?;
     }
-    Transactions::of(shard).ask(request).await
+    let mut response = Transactions::of(shard).ask(request).await?;
+    if let TransactionResponse::Described(described) = &mut response {
+        let partitions = &mut described.partitions;
+        partitions.retain(|of| may_describe_topic(caller, &of.topic));
+    }
+    Ok(response)
+}
+
+/// A transaction's description omits the topics that the caller may not describe, as in Kafka.
+fn may_describe_topic(caller: &Caller<'_>, topic: &str) -> bool {
+    caller.can(Operation::Describe, Resource::topic(topic))
 }
 
 /// Lists the transactions that this broker coordinates and the caller may describe.

@@ -37,6 +37,8 @@ pub struct Coordinator {
     markers: Markers,
     held: HeldRequests,
     timers: Timers,
+    /// The earliest time of the next [`Effect::IdLimitReached`].
+    next_limit_report: Option<Timestamp>,
     phase: Phase,
 }
 
@@ -63,6 +65,7 @@ impl Coordinator {
             markers: Markers::default(),
             held: HeldRequests::default(),
             timers: Timers::default(),
+            next_limit_report: None,
             phase: Phase::Replaying,
         }
     }

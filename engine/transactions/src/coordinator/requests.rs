@@ -11,6 +11,9 @@ use crate::{
     AddPartitions, Effect, EndTransaction, InitProducer, ListFilter, Producer, Request, Response,
 };
 
+/// Minimum interval between two [`Effect::IdLimitReached`].
+const LIMIT_REPORT_INTERVAL_MS: u32 = 60_000;
+
 /// Whether a request may be held until the previous transaction completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
@@ -83,7 +86,7 @@ impl Coordinator {
         let flow = self.settings.version.flow();
         let initialized = match self.transactions.get_mut(&id) {
             Some(transaction) => transaction.init(now, given, timeout_ms, flow, &mut self.ids),
-            None => self.create(now, &id, timeout_ms),
+            None => self.create(now, &id, timeout_ms, effects),
         };
         match initialized {
             Ok(Initialized::Granted(producer)) => {
@@ -111,9 +114,15 @@ impl Coordinator {
         now: Timestamp,
         id: &str,
         timeout_ms: u32,
+        effects: &mut Vec<Effect>,
     ) -> Result<Initialized, ErrorCode> {
         let max = usize::try_from(self.settings.max_ids).unwrap_or(usize::MAX);
         if self.transactions.len() >= max {
+            if self.next_limit_report.is_none_or(|next| next <= now) {
+                self.next_limit_report = Some(after(now, LIMIT_REPORT_INTERVAL_MS.into()));
+                let transactional_id = id.to_owned();
+                effects.push(Effect::IdLimitReached { transactional_id });
+            }
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         let producer_id = self.ids.take();

@@ -206,6 +206,7 @@ impl World {
                     }
                 }
                 Effect::AllocateProducerIds => self.later(1..20, Event::ProducerIds(number)),
+                Effect::IdLimitReached { .. } => panic!("the model uses few ids"),
                 Effect::GaveUp { .. } => {
                     assert!(number < self.current, "only a deposed one gives up");
                 }

@@ -231,7 +231,9 @@ impl Shell {
                     self.next_id += 1_000;
                     inputs.push(Input::ProducerIds { first, count });
                 }
-                Effect::AllocateProducerIds | Effect::GaveUp { .. } => {}
+                Effect::AllocateProducerIds
+                | Effect::GaveUp { .. }
+                | Effect::IdLimitReached { .. } => {}
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
             }
         }

@@ -32,6 +32,9 @@ pub(crate) fn effect(effect: &Effect) -> Vec<String> {
             transactional_id,
             code,
         } => vec![format!("{transactional_id} is given up: {code}")],
+        Effect::IdLimitReached { transactional_id } => {
+            vec![format!("{transactional_id} exceeds the limit of ids")]
+        }
         Effect::WakeAt(at) => vec![format!("wake at {at}")],
     }
 }

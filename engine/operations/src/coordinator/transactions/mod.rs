@@ -71,6 +71,9 @@ pub enum TransactionAction {
         transactional_id: String,
         code: ErrorCode,
     },
+    IdLimitReached {
+        transactional_id: String,
+    },
 }
 
 impl Machine for TransactionMachine {
@@ -160,6 +163,9 @@ impl Machine for TransactionMachine {
                 transactional_id,
                 code,
             }),
+            TransactionEffect::IdLimitReached { transactional_id } => {
+                Effect::Action(TransactionAction::IdLimitReached { transactional_id })
+            }
         }
     }
 
@@ -187,6 +193,13 @@ impl Machine for TransactionMachine {
                     id,
                     ?code,
                     "a transaction cannot be completed: a partition has a newer producer or coordinator epoch"
+                );
+            }
+            TransactionAction::IdLimitReached { transactional_id } => {
+                millrace_log::warn!(
+                    id = transactional_id,
+                    limit = shard.config().max_transactional_ids.get(),
+                    "a coordinator rejects new transactional ids; raise transaction.coordinator.max.ids or lower transactional.id.expiration.ms"
                 );
             }
         }
@@ -256,6 +269,7 @@ fn settings(shard: &Shard) -> TransactionSettings {
             .unwrap_or(u32::MAX),
         expiration_ms: config.transactional_id_expiration.as_millis(),
         hold_max_ms: u32::try_from(hold_max.as_millis()).unwrap_or(u32::MAX),
+        max_ids: config.max_transactional_ids.get(),
         ..TransactionSettings::default()
     }
 }
