@@ -3,6 +3,8 @@
 //! The [`catalogue`] defines each setting (type, documentation, whether it can be changed).
 //! [`Layers`] resolves its value and source.
 
+mod derived;
+
 use std::convert::identity;
 use std::rc::Rc;
 
@@ -221,7 +223,9 @@ impl DescribeOptions<'_> {
         let synonyms = chain.into_iter().filter(|_| self.synonyms);
         DescribeConfigsResourceResult {
             name: setting.name,
-            value: value.filter(|_| !is_sensitive),
+            value: value
+                .filter(|_| !is_sensitive)
+                .map(derived::without_credentials),
             read_only: setting.read_only,
             config_source: source as i8,
             is_sensitive,
@@ -235,7 +239,9 @@ impl DescribeOptions<'_> {
 fn synonym(layer: Layer, is_sensitive: bool) -> DescribeConfigsSynonym {
     DescribeConfigsSynonym {
         name: layer.name,
-        value: Some(layer.value).filter(|_| !is_sensitive),
+        value: Some(layer.value)
+            .filter(|_| !is_sensitive)
+            .map(derived::without_credentials),
         source: layer.source as i8,
     }
 }
@@ -292,9 +298,13 @@ fn broker_configs(
     if !of_all {
         check_broker(shard, name)?;
     }
-    let described = layers.names().into_iter().filter(|name| wants.key(name));
+    let derived = derived::settings(&shard.config());
+    let mut names = layers.names();
+    names.extend(derived.iter().map(|layer| layer.name.clone()));
+    let described = names.into_iter().filter(|name| wants.key(name));
     let described = described.filter_map(|name| {
-        let mut chain = layers.chain(&name);
+        let computed = derived.iter().find(|layer| layer.name == name);
+        let mut chain = computed.map_or_else(|| layers.chain(&name), |it| vec![it.clone()]);
         if of_all {
             // Keep only cluster-wide dynamic defaults.
             chain.retain(|layer| layer.source == ConfigSource::DynamicDefaultBroker);

@@ -1,10 +1,10 @@
 //! UpdateFeatures, and the features listed by ApiVersions.
 //!
-//! There are two features. The cluster's feature level has a name specific to Millrace, because
-//! Kafka's names, such as `metadata.version`, imply specific broker behaviour at each level, and
-//! clients rely on some of it. `transaction.version` has the same meaning as in Kafka: at level 2,
-//! clients rely on the partition leader to add the partition to a transaction. It is reported only
-//! if every broker supports that.
+//! | feature | meaning |
+//! | --- | --- |
+//! | `millrace.version` | the cluster's feature level |
+//! | `transaction.version` | as in Kafka: at level 2, clients rely on the partition leader to add the partition to a transaction. It is finalized only if every broker supports that |
+//! | `metadata.version` | a constant, from which tools infer the Kafka release whose admin APIs they may use |
 
 use std::rc::Rc;
 
@@ -25,6 +25,17 @@ use crate::context::RequestContext;
 /// The name under which Kafka's tools see the feature level.
 pub(crate) const FEATURE: &str = "millrace.version";
 
+const METADATA_VERSION: &str = "metadata.version";
+
+/// The level of `metadata.version`, and Kafka's name for it. It is the level of Kafka 4.0 instead
+/// of the newest one, because tools treat a level that they do not know as a very old release.
+const METADATA_LEVEL: i16 = 25;
+pub(super) const METADATA_RELEASE: &str = "4.0-IV3";
+
+/// The first version of ApiVersions whose clients accept a minimum level of 0. Older Java clients
+/// fail to describe any feature if they see one (KAFKA-17011).
+const FIRST_WITH_LEVEL_ZERO: i16 = 4;
+
 /// The highest level of `transaction.version`.
 const LAST_TRANSACTION_VERSION: u8 = 2;
 
@@ -34,6 +45,7 @@ const FIRST_WITHOUT_RESULTS: i16 = 2;
 /// Adds the supported and finalized features to an ApiVersions response.
 pub(crate) fn with_features(
     cluster: &Cluster,
+    api_version: i16,
     response: ApiVersionsResponse,
 ) -> ApiVersionsResponse {
     let finalized = FinalizedFeatureKey {
@@ -49,7 +61,14 @@ pub(crate) fn with_features(
         min_version_level: version,
     });
     let is_founded = cluster.id().is_some();
-    let finalized = std::iter::once(finalized).chain(transactions);
+    let metadata = FinalizedFeatureKey {
+        name: METADATA_VERSION.to_owned(),
+        max_version_level: METADATA_LEVEL,
+        min_version_level: METADATA_LEVEL,
+    };
+    let finalized = std::iter::once(finalized)
+        .chain(transactions)
+        .chain([metadata]);
     ApiVersionsResponse {
         supported_features: vec![
             SupportedFeatureKey {
@@ -59,8 +78,13 @@ pub(crate) fn with_features(
             },
             SupportedFeatureKey {
                 name: TRANSACTION_VERSION.to_owned(),
-                min_version: 0,
+                min_version: i16::from(api_version < FIRST_WITH_LEVEL_ZERO),
                 max_version: i16::from(LAST_TRANSACTION_VERSION),
+            },
+            SupportedFeatureKey {
+                name: METADATA_VERSION.to_owned(),
+                min_version: METADATA_LEVEL,
+                max_version: METADATA_LEVEL,
             },
         ],
         finalized_features_epoch: match is_founded {
@@ -124,6 +148,7 @@ async fn set(
     let wanted = wanted(&shard.metadata().cluster(), update)?;
     let caller = context.caller();
     match wanted {
+        Finalization::Unchanged => Ok(()),
         Finalization::FeatureLevel(level) => {
             cluster::set_feature_level(shard, &caller, level).await
         }
@@ -136,11 +161,21 @@ async fn set(
 /// A feature level that a client wants to finalize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finalization {
+    Unchanged,
     FeatureLevel(u16),
     TransactionVersion(u8),
 }
 
 fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, Refusal> {
+    if update.feature == METADATA_VERSION {
+        let message = format!(
+            "`{METADATA_VERSION}` is always {METADATA_RELEASE}; the cluster's feature level is `{FEATURE}`"
+        );
+        return match update.max_version_level {
+            METADATA_LEVEL => Ok(Finalization::Unchanged),
+            _ => Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message)),
+        };
+    }
     if update.feature != TRANSACTION_VERSION {
         return wanted_level(cluster, update).map(Finalization::FeatureLevel);
     }
@@ -159,7 +194,7 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
 fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Refusal> {
     if update.feature != FEATURE {
         let message = format!(
-            "`{}` is not a feature of this cluster; the features are `{FEATURE}` and `{TRANSACTION_VERSION}`",
+            "`{}` is not a feature of this cluster; the features are `{FEATURE}`, `{METADATA_VERSION}` and `{TRANSACTION_VERSION}`",
             update.feature
         );
         return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
@@ -206,16 +241,46 @@ mod tests {
         assert_eq!(wanted(FEATURE, 3), Ok(3));
         assert_eq!(wanted(FEATURE, 1), Err(ErrorCode::FeatureUpdateFailed));
         assert_eq!(wanted(FEATURE, 0), Err(ErrorCode::InvalidUpdateVersion));
-        let kafkas = wanted("metadata.version", 25);
+        let kafkas = wanted("kraft.version", 1);
         assert_eq!(kafkas, Err(ErrorCode::InvalidUpdateVersion));
     }
 
     #[test]
+    fn the_metadata_version_is_reported_and_fixed() {
+        let told = with_features(&cluster(), 4, ApiVersionsResponse::default());
+        let finalized = &told.finalized_features[2];
+        assert_eq!(
+            (&*finalized.name, finalized.max_version_level),
+            ("metadata.version", 25)
+        );
+        assert_eq!(told.supported_features[2].name, "metadata.version");
+        let update = |max_version_level| {
+            let update = FeatureUpdateKey {
+                feature: METADATA_VERSION.to_owned(),
+                max_version_level,
+                ..FeatureUpdateKey::default()
+            };
+            wanted(&cluster(), &update).map_err(|refusal| refusal.code)
+        };
+        assert_eq!(update(25), Ok(Finalization::Unchanged));
+        assert_eq!(update(26), Err(ErrorCode::InvalidUpdateVersion));
+    }
+
+    #[test]
+    fn older_clients_see_no_minimum_level_of_zero() {
+        for (api_version, least) in [(3, 1), (4, 0)] {
+            let told = with_features(&cluster(), api_version, ApiVersionsResponse::default());
+            let levels = told.supported_features.iter().map(|it| it.min_version);
+            assert_eq!(levels.min(), Some(least));
+        }
+    }
+
+    #[test]
     fn nothing_is_finalized_before_the_cluster_is_founded() {
-        let told = with_features(&Cluster::default(), ApiVersionsResponse::default());
+        let told = with_features(&Cluster::default(), 4, ApiVersionsResponse::default());
         assert_eq!(told.finalized_features_epoch, -1);
         assert!(told.finalized_features.is_empty());
-        let told = with_features(&cluster(), ApiVersionsResponse::default());
+        let told = with_features(&cluster(), 4, ApiVersionsResponse::default());
         assert_eq!(told.finalized_features_epoch, 3);
         assert_eq!(told.finalized_features[0].max_version_level, 2);
         assert_eq!(told.finalized_features[1].name, TRANSACTION_VERSION);

@@ -29,7 +29,7 @@ use millrace_shard::shard::Shard;
 
 use super::context::RequestContext;
 use crate::KafkaShard;
-use subscriptions::{RequestedMetrics, Subject};
+use subscriptions::{RequestedMetrics, Subject, base64_form};
 
 /// Maximum size of a pushed message as sent: Kafka's default.
 const MAX_MESSAGE: usize = 1 << 20;
@@ -124,7 +124,7 @@ pub(super) async fn subscriptions(
     let id = match request.client_instance_id == ClientInstanceId::default() {
         false => request.client_instance_id,
         true => match random_bits() {
-            Ok(bits) => ClientInstanceId(bits),
+            Ok(bits) => generated_id(bits),
             Err(error) => {
                 millrace_log::error!(%error, "cannot get random bytes from the system");
                 return GetTelemetrySubscriptionsResponse {
@@ -151,6 +151,12 @@ pub(super) async fn subscriptions(
         requested_metrics: wanted.metrics,
         ..Default::default()
     }
+}
+
+/// As in Kafka, the id's text never starts with a hyphen, which tools would take for an option.
+const fn generated_id(mut bits: [u8; 16]) -> ClientInstanceId {
+    bits[0] &= 0x7f;
+    ClientInstanceId(bits)
 }
 
 /// Handles PushTelemetry.
@@ -196,7 +202,7 @@ async fn take(
         None => (None, None),
     };
     let client = ClientEntry {
-        client_instance_id: id.to_string(),
+        client_instance_id: base64_form(id),
         client_id: context.client_id.clone(),
         software,
         software_version,

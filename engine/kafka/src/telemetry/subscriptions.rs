@@ -3,6 +3,8 @@
 
 use std::net::SocketAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millrace_kafka::ClientInstanceId;
 use millrace_replication::Override;
 use millrace_replication::cluster::{Cluster, NamedKind};
@@ -91,18 +93,19 @@ impl Subject<'_> {
             let Some((name, expression)) = pattern.split_once('=') else {
                 return false;
             };
-            let Some(value) = self.value(name.trim()) else {
-                return false;
-            };
+            let name = name.trim();
+            // Subscriptions of earlier releases name the id as a UUID with hyphens.
+            let former = (name == "client_instance_id").then(|| hyphenated(self.id));
+            let mut values = self.value(name).into_iter().chain(former);
             let whole = format!("^(?:{})$", expression.trim());
             // An invalid regular expression matches no client, as in Kafka.
-            Regex::new(&whole).is_ok_and(|whole| whole.is_match(&value))
+            Regex::new(&whole).is_ok_and(|whole| values.any(|value| whole.is_match(&value)))
         })
     }
 
     fn value(&self, name: &str) -> Option<String> {
         match name {
-            "client_instance_id" => Some(hyphenated(self.id)),
+            "client_instance_id" => Some(base64_form(self.id)),
             "client_id" => self.client_id.map(str::to_owned),
             "client_software_name" => self.software.map(|(name, _)| name.to_owned()),
             "client_software_version" => self.software.map(|(_, version)| version.to_owned()),
@@ -113,7 +116,12 @@ impl Subject<'_> {
     }
 }
 
-/// Formats the id like Java's `UUID`, the form that operators copy.
+/// Formats the id as Kafka's clients and tools print it.
+pub(super) fn base64_form(id: ClientInstanceId) -> String {
+    URL_SAFE_NO_PAD.encode(id.0)
+}
+
+/// Formats the id like Java's `UUID`.
 fn hyphenated(id: ClientInstanceId) -> String {
     let text = id.to_string();
     let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &text[part]);
@@ -171,5 +179,10 @@ mod tests {
             "client_instance_id=1f1f1f1f-1f1f-1f1f-1f1f-1f1f1f1f1f1f,client_source_port=4711";
         let everything = subscription(&[("metrics", "x,*"), ("match", exactly)]);
         assert_eq!(wanted(&[everything]).metrics, ["*"]);
+        for (id, matches) in [("Hx8fHx8fHx8fHx8fHx8fHw", 1), ("Hx8fHx8fHx8fHx8fHx8fHA", 0)] {
+            let pattern = format!("client_instance_id={id}");
+            let one = subscription(&[("metrics", "x"), ("match", &pattern)]);
+            assert_eq!(wanted(&[one]).metrics.len(), matches, "{id}");
+        }
     }
 }

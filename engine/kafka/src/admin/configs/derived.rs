@@ -1,0 +1,96 @@
+//! Broker settings whose reported value is computed instead of being read from the configuration.
+
+use millrace_config::config::{Config, KafkaListener};
+use millrace_operations::operations::layers::{ConfigSource, Layer};
+use millrace_shard::tls_client::redacted;
+
+use crate::admin::features::METADATA_RELEASE;
+
+/// Returns the computed settings. They take the place of configured settings of the same name.
+pub(super) fn settings(config: &Config) -> Vec<Layer> {
+    // Kafka 4 has no such setting, but tools still derive the broker's release from it.
+    let name = "inter.broker.protocol.version";
+    let mut settings = vec![Layer::new(name, METADATA_RELEASE, ConfigSource::Default)];
+    if !config.named_listeners.is_empty() {
+        settings.extend(of_listeners(&config.named_listeners));
+    }
+    settings
+}
+
+/// Describes the listeners that the broker serves. A controller listener is not among them.
+fn of_listeners(listeners: &[KafkaListener]) -> [Layer; 3] {
+    let bound = listeners.iter().flat_map(|listener| {
+        let addresses = listener.bind.iter();
+        addresses.map(|address| format!("{}://{address}", listener.name))
+    });
+    let advertised = listeners.iter().filter_map(|listener| {
+        let (host, port) = listener.advertised.as_ref()?;
+        Some(match host.contains(':') {
+            true => format!("{}://[{host}]:{port}", listener.name),
+            false => format!("{}://{host}:{port}", listener.name),
+        })
+    });
+    let protocols = listeners.iter();
+    let protocols = protocols.map(|it| format!("{}:{}", it.name, it.protocol.name()));
+    let list =
+        |name, items: Vec<String>| Layer::new(name, &items.join(","), ConfigSource::StaticBroker);
+    [
+        list("listeners", bound.collect()),
+        list("advertised.listeners", advertised.collect()),
+        list("listener.security.protocol.map", protocols.collect()),
+    ]
+}
+
+/// Removes the user, password and query from a value that is an HTTP URL.
+pub(super) fn without_credentials(value: String) -> String {
+    let scheme = value.split_once("://").map_or("", |(scheme, _)| scheme);
+    let is_http = ["http", "https"]
+        .iter()
+        .any(|it| scheme.eq_ignore_ascii_case(it));
+    match is_http && value.contains(['@', '?']) {
+        true => redacted(&value),
+        false => value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_config::config::ListenerProtocol;
+
+    use super::*;
+
+    #[test]
+    fn named_listeners_are_reported_in_kafkas_syntax() {
+        let listener = |name, protocol, address: &str| {
+            KafkaListener::new(name, protocol, vec![address.parse().expect("an address")])
+        };
+        let mut outside = listener("OUTSIDE", ListenerProtocol::SaslSsl, "[::]:9094");
+        outside.advertised = Some(("2001:db8::1".to_owned(), 443));
+        let inside = listener("INSIDE", ListenerProtocol::Plaintext, "0.0.0.0:9092");
+        assert_eq!(
+            of_listeners(&[inside, outside]).map(|layer| layer.value),
+            [
+                "INSIDE://0.0.0.0:9092,OUTSIDE://[::]:9094",
+                "OUTSIDE://[2001:db8::1]:443",
+                "INSIDE:PLAINTEXT,OUTSIDE:SASL_SSL",
+            ]
+        );
+    }
+
+    #[test]
+    fn urls_lose_their_credentials_and_other_values_stay() {
+        for url in [
+            "https://a:secret@example.com/keys",
+            "HTTP://example.com/?key=secret",
+        ] {
+            let shown = without_credentials(url.to_owned());
+            assert!(
+                shown.contains("example.com") && !shown.contains("secret"),
+                "{shown}"
+            );
+        }
+        for value in ["1@broker:9644", "https://example.com/keys"] {
+            assert_eq!(without_credentials(value.to_owned()), value);
+        }
+    }
+}
