@@ -14,7 +14,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use millctl::broker::{BrokerCommand, BrokerProcess};
-use serde_json::Value;
+use millrace_client::{Client, ConnectOptions, ProducerRecord, TransactionalOptions, Trust};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The test timeout, which allows for a busy machine.
@@ -110,6 +111,26 @@ impl Growing {
         self.start(self.commands.len() - 1);
     }
 
+    /// Turns the standalone broker into a cluster of three voters. Returns the cluster id.
+    fn grow_to_three(&mut self) -> String {
+        let described = self.json(0, &["cluster", "describe"]).unwrap();
+        let cluster = described["cluster_id"].as_str().unwrap().to_owned();
+        self.stop(0);
+
+        certs(&self.dir.path().join("certs"), &cluster);
+        let settings = self.member(0, 0, &cluster);
+        self.commands[0]
+            .args
+            .extend(settings.iter().map(OsString::from));
+        self.known = self.dir.path().join("known_cluster");
+        self.start(0);
+        self.until_they_vote(0, &[0]);
+        self.join(0, &cluster);
+        self.join(0, &cluster);
+        self.until_they_vote(0, &[0, 1, 2]);
+        cluster
+    }
+
     /// Runs `millctl` against a broker and returns its output or error.
     fn millctl(&self, broker: usize, args: &[&str], stdin: &[u8]) -> Result<Vec<u8>, String> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_millctl"))
@@ -166,6 +187,21 @@ impl Growing {
         self.ok(broker, &["produce", "orders"], lines.as_bytes());
     }
 
+    /// Writes a record to `payments` in a transaction of the id `till`.
+    #[tokio::main(flavor = "current_thread")]
+    async fn pay(&self, broker: usize, value: &'static str) {
+        let trust = Trust::FirstUse(self.known.clone());
+        let options = ConnectOptions::new(self.commands[broker].quic, trust);
+        let client = Client::connect(options).await.unwrap();
+        let producer = client.transactional_producer(TransactionalOptions::new("till"));
+        let mut producer = producer.await.unwrap();
+        let mut transaction = producer.begin().await.unwrap();
+        let record = ProducerRecord::new(value.to_owned());
+        transaction.send("payments", record).await.unwrap();
+        transaction.commit().await.unwrap();
+        client.close().await;
+    }
+
     fn consume(&self, broker: usize, count: usize) -> Vec<u32> {
         let count = count.to_string();
         let args = [
@@ -212,21 +248,7 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
     let mut brokers = Growing::alone();
     brokers.ok(0, &["topic", "create", "orders"], b"");
     brokers.produce(0, 0);
-    let described = brokers.json(0, &["cluster", "describe"]).unwrap();
-    let cluster = described["cluster_id"].as_str().unwrap().to_owned();
-    brokers.stop(0);
-
-    certs(&brokers.dir.path().join("certs"), &cluster);
-    let settings = brokers.member(0, 0, &cluster);
-    brokers.commands[0]
-        .args
-        .extend(settings.iter().map(OsString::from));
-    brokers.known = brokers.dir.path().join("known_cluster");
-    brokers.start(0);
-    brokers.until_they_vote(0, &[0]);
-    brokers.join(0, &cluster);
-    brokers.join(0, &cluster);
-    brokers.until_they_vote(0, &[0, 1, 2]);
+    let cluster = brokers.grow_to_three();
 
     let refused = brokers
         .millctl(2, &["cluster", "add-voter", "1"], b"")
@@ -285,6 +307,104 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
         found.into_iter().eq(0..400),
         "what was acknowledged is there once"
     );
+}
+
+/// Follows the manual for a broker that has topics, a group and transactions.
+#[test]
+fn a_standalone_broker_grows_to_three_replicas_of_everything() {
+    let mut brokers = Growing::alone();
+    brokers.ok(0, &["topic", "create", "orders", "--partitions", "6"], b"");
+    brokers.ok(0, &["topic", "create", "payments"], b"");
+    brokers.produce(0, 0);
+    let as_group = [
+        "consume", "orders", "--group", "billing", "--from", "earliest", "--count", "100",
+        "--format", "%v\\n",
+    ];
+    brokers.ok(0, &as_group, b"");
+    brokers.pay(0, "before");
+    let health = |brokers: &Growing| brokers.json(0, &["cluster", "health"]);
+    assert_eq!(health(&brokers).unwrap()["warnings"], json!([]));
+    let replicate = ["cluster", "replicate", "--all", "--replication-factor", "3"];
+    let refused = brokers.millctl(0, &replicate, b"").unwrap_err();
+    assert!(refused.contains("needs as many brokers"), "{refused}");
+
+    brokers.grow_to_three();
+    let command = format!("`millctl {}`", replicate.join(" "));
+    brokers.until("health succeeds and names the command", || {
+        health(&brokers).is_some_and(|it| it["warnings"].to_string().contains(&command))
+    });
+    let with = |more: &[&str]| brokers.json(1, &[&replicate[..], more].concat()).unwrap();
+    assert_eq!(with(&["--dry-run"])["complete"], false);
+    let started = with(&["--no-wait"]);
+    assert!(
+        started["reassignments"].as_array().unwrap().len() >= 7,
+        "{started}"
+    );
+    assert_eq!(with(&["--max-wait", "80"])["complete"], true);
+    assert_eq!(with(&[])["reassignments"], json!([]));
+    for topic in [
+        "orders",
+        "payments",
+        "__consumer_offsets",
+        "__transaction_state",
+    ] {
+        let described = brokers.json(1, &["topic", "describe", topic]).unwrap();
+        for partition in described["partitions"].as_array().unwrap() {
+            assert_eq!(
+                partition["isr"].as_array().unwrap().len(),
+                3,
+                "{topic}: {partition}"
+            );
+        }
+    }
+    brokers.until("the warning is gone", || {
+        health(&brokers).is_some_and(|it| it["warnings"] == json!([]))
+    });
+
+    brokers.kill(0);
+    brokers.until("other brokers lead all partitions", || {
+        let cluster = brokers.json(1, &["cluster", "describe"]);
+        cluster.is_some_and(|it| {
+            it["brokers"][0]["leaders"] == 0 && it["partitions"]["leaderless"] == 0
+        })
+    });
+    brokers.produce(1, 100);
+    let sorted = |mut numbers: Vec<u32>| {
+        numbers.sort_unstable();
+        numbers
+    };
+    assert!(sorted(brokers.consume(2, 200)).into_iter().eq(0..200));
+    let resumed = String::from_utf8(brokers.ok(1, &as_group, b"")).unwrap();
+    let resumed = resumed.lines().map(|line| line.parse().unwrap());
+    assert!(
+        sorted(resumed.collect()).into_iter().eq(100..200),
+        "the group resumes at its offsets"
+    );
+    let transaction = brokers.json(2, &["transactions", "describe", "till"]);
+    assert!(transaction.unwrap().to_string().contains("CompleteCommit"));
+    brokers.pay(1, "after");
+    let payments = [
+        "consume", "payments", "--from", "earliest", "--count", "2", "--format", "%v ",
+    ];
+    assert_eq!(brokers.ok(2, &payments, b""), b"before after ");
+}
+
+/// The list of replicas has several pages, and one page ends within a topic.
+#[test]
+fn replicate_sees_every_partition_and_rejects_unknown_topics() {
+    let brokers = Growing::alone();
+    for topic in ["a", "b"] {
+        brokers.ok(0, &["topic", "create", topic, "--partitions", "7000"], b"");
+    }
+    let replicate = ["cluster", "replicate", "--replication-factor", "1"];
+    let with = |more: &'static str| [&replicate[..], &[more]].concat();
+    assert_eq!(
+        brokers.json(0, &with("--all")).unwrap()["partitions"],
+        14_000
+    );
+    assert_eq!(brokers.json(0, &with("b")).unwrap()["partitions"], 7_000);
+    let refused = brokers.millctl(0, &with("missing"), b"").unwrap_err();
+    assert!(refused.contains("'missing'"), "{refused}");
 }
 
 /// Returns a currently free address.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_latency::SingleReplicas;
 use millrace_model::{BrokerId, PartitionId};
 use millrace_replication::cluster::Cluster;
 use millrace_shard::shard::Shard;
@@ -31,10 +32,15 @@ pub struct ClusterSummary {
     /// Number of partitions being reassigned. `moves` lists the first of them.
     pub moving: usize,
     pub moves: Vec<Move>,
+    /// The partitions with one replica, if there are any and the cluster has several brokers.
+    pub single_replicas: Option<SingleReplicas>,
 }
 
 /// Maximum number of reassignments listed.
 const NAMED: usize = 50;
+
+/// Maximum number of topics named in the warning about single replicas.
+const EXAMPLES: usize = 3;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,11 +54,18 @@ pub struct Move {
 /// Builds the summary from all partitions, yielding periodically.
 pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
     let (mut glance, mut pace) = (ClusterSummary::default(), shard.pace());
+    let mut single = SingleReplicas {
+        brokers: cluster.brokers().filter(|broker| !broker.cordoned).count(),
+        ..SingleReplicas::default()
+    };
     for topic in cluster.topics() {
+        let single_before = single.partitions;
         let least = cluster.min_in_sync(topic);
         let mut counts = PartitionCounts::default();
         for (log, partition) in topic.logs() {
             count_partition(partition, least, &mut counts);
+            let remaining = partition.replicas.len() - partition.removing.len();
+            single.partitions += u64::from(remaining == 1);
             if !(partition.adding.is_empty() && partition.removing.is_empty()) {
                 glance.moving += 1;
                 if glance.moves.len() < NAMED {
@@ -72,6 +85,12 @@ pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
             }
             pace.step().await;
         }
+        if single.partitions > single_before {
+            single.topics += 1;
+            if single.examples.len() < EXAMPLES {
+                single.examples.push(topic.name.to_string());
+            }
+        }
         let worst = [
             (Trouble::Leaderless, counts.leaderless),
             (Trouble::UnderMinInSync, counts.under_min_in_sync),
@@ -86,5 +105,6 @@ pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
             });
         }
     }
+    glance.single_replicas = (single.brokers > 1 && single.partitions > 0).then_some(single);
     glance
 }

@@ -9,17 +9,23 @@ use millrace_shard::metrics::{HeldBackPartition, TransactionsReport};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
-use super::{Page, PageError, Query, json, text};
+use super::{Page, PageError, Query, TopicFilter, json, text};
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 
 /// Default number of partitions listed, and the limit for the metrics.
 const DEFAULT_LIMIT: usize = 1000;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
+pub(super) async fn answer(
+    shard: &Rc<Shard>,
+    query: &Query<'_>,
+    may_describe: TopicFilter<'_>,
+) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
-    let mut partitions = of_all_shards(shard).await?;
+    let visible = |entry: HeldBackEntry| may_describe(&entry.topic).then_some(entry);
+    let partitions = of_all_shards(shard).await?;
+    let mut partitions = shard.pace().filter_map(partitions, visible).await;
     if let Some(topic) = query.value("topic") {
         partitions.retain(|entry| entry.topic == topic);
     }

@@ -12,6 +12,8 @@
 //! | `/clients` | `format` (text, json), `limit` | metrics reported by clients |
 //! | `/troubles` | `format` (text, json, message), `limit`, `topic`, `partition` | partitions that are damaged, read-only, offline or out of space |
 //! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
+//! | `/replicas` | `topic`, `partition` | a page of the replicas of all partitions, starting at the given one |
+//! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
 //! | `/console` | | the address of the console |
 //!
 //! Metrics ([`metrics`]) and readiness ([`readiness`]) have their own requests and paths.
@@ -28,6 +30,7 @@ mod held_back;
 mod hist;
 mod partitions;
 mod query;
+mod replicas;
 mod slow;
 mod traffic;
 
@@ -81,8 +84,22 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// Renders a page. `asked` is a path with an optional query.
+/// Returns whether the caller may describe a topic.
+pub type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
+
+/// Renders a page for a caller that may describe every topic. `asked` is a path with an optional
+/// query.
 pub async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
+    answer_for(shard, asked, &|_| true).await
+}
+
+/// Like [`answer`], but the pages about transactions and replicas omit the topics that the caller
+/// may not describe.
+pub async fn answer_for(
+    shard: &Rc<Shard>,
+    asked: &str,
+    may_describe: TopicFilter<'_>,
+) -> Result<Page, PageError> {
     let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
     match path {
         "/hist" => hist::answer(shard, &Query::parse(query, hist::KEYS)?).await,
@@ -92,7 +109,13 @@ pub async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
         }
         "/clients" => clients::answer(shard, &Query::parse(query, clients::KEYS)?).await,
         "/troubles" => health::answer(shard, &Query::parse(query, health::KEYS)?).await,
-        "/held-back" => held_back::answer(shard, &Query::parse(query, held_back::KEYS)?).await,
+        "/held-back" => {
+            held_back::answer(shard, &Query::parse(query, held_back::KEYS)?, may_describe).await
+        }
+        "/replicas" => {
+            replicas::answer(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
+        }
+        "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),
     }

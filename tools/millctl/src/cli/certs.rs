@@ -2,6 +2,7 @@
 //! other.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -30,7 +31,8 @@ pub(super) struct Certs {
     /// A host name or address for all brokers, or for one as in 2=broker-2.example.com. Repeatable.
     ///
     /// Brokers identify each other by id. These names are for clients that verify host names.
-    #[arg(long = "host", value_name = "[NODE=]HOST")]
+    /// `{id}` is replaced by each broker's id, as in `millrace-{id}.millrace.default.svc`.
+    #[arg(long = "host", value_name = "[NODE=]HOST", value_delimiter = ',')]
     hosts: Vec<Host>,
     /// Validity period of the certificates, in days.
     #[arg(long, value_name = "DAYS", default_value_t = 730)]
@@ -40,6 +42,9 @@ pub(super) struct Certs {
     #[arg(long)]
     renew: bool,
 }
+
+/// Stands for the broker's id in a host name.
+const ID_PLACEHOLDER: &str = "{id}";
 
 /// A host name for one broker or for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +66,27 @@ impl FromStr for Host {
                 (Some(node), host)
             }
         };
-        let host = host.to_owned();
-        match host.is_empty() {
-            true => Err("the host name is empty".to_owned()),
-            false => Ok(Self { node, host }),
+        let host = host.trim().to_owned();
+        if host.is_empty() {
+            return Err("the host name is empty".to_owned());
         }
+        let parsed = Self { node, host };
+        let name = parsed.name_of(0);
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte);
+        match name.parse::<IpAddr>().is_ok() || name.bytes().all(is_legal) {
+            true => Ok(parsed),
+            false => Err(format!(
+                "`{}` is not a host name or an IP address; omit the scheme and the port, and use \
+                 {ID_PLACEHOLDER} for the broker's id",
+                parsed.host
+            )),
+        }
+    }
+}
+
+impl Host {
+    fn name_of(&self, node: u32) -> String {
+        self.host.replace(ID_PLACEHOLDER, &node.to_string())
     }
 }
 
@@ -127,7 +148,7 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             .iter()
             .filter(|host| host.node.is_none_or(|of| of == node));
         let terms = Terms {
-            hosts: hosts.map(|host| host.host.clone()).collect(),
+            hosts: hosts.map(|host| host.name_of(node)).collect(),
             days: certs.days,
         };
         let made = match certs.renew {
@@ -271,7 +292,10 @@ mod tests {
         };
         assert_eq!("10.0.0.1".parse(), host(None, "10.0.0.1"));
         assert_eq!("2=b2".parse(), host(Some(2), "b2"));
-        for text in ["", "x=b2", "2="] {
+        let pod: Host = "millrace-{id}.millrace".parse().unwrap();
+        assert_eq!(pod.name_of(2), "millrace-2.millrace");
+        assert_eq!("::1".parse(), host(None, "::1"));
+        for text in ["", "x=b2", "2=", "b2:9092", "b-{node}"] {
             assert!(text.parse::<Host>().is_err(), "{text}");
         }
     }

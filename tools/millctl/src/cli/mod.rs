@@ -312,6 +312,7 @@ mod tests {
             "recommission 4",
             "unregister 4",
             "reassign t --partition 0 --replicas 1,2",
+            "replicate --all --replication-factor 3 --max-wait 60",
             "elect-preferred t",
             "health",
         ] {

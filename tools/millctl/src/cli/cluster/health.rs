@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_client::{Client, ClientError};
-use millrace_latency::TroublesDocument;
+use millrace_latency::{SingleReplicas, TroublesDocument};
 use millrace_model::BrokerId;
 use millrace_wire::{BrokerMode, ClusterDescription, Trouble, TroubledPartition};
 use serde::Serialize;
@@ -21,6 +21,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 struct Health {
     healthy: bool,
     problems: Vec<String>,
+    /// Risks that do not make the cluster unhealthy.
+    warnings: Vec<String>,
     partitions: Partitions,
     metadata: Vec<copies::CopySummary>,
 }
@@ -37,17 +39,32 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     let health = Health {
         healthy: problems.is_empty(),
         problems,
+        warnings: single_replicas(client).await.into_iter().collect(),
         partitions: found.partitions.into(),
         metadata: copies::shown(&metadata),
     };
-    output.result(&health, |h| match h.healthy {
-        true => "the cluster is healthy".to_owned(),
-        false => h.problems.join("\n"),
+    output.result(&health, |h| {
+        let mut lines = match h.healthy {
+            true => vec!["the cluster is healthy".to_owned()],
+            false => h.problems.clone(),
+        };
+        lines.extend(h.warnings.iter().map(|it| format!("warning: {it}")));
+        lines.join("\n")
     })?;
     match health.healthy {
         true => Ok(()),
         false => Err(Failure::new(Exit::Other, "the cluster is not healthy")),
     }
+}
+
+/// Returns the warning about partitions with one replica. Older brokers do not report them.
+async fn single_replicas(client: &Client) -> Option<String> {
+    let page = client.observe("/single-replicas").await.ok()?;
+    let single = serde_json::from_str::<Option<SingleReplicas>>(&page).ok()??;
+    Some(format!(
+        "{single}; add replicas with `{}`",
+        single.command()
+    ))
 }
 
 /// Queries all running brokers concurrently and returns their disk problems and their log problems.

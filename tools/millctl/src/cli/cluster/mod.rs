@@ -6,6 +6,7 @@ mod copies;
 mod describe;
 mod down;
 mod health;
+mod replicate;
 mod up;
 mod voters;
 
@@ -23,6 +24,8 @@ pub(super) enum ClusterCommand {
     /// Show the brokers, the metadata quorum and a summary of the partitions.
     Describe,
     /// Check that all brokers and partitions are healthy. Exits with an error if not.
+    ///
+    /// Warnings, such as for partitions with a single replica, do not affect the exit code.
     Health,
     /// Drain a broker by moving all its replicas to other brokers.
     Decommission(change::Decommission),
@@ -57,6 +60,11 @@ pub(super) enum ClusterCommand {
     },
     /// Move a partition to other brokers.
     Reassign(change::Reassign),
+    /// Raise or set the replication factor of some or all topics, and wait for the new replicas.
+    ///
+    /// New replicas are spread across racks and brokers. The command can be interrupted and run
+    /// again.
+    Replicate(replicate::Replicate),
     /// Elect the preferred leaders of a topic's partitions. The cluster also does this
     /// automatically.
     ElectPreferred {
@@ -104,6 +112,7 @@ pub(super) async fn run(
         ClusterCommand::AddVoter { id } => voters::add(client, BrokerId(id), output).await,
         ClusterCommand::RemoveVoter { id } => voters::remove(client, BrokerId(id), output).await,
         ClusterCommand::Reassign(reassign) => change::reassign(client, reassign, output).await,
+        ClusterCommand::Replicate(options) => replicate::run(client, &options, output).await,
         ClusterCommand::ElectPreferred { topic } => {
             change::elect_preferred(client, topic, output).await
         }
