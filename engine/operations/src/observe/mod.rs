@@ -14,7 +14,7 @@
 //! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
 //! | `/replicas` | `topic`, `partition` | a page of the replicas of all partitions, starting at the given one |
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
-//! | `/console` | | the address of the console |
+//! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
 //! Metrics ([`metrics`]) and readiness ([`readiness`]) have their own requests and paths.
 //!
@@ -126,7 +126,11 @@ async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
     let serving = async |shard: Rc<Shard>| shard.http();
     let address = shard.on(ShardId(0), serving).await?;
     let none = || PageError::Missing("HTTP is disabled on this broker: `http` is none".to_owned());
-    address.map(|it| it.to_string()).ok_or_else(none)
+    let address = address.ok_or_else(none)?;
+    Ok(match shard.config().https() {
+        Some(_) => format!("https://{address}"),
+        None => address.to_string(),
+    })
 }
 
 /// Returns the topic if the request asks only for that topic's problem messages. Clients use this

@@ -64,6 +64,7 @@ pub(super) async fn run(
 
     let address = client.observe("/console").await;
     let address = address.map_err(|error| failure(&error))?;
+    let (scheme, address) = address.split_once("://").unwrap_or(("http", &address));
     let address: SocketAddr = address
         .trim()
         .parse()
@@ -89,7 +90,7 @@ pub(super) async fn run(
     };
     let page = wanted.page.as_ref().map_or("", |Page(page)| page);
     let link = Link {
-        link: format!("http://{address}/ui/{page}"),
+        link: format!("{scheme}://{address}/ui/{page}"),
     };
     output.result(&link, |link| link.link.clone())
 }
