@@ -20,10 +20,11 @@ pub(super) struct Certs {
     /// Directory for the certificates. Created if it does not exist.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
-    /// The cluster id, as 32 hexadecimal digits. Generated for a new directory if omitted.
+    /// The cluster id, as 32 hexadecimal digits or in Kafka's form. Generated for a new directory
+    /// if omitted.
     ///
     /// To grow a single broker into a cluster, use the id shown by `millctl cluster describe`.
-    #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true)]
     cluster_id: Option<ClusterId>,
     /// The node.id of each broker to create a certificate for, such as 1,2,3.
     #[arg(long, value_name = "IDS", value_delimiter = ',', required = true)]

@@ -25,9 +25,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval for a process's status.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The prefix of the broker's environment variables. The caller's are not passed on, because they
+/// The prefixes of the broker's environment variables. The caller's are not passed on, because they
 /// would apply to all brokers alike.
-const ENVIRONMENT_PREFIX: &str = "MILLRACE_";
+const ENVIRONMENT_PREFIXES: [&str; 3] = ["MILLRACE_", "KAFKA_", "CLUSTER_ID"];
 
 /// A broker process that this program started.
 #[derive(Debug)]
@@ -83,7 +83,12 @@ impl NodeProcess {
             .stdout(Stdio::piped())
             .stderr(log)
             .process_group(0);
-        let ours = |name: &OsString| name.to_string_lossy().starts_with(ENVIRONMENT_PREFIX);
+        let ours = |name: &OsString| {
+            let name = name.to_string_lossy();
+            ENVIRONMENT_PREFIXES
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+        };
         for (name, _) in std::env::vars_os().filter(|(name, _)| ours(name)) {
             command.env_remove(name);
         }
