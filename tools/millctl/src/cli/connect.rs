@@ -338,7 +338,8 @@ fn refusal(code: ErrorCode) -> (Exit, &'static str) {
 pub(super) fn unknown_topic(name: &str) -> Failure {
     Failure::not_found(format!(
         "there is no topic '{name}'; `millctl topic list` shows the existing topics, and \
-         `millctl topic create {name}` creates it"
+         `millctl topic create {name}` creates it. A topic is also hidden from a client that may \
+         not describe it: log in with --credentials or MILLRACE_CREDENTIALS"
     ))
 }
 
