@@ -13,13 +13,16 @@ use millrace_groups::{
 };
 use millrace_model::{Timestamp, TopicId};
 
-/// The topics that each principal may describe. Topic names are single letters.
+/// The topics that each principal may describe, or all if it has no entry. Topic names are single
+/// letters.
 #[derive(Clone, Default, PartialEq)]
 struct Acls(BTreeMap<String, String>);
 
 impl TopicAcls for Acls {
     fn denied(&self, identity: &Identity, topics: &[String]) -> BTreeSet<String> {
-        let allowed = &self.0[&identity.principal];
+        let Some(allowed) = self.0.get(&identity.principal) else {
+            return BTreeSet::new();
+        };
         let denied = topics.iter().filter(|topic| !allowed.contains(*topic));
         denied.cloned().collect()
     }

@@ -320,7 +320,10 @@ fn broker_configs(
             None => Described {
                 kind: layers.kind_of(&name),
                 read_only: true,
-                documentation: layers.help_of(&name).map(str::to_owned),
+                documentation: layers
+                    .help_of(&name)
+                    .or(derived::help_of(&name))
+                    .map(str::to_owned),
                 name,
             },
         };

@@ -6,11 +6,23 @@ use millrace_shard::tls_client::redacted;
 
 use crate::admin::features::METADATA_RELEASE;
 
+/// Kafka 4 has no such setting, but tools still derive the broker's release from it.
+const PROTOCOL_VERSION: &str = "inter.broker.protocol.version";
+
+/// Returns the documentation of a computed setting that the configuration does not have.
+pub(super) fn help_of(name: &str) -> Option<&'static str> {
+    let help =
+        "The Kafka release that tools may assume. It is a constant and does not affect the broker.";
+    (name == PROTOCOL_VERSION).then_some(help)
+}
+
 /// Returns the computed settings. They take the place of configured settings of the same name.
 pub(super) fn settings(config: &Config) -> Vec<Layer> {
-    // Kafka 4 has no such setting, but tools still derive the broker's release from it.
-    let name = "inter.broker.protocol.version";
-    let mut settings = vec![Layer::new(name, METADATA_RELEASE, ConfigSource::Default)];
+    let mut settings = vec![Layer::new(
+        PROTOCOL_VERSION,
+        METADATA_RELEASE,
+        ConfigSource::Default,
+    )];
     if !config.named_listeners.is_empty() {
         settings.extend(of_listeners(&config.named_listeners));
     }
