@@ -10,10 +10,14 @@ brokers: 3
 # The number of brokers that bootstrap the cluster. Do not change it afterwards.
 founders: 3
 
-# The Secret with the output of `millctl certs`:
-#   millctl certs --nodes 0,1,2
+# The Secret with the output of `millctl certs`. Kafka clients that use TLS verify the host names,
+# here for a release named millrace in the namespace default:
+#   millctl certs --nodes 0,1,2 --host millrace.default.svc $(for n in 0 1 2
+#     do echo --host $n=millrace-$n.millrace-brokers.default.svc; done)
 #   kubectl create secret generic millrace-certificates --from-file=certs/ca.pem --from-file=certs/cluster-id $(for n in 0 1 2
 #     do echo --from-file=broker-$n-cert.pem=certs/broker-$n/cert.pem --from-file=broker-$n-key.pem=certs/broker-$n/key.pem; done)
+# Each broker sees only its own private key. It picks up a renewed certificate while it runs, and a
+# new key when its pod is recreated.
 certificates: millrace-certificates
 
 # The rack of each broker. Defaults to the zone of its node, which pods can read from Kubernetes
@@ -38,10 +42,22 @@ resources:
   limits:
     memory: 2Gi
 
-# The host:port of each broker for clients outside Kubernetes. Each broker gets a Service of this
-# type. These addresses are advertised to all clients, so internal clients must also reach them.
+# The listener for clients inside Kubernetes, named INTERNAL, on port 9092.
+internal:
+  # PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. By default the broker has a single port that accepts
+  # all four and follows the `security` setting.
+  protocol: ""
+  # A Secret of type kubernetes.io/tls to present to clients instead of the broker's certificate.
+  tlsSecret: ""
+
+# The listener for clients outside Kubernetes, named EXTERNAL.
 external:
+  # The host:port of each broker. Each broker gets a Service of the type below.
   addresses: []
+  # Set it together with internal.protocol. Without both, the single port advertises these addresses
+  # to all clients, so clients inside must also reach them.
+  protocol: ""
+  tlsSecret: ""
   type: LoadBalancer
   annotations: {}
 
@@ -54,7 +70,32 @@ seccompProfile:
 
 # Creates a PodMonitor and a PrometheusRule with the alerts. Requires the Prometheus Operator.
 monitoring: false
+scraping:
+  # A Secret with the `username` and `password` of a user who may describe the cluster. Required
+  # once clients must authenticate.
+  credentials: ""
+  # The PodMonitor's tlsConfig for HTTPS. By default, Prometheus trusts the cluster CA and expects the
+  # name of the bootstrap Service.
+  tlsConfig: {}
+
+# Serves the console, the API, metrics and probes over TLS.
+https:
+  enabled: false
+  # A Secret of type kubernetes.io/tls. Defaults to the broker's certificate.
+  tlsSecret: ""
+
+# A ConfigMap with the CAs to trust for token issuers and collectors, instead of the image's bundle.
+caBundle:
+  configMap: ""
+  key: ca.crt
+
+# Added to the broker's container and pod, in Kubernetes' own form.
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
 
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+affinity: {}

@@ -21,7 +21,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ $name }}-{{ .broker }}.{{ $name }}-brokers.{{ .root.Release.Namespace }}.svc
 {{- end }}
 
-{{- /* What a broker tells clients to connect to. */ -}}
+{{- /* The address that a broker advertises on port 9092. */ -}}
 {{- define "millrace.advertised" -}}
-{{- with .root.Values.external.addresses }}{{ index . $.broker }}{{ else }}{{ include "millrace.host" . }}:9092{{ end }}
+{{- if and .root.Values.external.addresses (not .root.Values.external.protocol) }}
+{{- index .root.Values.external.addresses .broker }}
+{{- else }}
+{{- include "millrace.host" . }}:9092
+{{- end }}
 {{- end }}

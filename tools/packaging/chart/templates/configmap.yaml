@@ -8,9 +8,19 @@
 {{- fail (printf "%s must name one for each of the %d brokers, or none" $what $brokers) }}
 {{- end }}
 {{- end }}
-{{- $voters := list }}
-{{- range $broker := until (int .Values.founders) }}
-{{- $voters = append $voters (printf "%d@%s:9644" $broker (include "millrace.host" (dict "root" $root "broker" $broker))) }}
+{{- if and .Values.external.protocol (not (and .Values.external.addresses .Values.internal.protocol)) }}
+{{- fail "external.protocol must be set together with external.addresses and internal.protocol" }}
+{{- end }}
+{{- if and .Values.external.addresses .Values.internal.protocol (not .Values.external.protocol) }}
+{{- fail "external.protocol must be set if external.addresses and internal.protocol are" }}
+{{- end }}
+{{- range $name, $listener := pick .Values "internal" "external" }}
+{{- if and $listener.tlsSecret (not (hasSuffix "SSL" $listener.protocol)) }}
+{{- fail (printf "%s.protocol must be SSL or SASL_SSL if %s.tlsSecret is set" $name $name) }}
+{{- end }}
+{{- end }}
+{{- if and .Values.https.tlsSecret (not .Values.https.enabled) }}
+{{- fail "https.enabled must be true if https.tlsSecret is set" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -19,23 +29,6 @@ metadata:
   labels: {{- include "millrace.labels" . | nindent 4 }}
 data:
 {{- range $broker := until $brokers }}
-{{- $host := include "millrace.host" (dict "root" $root "broker" $broker) }}
-{{- $settings := dict
-    "node.id" $broker
-    "controller.quorum.voters" (join "," $voters)
-    "advertised.quic" (printf "%s:9644" $host)
-    "advertised.listeners" (include "millrace.advertised" (dict "root" $root "broker" $broker))
-    "tls.certificate.file" (printf "/certs/broker-%d-cert.pem" $broker)
-    "tls.key.file" (printf "/certs/broker-%d-key.pem" $broker)
-    "tls.ca.file" "/certs/ca.pem"
-    "data.dir" "/var/lib/millrace/data"
-    "http" "0.0.0.0:9645"
-    "shard.pinned" false }}
-{{- with $root.Values.racks }}
-{{- $_ := set $settings "broker.rack" (index . $broker) }}
-{{- end }}
   {{ include "millrace.name" $root }}-{{ $broker }}.toml: |
-    {{- range $name, $value := mergeOverwrite $settings $root.Values.settings }}
-    {{ $name }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
-    {{- end }}
+    {{- include "millrace.settings" (dict "root" $root "broker" $broker) | trim | nindent 4 }}
 {{- end }}

@@ -7,6 +7,8 @@ metadata:
   name: {{ $name }}
   labels: {{- include "millrace.labels" . | nindent 4 }}
 spec:
+  # A broker with one lagging replica is not ready, but still serves clients.
+  publishNotReadyAddresses: true
   selector: {{- include "millrace.selector" . | nindent 4 }}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
@@ -44,7 +46,7 @@ spec:
   ports:
     - name: kafka
       port: {{ last (splitList ":" $address) }}
-      targetPort: kafka
+      targetPort: {{ if $root.Values.external.protocol }}external{{ else }}kafka{{ end }}
       {{- if eq $root.Values.external.type "NodePort" }}
       nodePort: {{ last (splitList ":" $address) }}
       {{- end }}

@@ -1,4 +1,19 @@
 {{- $name := include "millrace.name" . }}
+{{- $tlsSecrets := dict "internal" .Values.internal.tlsSecret "external" .Values.external.tlsSecret "https" .Values.https.tlsSecret }}
+{{- /* A change of the pod template restarts all brokers, so it does not depend on their exact number:
+the checksum covers the founders, and the Secret's files are listed in blocks of 16 brokers. */}}
+{{- $slots := until (int (mul (div (add .Values.brokers 15) 16) 16)) }}
+{{- $shared := list }}
+{{- range $broker := until (int .Values.founders) }}
+{{- $shared = append $shared (include "millrace.settings" (dict "root" $ "broker" $broker)) }}
+{{- end }}
+{{- /* Other files of the Secret that a setting names. */}}
+{{- $files := list "ca.pem" }}
+{{- range $value := .Values.settings }}
+{{- if and (hasPrefix "/certs/" (toString $value)) (not (regexMatch "^/certs/broker-[0-9]+-cert.pem$" (toString $value))) }}
+{{- $files = append $files (base $value) }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,7 +34,7 @@ spec:
     metadata:
       labels: {{- include "millrace.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include (print $.Template.BasePath "/configmap.yaml") . | sha256sum }}
+        checksum/config: {{ join "" $shared | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -28,6 +43,8 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       automountServiceAccountToken: false
+      # The variables of a Service named kafka or millrace would look like broker settings.
+      enableServiceLinks: false
       # Allows time to transfer leaderships and complete requests in flight.
       terminationGracePeriodSeconds: 90
       securityContext:
@@ -51,6 +68,9 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: millrace
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -66,8 +86,21 @@ spec:
             - name: MILLRACE_BROKER_RACK
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             {{- end }}
+            {{- if .Values.caBundle.configMap }}
+            - name: SSL_CERT_FILE
+              value: /trust/{{ .Values.caBundle.key }}
+            {{- end }}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
+            {{- if .Values.external.protocol }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
             - {name: quic, containerPort: 9644, protocol: UDP}
             - {name: http, containerPort: 9645}
           startupProbe:
@@ -93,14 +126,60 @@ spec:
             - {name: data, mountPath: /var/lib/millrace}
             - {name: config, mountPath: /etc/millrace, readOnly: true}
             - {name: certificates, mountPath: /certs, readOnly: true}
+            - {name: keys, mountPath: /key.pem, subPathExpr: $(POD).pem, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- range $use, $secret := $tlsSecrets }}
+            {{- if $secret }}
+            - {name: tls-{{ $use }}, mountPath: /tls/{{ $use }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+            {{- if .Values.caBundle.configMap }}
+            - {name: trust, mountPath: /trust, readOnly: true}
+            {{- end }}
+            {{- with .Values.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
+        # Kubernetes updates these files when the certificates are renewed.
         - name: certificates
-          secret: {secretName: {{ .Values.certificates }}, defaultMode: 0440}
+          secret:
+            secretName: {{ .Values.certificates }}
+            defaultMode: 0440
+            optional: true
+            items:
+              {{- range $file := uniq $files }}
+              - {key: {{ $file | quote }}, path: {{ $file | quote }}}
+              {{- end }}
+              {{- range $broker := $slots }}
+              - {key: broker-{{ $broker }}-cert.pem, path: broker-{{ $broker }}-cert.pem}
+              {{- end }}
+        # The container mounts only its own file of this volume.
+        - name: keys
+          secret:
+            secretName: {{ .Values.certificates }}
+            defaultMode: 0440
+            optional: true
+            items:
+              {{- range $broker := $slots }}
+              - {key: broker-{{ $broker }}-key.pem, path: {{ $name }}-{{ $broker }}.pem}
+              {{- end }}
         - name: tmp
           emptyDir: {}
+        {{- range $use, $secret := $tlsSecrets }}
+        {{- if $secret }}
+        - name: tls-{{ $use }}
+          secret: {secretName: {{ $secret | quote }}, defaultMode: 0440}
+        {{- end }}
+        {{- end }}
+        {{- with .Values.caBundle.configMap }}
+        - name: trust
+          configMap: {name: {{ . | quote }}}
+        {{- end }}
+        {{- with .Values.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
