@@ -1,13 +1,17 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# Validates the rendered chart against the Kubernetes schemas, and starts three brokers with its
-# configuration.
+# Validates the rendered chart against the Kubernetes schemas. tools/deployments starts its pods.
 build 1 chart
-unpack "$work"
 chart=$(echo "$work"/packages-1/millrace-chart-*.tgz)
 render() { helm template millrace "$chart" --kube-version 1.35.0 "$@" >"$work/manifest.yaml"; }
 
 helm lint --strict --kube-version 1.35.0 "$chart"
-for values in brokers=5 'racks={a,b,c}' 'external.addresses={a:1000,b:1000,c:1000}' brokers=3; do
+everything='internal.protocol=SSL,internal.tlsSecret=a,external.protocol=SASL_SSL,external.tlsSecret=b,external.addresses={a:1,b:1,c:1}'
+everything+=',https.enabled=true,https.tlsSecret=c,caBundle.configMap=d,env[0].name=A,env[0].value=a,envFrom[0].secretRef.name=e'
+everything+=',volumes[0].name=f,volumes[0].secret.secretName=f,volumeMounts[0].name=f,volumeMounts[0].mountPath=/f'
+everything+=',affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=kubernetes.io/hostname'
+render --set "$everything"
+grep -q podAntiAffinity "$work/manifest.yaml"
+for values in "$everything" brokers=5 'racks={a,b,c}' 'external.addresses={a:1000,b:1000,c:1000}' brokers=3; do
     render --set "$values"
     kubernetes-validate --strict "$work/manifest.yaml" 2>&1 | tail -n 1
 done
@@ -41,17 +45,8 @@ volumeClaimTemplates:
         storage: 100Gi
 END
 
-# Use the names that Kubernetes would assign.
-mkdir -p "$work/cluster"
-for broker in 0 1 2; do
-    awk -v file="  millrace-$broker.toml: |" '$0 == file {inside = 1; next} inside && !/^    / {exit} inside {print substr($0, 5)}' \
-        "$work/manifest.yaml" | sed "s|/certs/|$work/cluster/secret/|" >"$work/cluster/broker-$broker.toml"
-done
-as_root=()
-if ((EUID != 0)); then as_root=(--map-root-user); fi
-timeout 120 unshare -mn --propagation private ${as_root[@]+"${as_root[@]}"} bash "$here/tests/chart-cluster" "$work"
-
-for values in 'racks={a}' brokers=1 unknown=1 'external.addresses={a,b,c}'; do
+for values in 'racks={a}' brokers=1 unknown=1 'external.addresses={a,b,c}' external.protocol=SSL internal.tlsSecret=a https.tlsSecret=a \
+    'internal.protocol=PLAINTEXT,external.addresses={a:1,b:1,c:1}'; do
     fails helm template millrace "$chart" --set "$values" >/dev/null 2>"$work/refusal"
     grep -m 1 -iE 'must|not allowed|match' "$work/refusal"
 done

@@ -1,0 +1,29 @@
+# Three listeners, records of up to 50 MB, a volume and a health check with nc.
+services:
+  kafka:
+    image: millrace-kafka:0.1.0
+    ports: ["29092:29092"]
+    volumes: ["data:/var/lib/kafka/data", "logs:/var/lib/kafka/log", "keys:/etc/kafka/secrets"]
+    healthcheck:
+      test: ["CMD-SHELL", "nc -z localhost 9092"]
+    environment:
+      KAFKA_NODE_ID: 1001
+      KAFKA_PROCESS_ROLES: broker,controller
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1001@127.0.0.1:29093
+      KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
+      CLUSTER_ID: q1Sh-9_ISia_zwGINzRvyQ
+      KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:29092,INTERNAL://0.0.0.0:9093,EXTERNAL://0.0.0.0:9092,CONTROLLER://0.0.0.0:29093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://127.0.0.1:29092,INTERNAL://kafka:9093,EXTERNAL://kafka:9092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
+      KAFKA_INTER_BROKER_LISTENER_NAME: PLAINTEXT
+      KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS: 1
+      KAFKA_LOG_CLEANUP_POLICY: delete
+      KAFKA_LOG_CLEANER_ENABLE: true
+      KAFKA_LOG_RETENTION_HOURS: 24
+      KAFKA_MESSAGE_MAX_BYTES: 50000000
+      KAFKA_MAX_REQUEST_SIZE: 50000000
+      KAFKA_LOG4J_LOGGERS: kafka.cluster=WARN,kafka.server=WARN
+      KAFKA_LOG4J_ROOT_LOGLEVEL: WARN
+      KAFKA_TOOLS_LOG4J_LOGLEVEL: WARN
+volumes: {data: {}, logs: {}, keys: {}}

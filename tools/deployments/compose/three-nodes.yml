@@ -1,0 +1,32 @@
+# Three nodes with a plaintext controller listener and no certificates.
+x-common: &common
+  CLUSTER_ID: q1Sh-9_ISia_zwGINzRvyQ
+  KAFKA_PROCESS_ROLES: broker,controller
+  KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  KAFKA_CONTROLLER_QUORUM_VOTERS: 1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093
+  KAFKA_LISTENERS: INSIDE://:19092,CONTROLLER://:9093,HOST://:9092
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,HOST:PLAINTEXT
+  KAFKA_INTER_BROKER_LISTENER_NAME: INSIDE
+  KAFKA_LOG_DIRS: /tmp/kraft-combined-logs
+services:
+  kafka-1:
+    image: millrace-kafka:0.1.0
+    ports: ["29092:9092"]
+    environment:
+      <<: *common
+      KAFKA_NODE_ID: 1
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka-1:19092,HOST://localhost:29092
+  kafka-2:
+    image: millrace-kafka:0.1.0
+    ports: ["39092:9092"]
+    environment:
+      <<: *common
+      KAFKA_NODE_ID: 2
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka-2:19092,HOST://localhost:39092
+  kafka-3:
+    image: millrace-kafka:0.1.0
+    ports: ["49092:9092"]
+    environment:
+      <<: *common
+      KAFKA_NODE_ID: 3
+      KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka-3:19092,HOST://localhost:49092
