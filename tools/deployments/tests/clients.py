@@ -37,7 +37,8 @@ class Client:
         expected = sorted(advertised or [self.address])
         admin = AdminClient(self.settings)
         wait_until(lambda: len(admin.list_topics(timeout=PATIENCE).brokers) >= len(expected), "all brokers")
-        assert sorted(f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=PATIENCE).brokers.values()) == expected
+        found = sorted(f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=PATIENCE).brokers.values())
+        assert found == expected, f"{self.address} advertises {found}"
         topic = f"topic-{next(NUMBERS)}"
         admin.create_topics([NewTopic(topic, len(expected), replicas)], operation_timeout=PATIENCE)[topic].result()
         self.produce(topic, len(expected), b"x" * size)
@@ -50,7 +51,7 @@ class Client:
         for partition in range(partitions):
             producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error))
         producer.flush(PATIENCE)
-        assert errors == [None] * partitions
+        assert errors == [None] * partitions, errors
 
     def consume(self, topic: str, partitions: int = 1) -> list[bytes]:
         """Returns the first record of each partition. The commit needs the coordinator's address."""
@@ -58,7 +59,7 @@ class Client:
         try:
             consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
             messages = consumer.consume(partitions, PATIENCE)
-            assert [message.error() for message in messages] == [None] * partitions
+            assert [message.error() for message in messages] == [None] * partitions, messages
             assert not any(partition.error for partition in consumer.commit(asynchronous=False))
             return [message.value() for message in messages]
         finally:

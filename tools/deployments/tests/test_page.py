@@ -66,7 +66,7 @@ def test_kubernetes(engine: Engine, minimal_image: Image, chart: Path) -> None:
 kubectl() {{ echo "$@" >>kubectl.log; }}
 helm() {{ test "$1" = install; command helm template "${{@:2}}" >manifest.yaml; }}
 """
-    run("bash", "-ec", replacements + re.sub(r"kafka-\$n\.example\.com", "localhost", commands), cwd=engine.directory)
+    run("bash", "-ec", replacements + commands.replace("kafka-{id}.example.com", "localhost"), cwd=engine.directory)
     stored = {}
     for line in (engine.directory / "kubectl.log").read_text().splitlines():
         create, secret, generic, name, *sources = line.split()

@@ -12,8 +12,7 @@ founders: 3
 
 # The Secret with the output of `millctl certs`. Kafka clients that use TLS verify the host names,
 # here for a release named millrace in the namespace default:
-#   millctl certs --nodes 0,1,2 --host millrace.default.svc $(for n in 0 1 2
-#     do echo --host $n=millrace-$n.millrace-brokers.default.svc; done)
+#   millctl certs --nodes 0,1,2 --host millrace.default.svc --host 'millrace-{id}.millrace-brokers.default.svc'
 #   kubectl create secret generic millrace-certificates --from-file=certs/ca.pem --from-file=certs/cluster-id $(for n in 0 1 2
 #     do echo --from-file=broker-$n-cert.pem=certs/broker-$n/cert.pem --from-file=broker-$n-key.pem=certs/broker-$n/key.pem; done)
 # Each broker sees only its own private key. It picks up a renewed certificate while it runs, and a

@@ -36,20 +36,20 @@
 {{- end }}
 {{- range $name, $listener := pick $values "internal" "external" }}
 {{- if $listener.tlsSecret }}
-{{- $_ := set $settings (printf "listener.name.%s.tls.certificate.file" $name) (printf "/tls/%s/tls.crt" $name) }}
-{{- $_ := set $settings (printf "listener.name.%s.tls.key.file" $name) (printf "/tls/%s/tls.key" $name) }}
+{{- $_ := set $settings (printf "listener.name.%s.ssl.keystore.location" $name) (printf "/tls/%s/tls.crt" $name) }}
+{{- $_ := set $settings (printf "listener.name.%s.ssl.keystore.key.file" $name) (printf "/tls/%s/tls.key" $name) }}
 {{- end }}
 {{- end }}
 
 {{- if $values.https.enabled }}
-{{- $_ := set $settings "http.tls" true }}
+{{- $_ := set $settings "https.enable" true }}
 {{- end }}
 {{- if $values.https.tlsSecret }}
-{{- $_ := set $settings "http.tls.certificate.file" "/tls/https/tls.crt" }}
-{{- $_ := set $settings "http.tls.key.file" "/tls/https/tls.key" }}
+{{- $_ := set $settings "https.certificate.file" "/tls/https/tls.crt" }}
+{{- $_ := set $settings "https.key.file" "/tls/https/tls.key" }}
 {{- end }}
 
-{{- /* The names are quoted because one may be the prefix of another, as http is of http.tls. */}}
+{{- /* The names are quoted because one may be the prefix of another. */}}
 {{- range $name, $value := mergeOverwrite $settings $values.settings }}
 {{ quote $name }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
 {{- end }}
