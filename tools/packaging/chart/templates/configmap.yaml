@@ -1,34 +1,12 @@
+{{- include "millrace.checks" . }}
 {{- $root := . }}
-{{- $brokers := int .Values.brokers }}
-{{- if lt $brokers (int .Values.founders) }}
-{{- fail "founders must not exceed brokers" }}
-{{- end }}
-{{- range $what, $list := dict "racks" .Values.racks "external.addresses" .Values.external.addresses }}
-{{- if and $list (ne (len $list) $brokers) }}
-{{- fail (printf "%s must name one for each of the %d brokers, or none" $what $brokers) }}
-{{- end }}
-{{- end }}
-{{- if and .Values.external.protocol (not (and .Values.external.addresses .Values.internal.protocol)) }}
-{{- fail "external.protocol must be set together with external.addresses and internal.protocol" }}
-{{- end }}
-{{- if and .Values.external.addresses .Values.internal.protocol (not .Values.external.protocol) }}
-{{- fail "external.protocol must be set if external.addresses and internal.protocol are" }}
-{{- end }}
-{{- range $name, $listener := pick .Values "internal" "external" }}
-{{- if and $listener.tlsSecret (not (hasSuffix "SSL" $listener.protocol)) }}
-{{- fail (printf "%s.protocol must be SSL or SASL_SSL if %s.tlsSecret is set" $name $name) }}
-{{- end }}
-{{- end }}
-{{- if and .Values.https.tlsSecret (not .Values.https.enabled) }}
-{{- fail "https.enabled must be true if https.tlsSecret is set" }}
-{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "millrace.name" . }}
   labels: {{- include "millrace.labels" . | nindent 4 }}
 data:
-{{- range $broker := until $brokers }}
+{{- range $broker := until (int .Values.brokers) }}
   {{ include "millrace.name" $root }}-{{ $broker }}.toml: |
     {{- include "millrace.settings" (dict "root" $root "broker" $broker) | trim | nindent 4 }}
 {{- end }}

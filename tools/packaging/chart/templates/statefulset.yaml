@@ -1,3 +1,4 @@
+{{- include "millrace.checks" . }}
 {{- $name := include "millrace.name" . }}
 {{- $tlsSecrets := dict "internal" .Values.internal.tlsSecret "external" .Values.external.tlsSecret "https" .Values.https.tlsSecret }}
 {{- /* A change of the pod template restarts all brokers, so it does not depend on their exact number:
