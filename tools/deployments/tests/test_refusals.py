@@ -95,9 +95,15 @@ def test_kafkas_data_is_untouched(engine: Engine, mount: str, directory: str) ->
     (volume / directory / "orders-0").mkdir(parents=True)
     (volume / directory / "orders-0/00000000000000000000.log").write_bytes(b"records")
     (volume / directory / "meta.properties").write_text("version=1\ncluster.id=q1Sh-9_ISia_zwGINzRvyQ\nnode.id=1\n")
+    (volume / directory / "recovery-point-offset-checkpoint").write_text("0\n0\n")
     for path in volume.rglob("*"):
         os.chown(path, 1000, 0)
     before = {path: path.is_file() and path.read_bytes() for path in volume.rglob("*")}
     container = engine.start("kafka", Options({"KAFKA_NODE_ID": "1"}, mounts={mount: volume}))
-    assert container.exit_code() != 0 and "Kafka" in container.log()
+    assert container.exit_code() == 3 and "data of Apache Kafka" in container.log()
     assert {path: path.is_file() and path.read_bytes() for path in volume.rglob("*")} == before
+
+
+def test_volume_of_another_user(engine: Engine) -> None:
+    container = engine.start("kafka", Options(mounts={"/var/lib/kafka/data": engine.volume("of-root", "/absent")}))
+    assert container.exit_code() == 3 and "/var/lib/kafka/data cannot be written by user 1000" in container.log()
