@@ -30,9 +30,9 @@ refuses() {
 }
 : 'a volume of another user'
 chown -R 0:0 "$root/var/lib/millrace"
-refuses 'sudo install -d -o 65532 -g 65532 /var/lib/millrace (a container'
+refuses 'sudo install -d -o 65532 -g 65532 /var/lib/millrace (for a container'
 chown 65532:65532 "$root/var/lib/millrace"
-refuses 'sudo chown -R 65532:65532 /var/lib/millrace (a container'
+refuses 'sudo chown -R 65532:65532 /var/lib/millrace (for a container'
 chown -R 65532:65532 "$root/var/lib/millrace"
 : 'no volume at all'
 jq '.mounts |= map(select(.destination != "/var/lib/millrace"))' "$bundle/config.json" >"$work/config" && mv "$work/config" "$bundle/config.json"
