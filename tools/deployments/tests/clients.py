@@ -2,6 +2,7 @@
 
 import itertools
 import logging
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -27,17 +28,27 @@ def tls_login(ca: Path, user: str, password: str, mechanism: str = "PLAIN") -> S
     return {**tls(ca), **login(user, password, mechanism), "security.protocol": "SASL_SSL"}
 
 
+def _resolved(address: str) -> str:
+    host, port = address.split(":")
+    return f"{socket.gethostbyname(host)}:{port}"
+
+
 class Client:
     def __init__(self, address: str, settings: Settings | None = None) -> None:
         self.address = address
         self.settings = {"bootstrap.servers": address, "broker.address.family": "v4", "logger": logging.getLogger(address), **(settings or {})}
 
-    def check(self, *advertised: str, replicas: int = 1, size: int = 10) -> str:
-        """Checks the advertised addresses, by default the bootstrap address, and a round trip on each broker. Returns the topic."""
+    def check(self, *advertised: str, replicas: int = 1, size: int = 10, resolve: bool = False) -> str:
+        """Checks the advertised addresses, by default the bootstrap address, and a round trip on each broker. Returns the topic.
+
+        With `resolve`, a broker may advertise its IP address instead of its name.
+        """
         expected = sorted(advertised or [self.address])
         admin = AdminClient(self.settings)
         wait_until(lambda: len(admin.list_topics(timeout=PATIENCE).brokers) >= len(expected), "all brokers")
         found = sorted(f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=PATIENCE).brokers.values())
+        if resolve:
+            found, expected = sorted(map(_resolved, found)), sorted(map(_resolved, expected))
         assert found == expected, f"{self.address} advertises {found}"
         topic = f"topic-{next(NUMBERS)}"
         admin.create_topics([NewTopic(topic, len(expected), replicas)], operation_timeout=PATIENCE)[topic].result()
@@ -78,7 +89,7 @@ class Client:
 
         wait_until(has_ended, f"a refusal from {self.address}")
         producer.flush(0.2)
-        assert None not in deliveries, f"{self.address} accepted a record"
+        assert all(error is not None for error in deliveries), f"{self.address} accepted a record"
         error = (errors or deliveries)[0]
         producer.purge()
         producer.flush(1)

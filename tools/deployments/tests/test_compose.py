@@ -23,7 +23,10 @@ def up(engine: Engine, secrets: Path) -> Up:
 
 
 def assert_native_port_is_closed(broker: Container, topic: str, port: int = 9644) -> None:
-    result = broker.execute("millctl", "--broker", f"127.0.0.1:{port}", "consume", topic, "--count", "1")
+    millctl = ["millctl", "--broker", f"127.0.0.1:{port}"]
+    result = broker.execute(*millctl, "consume", topic, "--count", "1")
+    assert result.returncode != 0 and not result.stdout, result
+    result = broker.execute(*millctl, "topic", "create", "stranger")
     assert result.returncode != 0 and "MILLRACE_CREDENTIALS" in result.stderr, result
 
 
@@ -138,10 +141,9 @@ def test_one_listener(up: Up) -> None:
 
 
 def test_bitnami(up: Up, engine: Engine) -> None:
-    (broker,) = up("bitnami")
-    metadata = Client("kafka:9092").metadata()
-    assert metadata.brokers[0].host in ("kafka", broker.address) and metadata.cluster_id == CLUSTER_ID
-    Client("kafka:9092").check(f"{metadata.brokers[0].host}:9092")
+    up("bitnami")
+    Client("kafka:9092").check(resolve=True)
+    assert Client("kafka:9092").metadata().cluster_id == CLUSTER_ID
     assert (engine.volume("data", "/bitnami") / "kafka/data/meta.properties").exists()
 
 

@@ -78,11 +78,8 @@ def test_inline_jaas(engine: Engine) -> None:
 sasl.enabled.mechanisms=PLAIN
 listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_app="secret";
 """
-    broker = create(engine, properties).start().wait_for()
-    client = Client("kafka:9092", login("app", "secret"))
-    (host,) = [each.host for each in client.metadata().brokers.values()]
-    assert host in ("kafka", broker.address)
-    topic = client.check(f"{host}:9092")
+    create(engine, properties).start().wait_for()
+    topic = Client("kafka:9092", login("app", "secret")).check(resolve=True)
     Client("kafka:9092").refusal(topic)
     assert Client("kafka:9092", login("other", "secret")).refusal(topic).code() == KafkaError._AUTHENTICATION
 
@@ -96,10 +93,8 @@ listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.secu
     ids=["empty host", "rules without logins"],
 )
 def test_anonymous_client_is_served(engine: Engine, properties: str) -> None:
-    broker = create(engine, properties).start().wait_for()
-    (host,) = [each.host for each in Client("kafka:9092").metadata().brokers.values()]
-    assert host in ("kafka", broker.address)
-    Client("kafka:9092").check(f"{host}:9092")
+    create(engine, properties).start().wait_for()
+    Client("kafka:9092").check(resolve=True)
 
 
 def test_three_files_form_a_cluster(engine: Engine) -> None:
@@ -114,7 +109,7 @@ controller.quorum.voters=1@k1:9093,2@k2:9093,3@k3:9093
         broker.start()
     for broker in brokers:
         broker.wait_for()
-    Client("k2:9092").check("k1:9092", "k2:9092", "k3:9092", replicas=3)
+    Client("k2:9092").check("k1:9092", "k2:9092", "k3:9092", replicas=3, resolve=True)
 
 
 def test_a_certificate_for_each_listener(engine: Engine, secrets: Path) -> None:
