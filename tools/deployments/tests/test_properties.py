@@ -109,7 +109,7 @@ controller.quorum.voters=1@k1:9093,2@k2:9093,3@k3:9093
         broker.start()
     for broker in brokers:
         broker.wait_for()
-    Client("k2:9092").check("k1:9092", "k2:9092", "k3:9092", replicas=3, resolve=True)
+    Client("k2:9092").check("k1:9092", "k2:9092", "k3:9092", replicas=3)
 
 
 def test_a_certificate_for_each_listener(engine: Engine, secrets: Path) -> None:
