@@ -20,7 +20,7 @@ load() {
     runc spec --bundle "$bundle"
     jq --slurpfile image "$config" --arg root "$root" --argjson user "{\"uid\": $uid, \"gid\": $gid}" '
         $image[0].config as $image
-        | .process += {terminal: false, user: $user, args: ($image.Entrypoint // $image.Cmd), cwd: $image.WorkingDir, env: $image.Env}
+        | .process += {terminal: false, user: $user, args: ($image.Entrypoint + $image.Cmd), cwd: $image.WorkingDir, env: $image.Env}
         | .process.capabilities = {}
         | .root.readonly = true
         | del(.process.rlimits)
