@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kafka import KafkaConsumer, KafkaProducer
-from kafka.errors import KafkaError
+from kafka.errors import KafkaError, TopicAuthorizationFailedError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
 from harness.driver import Context
@@ -64,7 +64,11 @@ class Reader:
 
     def read(self) -> list[str]:
         # Shorter polls can lose an assignment: see the driver.
-        found = tried(self.consumer.poll, 1500)
+        with Log("kafka.cluster") as log:
+            found = tried(self.consumer.poll, 1500)
+        # If a Metadata response reports the missing permission before a Fetch response does, the client stops fetching and only logs it.
+        if not found and any("is not authorized" in line for line in log.said):
+            raise log.refused(TopicAuthorizationFailedError())
         return [each.value.decode() for part in found.values() for each in part]
 
     def commit(self) -> None:
