@@ -6,6 +6,9 @@
 //!
 //! **Invariant:** the leader is a member of the in-sync set.
 
+mod proposals;
+mod sessions;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{
@@ -13,13 +16,12 @@ use millrace_model::{
     PartitionEpoch, Timestamp,
 };
 
-use super::departures::Departures;
 use super::in_sync::InSync;
 use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
 use super::{
     AlterAnswer, Assignment, Effect, FollowerMessage, InSyncState, LeaderMessage, LogEnds, LogView,
-    Position, Proposal, ProposalId, PullClass, ReplicaSettings, SessionId, Standing, Watermark,
+    ProposalId, PullClass, ReplicaSettings, SessionId, Standing, Watermark,
 };
 
 /// The initial state of a leadership.
@@ -453,269 +455,6 @@ impl Leader {
             start,
             ..ends
         });
-    }
-
-    fn message(
-        &mut self,
-        now: Timestamp,
-        from: BrokerId,
-        message: FollowerMessage,
-        effects: &mut Vec<Effect>,
-    ) {
-        let session = message.session();
-        let result = match message {
-            FollowerMessage::Subscribe {
-                epoch, position, ..
-            } => self
-                .check_sender(from, session, epoch)
-                .and_then(|()| self.subscribe(now, from, session, position)),
-            FollowerMessage::Progress { epoch, end, .. } => self
-                .check_sender(from, session, epoch)
-                .and_then(|()| self.progress(now, from, session, end)),
-            FollowerMessage::Unsubscribe { .. } => {
-                self.stop(now, from, session);
-                Ok(())
-            }
-        };
-        if let Err(answer) = result {
-            send(effects, from, session, answer);
-        }
-    }
-
-    /// Checks a message's leader epoch, sender and broker epoch.
-    fn check_sender(
-        &self,
-        from: BrokerId,
-        session: SessionId,
-        epoch: LeaderEpoch,
-    ) -> Result<(), LeaderMessage> {
-        let member = self.members.get(&from);
-        let code = match epoch.cmp(&self.epoch) {
-            std::cmp::Ordering::Less if !is_planted(Planted::SkippedFencing) => {
-                ErrorCode::FencedLeaderEpoch
-            }
-            std::cmp::Ordering::Greater if !is_planted(Planted::SkippedFencing) => {
-                ErrorCode::UnknownLeaderEpoch
-            }
-            _ => match member {
-                None => ErrorCode::NotLeaderOrFollower,
-                Some(member) if member.is_past(session) => ErrorCode::StaleBrokerEpoch,
-                Some(_) => return Ok(()),
-            },
-        };
-        Err(LeaderMessage::Refused(code))
-    }
-
-    fn subscribe(
-        &mut self,
-        now: Timestamp,
-        from: BrokerId,
-        session: SessionId,
-        position: Position,
-    ) -> Result<(), LeaderMessage> {
-        let agreement = match self.may_lack_tombstones(from, position) {
-            true => Err(LeaderMessage::OutOfRange {
-                log_start: self.log.ends().stored,
-            }),
-            false => self.agree(position),
-        };
-        let leader_end = self.log.ends().durable;
-        let Some(member) = self.members.get_mut(&from) else {
-            return Ok(());
-        };
-        if member.has_seen(session) {
-            return Ok(());
-        }
-        match agreement {
-            Ok(()) => {
-                member.subscribed(session, position.end);
-                member.reported(leader_end, now);
-            }
-            Err(_) => member.diverged(session, now),
-        }
-        agreement
-    }
-
-    /// Returns whether a follower may hold records whose tombstone or transaction marker this log
-    /// no longer has.
-    fn may_lack_tombstones(&self, follower: BrokerId, position: Position) -> bool {
-        let is_empty = position.end <= position.log_start.max(self.log.ends().stored);
-        let member = self.members.get(&follower);
-        let were_kept = member.is_some_and(|it| it.has_fetched() && it.end() <= position.end);
-        let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
-        position.end < self.compacted_end
-            && !(is_empty || were_kept || is_in_sync || is_planted(Planted::MissedTombstones))
-    }
-
-    /// Checks that a follower's log at `position` is a prefix of this log.
-    fn agree(&self, position: Position) -> Result<(), LeaderMessage> {
-        let ends = self.log.ends();
-        let out_of_range = LeaderMessage::OutOfRange {
-            log_start: ends.stored,
-        };
-        if position.end < ends.stored {
-            return Err(out_of_range);
-        }
-        if is_planted(Planted::SkippedDivergence) && position.end <= ends.streamable {
-            return Ok(());
-        }
-        let Some(last) = position.last_epoch else {
-            return match position.end <= ends.streamable {
-                true => Ok(()),
-                false => Err(out_of_range),
-            };
-        };
-        if !self.log.reaches_back_to(last) {
-            // The follower's records above this log's start are not from this log. Those below it
-            // cannot be verified, because they have been deleted here.
-            return Err(out_of_range);
-        }
-        let found = self.log.end_of_epoch(last);
-        match found.epoch == last && found.start >= position.end {
-            true => Ok(()),
-            false => Err(LeaderMessage::Diverging {
-                epoch: found.epoch,
-                end: found.start,
-            }),
-        }
-    }
-
-    fn progress(
-        &mut self,
-        now: Timestamp,
-        from: BrokerId,
-        session: SessionId,
-        end: Offset,
-    ) -> Result<(), LeaderMessage> {
-        let ends = self.log.ends();
-        let member = self.members.get_mut(&from);
-        let Some(member) = member.filter(|member| member.is_served_in(session)) else {
-            return Ok(());
-        };
-        if end > ends.streamable {
-            // The follower reports records that were never sent.
-            member.stop(session, now);
-            return Err(LeaderMessage::Refused(ErrorCode::InvalidRequest));
-        }
-        member.progressed(end);
-        member.reported(ends.durable, now);
-        Ok(())
-    }
-
-    fn stop(&mut self, now: Timestamp, replica: BrokerId, session: SessionId) -> bool {
-        let member = self.members.get_mut(&replica);
-        member.is_some_and(|member| member.stop(session, now))
-    }
-
-    fn stand(&mut self, standings: BTreeMap<BrokerId, Standing>) {
-        for (replica, member) in &mut self.members {
-            member.standing = standings.get(replica).copied().or(member.standing);
-        }
-        self.standings = standings;
-    }
-
-    /// Applies a newer partition state of this leader epoch. Replicas may have been added or
-    /// removed.
-    fn assigned(&mut self, now: Timestamp, assignment: Assignment, effects: &mut Vec<Effect>) {
-        let newer = assignment.partition_epoch > self.in_sync.partition_epoch();
-        if newer && assignment.leader_epoch == self.epoch {
-            let replicas = &assignment.replicas;
-            self.members.retain(|replica, _| replicas.contains(replica));
-            for replica in replicas.iter().filter(|replica| **replica != self.broker) {
-                let standing = self.standings.get(replica).copied();
-                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms);
-                self.members.entry(*replica).or_insert_with(fresh);
-            }
-            self.commit(assignment.in_sync_state(), effects);
-        }
-    }
-
-    /// Adopts a committed in-sync set. A set without the leader is ignored, because this leadership
-    /// is about to end.
-    fn commit(&mut self, state: InSyncState, effects: &mut Vec<Effect>) {
-        if !state.in_sync.contains(&self.broker) {
-            return;
-        }
-        let enough = self.enough_in_sync();
-        self.in_sync.commit(state);
-        if enough && !self.enough_in_sync() {
-            effects.push(Effect::FailWaiting);
-        }
-    }
-
-    fn propose_joining(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        let everyone = self.in_sync.committed().len() > self.members.len();
-        if everyone || !self.in_sync.may_propose(now) {
-            return;
-        }
-        let least = match is_planted(Planted::JoinBelowEpochStart) {
-            true => self.high_watermark,
-            false => self.high_watermark.max(self.epoch_start),
-        };
-        let is_short = self.in_sync.committed().len() < self.departures().floor();
-        let committed = self.in_sync.committed();
-        let mut joining = Vec::new();
-        for (replica, member) in &mut self.members {
-            let is_welcome = is_short || !member.has_disk_fault();
-            if is_welcome && !committed.contains(replica) && member.may_join(least) {
-                // The follower may never have reached the leader's end, and would otherwise leave
-                // again immediately.
-                member.restart_lag(now);
-                joining.push(*replica);
-            }
-        }
-        if !joining.is_empty() {
-            let wanted = committed.iter().copied().chain(joining).collect();
-            let id = self.in_sync.propose(wanted);
-            self.send_proposal(id, effects);
-        }
-    }
-
-    fn propose_leaving(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if !self.in_sync.may_propose(now) {
-            return;
-        }
-        let mut rest = self.in_sync.committed().clone();
-        for (replica, _) in self.departures().due().filter(|(_, at)| *at <= now) {
-            rest.remove(&replica);
-        }
-        if rest.len() < self.in_sync.committed().len() {
-            let id = self.in_sync.propose(rest);
-            self.send_proposal(id, effects);
-        }
-    }
-
-    fn departures(&self) -> Departures<'_> {
-        Departures {
-            members: &self.members,
-            in_sync: self.in_sync.committed(),
-            leader_end: self.log.ends().durable,
-            high_watermark: self.high_watermark,
-            settings: &self.settings,
-        }
-    }
-
-    fn propose_again(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if let Some(id) = self.in_sync.retry(now) {
-            self.send_proposal(id, effects);
-        }
-    }
-
-    fn send_proposal(&self, id: ProposalId, effects: &mut Vec<Effect>) {
-        let broker_epoch = |replica: &BrokerId| {
-            let member = self.members.get(replica);
-            (
-                *replica,
-                member.map_or(self.broker_epoch, Member::broker_epoch),
-            )
-        };
-        let wanted = self.in_sync.wanted().expect("a proposal is in flight");
-        effects.push(Effect::Propose(Proposal {
-            id,
-            leader_epoch: self.epoch,
-            partition_epoch: self.in_sync.partition_epoch(),
-            in_sync: wanted.iter().map(broker_epoch).collect(),
-        }));
     }
 
     fn advance(&mut self, effects: &mut Vec<Effect>) {

@@ -1,0 +1,129 @@
+//! The leader's changes to the in-sync set: proposals to the controller, and their results.
+
+use std::collections::BTreeMap;
+
+use millrace_model::{BrokerId, Timestamp};
+
+use super::Leader;
+use crate::partition::departures::Departures;
+use crate::partition::member::Member;
+use crate::partition::planted::{Planted, is_planted};
+use crate::partition::{Assignment, Effect, InSyncState, Proposal, ProposalId, Standing};
+
+impl Leader {
+    pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, Standing>) {
+        for (replica, member) in &mut self.members {
+            member.standing = standings.get(replica).copied().or(member.standing);
+        }
+        self.standings = standings;
+    }
+
+    /// Applies a newer partition state of this leader epoch. Replicas may have been added or
+    /// removed.
+    pub(super) fn assigned(
+        &mut self,
+        now: Timestamp,
+        assignment: Assignment,
+        effects: &mut Vec<Effect>,
+    ) {
+        let newer = assignment.partition_epoch > self.in_sync.partition_epoch();
+        if newer && assignment.leader_epoch == self.epoch {
+            let replicas = &assignment.replicas;
+            self.members.retain(|replica, _| replicas.contains(replica));
+            for replica in replicas.iter().filter(|replica| **replica != self.broker) {
+                let standing = self.standings.get(replica).copied();
+                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms);
+                self.members.entry(*replica).or_insert_with(fresh);
+            }
+            self.commit(assignment.in_sync_state(), effects);
+        }
+    }
+
+    /// Adopts a committed in-sync set. A set without the leader is ignored, because this leadership
+    /// is about to end.
+    pub(super) fn commit(&mut self, state: InSyncState, effects: &mut Vec<Effect>) {
+        if !state.in_sync.contains(&self.broker) {
+            return;
+        }
+        let enough = self.enough_in_sync();
+        self.in_sync.commit(state);
+        if enough && !self.enough_in_sync() {
+            effects.push(Effect::FailWaiting);
+        }
+    }
+
+    pub(super) fn propose_joining(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        let everyone = self.in_sync.committed().len() > self.members.len();
+        if everyone || !self.in_sync.may_propose(now) {
+            return;
+        }
+        let least = match is_planted(Planted::JoinBelowEpochStart) {
+            true => self.high_watermark,
+            false => self.high_watermark.max(self.epoch_start),
+        };
+        let is_short = self.in_sync.committed().len() < self.departures().floor();
+        let committed = self.in_sync.committed();
+        let mut joining = Vec::new();
+        for (replica, member) in &mut self.members {
+            let is_welcome = is_short || !member.has_disk_fault();
+            if is_welcome && !committed.contains(replica) && member.may_join(least) {
+                // The follower may never have reached the leader's end, and would otherwise leave
+                // again immediately.
+                member.restart_lag(now);
+                joining.push(*replica);
+            }
+        }
+        if !joining.is_empty() {
+            let wanted = committed.iter().copied().chain(joining).collect();
+            let id = self.in_sync.propose(wanted);
+            self.send_proposal(id, effects);
+        }
+    }
+
+    pub(super) fn propose_leaving(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if !self.in_sync.may_propose(now) {
+            return;
+        }
+        let mut rest = self.in_sync.committed().clone();
+        for (replica, _) in self.departures().due().filter(|(_, at)| *at <= now) {
+            rest.remove(&replica);
+        }
+        if rest.len() < self.in_sync.committed().len() {
+            let id = self.in_sync.propose(rest);
+            self.send_proposal(id, effects);
+        }
+    }
+
+    pub(super) fn departures(&self) -> Departures<'_> {
+        Departures {
+            members: &self.members,
+            in_sync: self.in_sync.committed(),
+            leader_end: self.log.ends().durable,
+            high_watermark: self.high_watermark,
+            settings: &self.settings,
+        }
+    }
+
+    pub(super) fn propose_again(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if let Some(id) = self.in_sync.retry(now) {
+            self.send_proposal(id, effects);
+        }
+    }
+
+    fn send_proposal(&self, id: ProposalId, effects: &mut Vec<Effect>) {
+        let broker_epoch = |replica: &BrokerId| {
+            let member = self.members.get(replica);
+            (
+                *replica,
+                member.map_or(self.broker_epoch, Member::broker_epoch),
+            )
+        };
+        let wanted = self.in_sync.wanted().expect("a proposal is in flight");
+        effects.push(Effect::Propose(Proposal {
+            id,
+            leader_epoch: self.epoch,
+            partition_epoch: self.in_sync.partition_epoch(),
+            in_sync: wanted.iter().map(broker_epoch).collect(),
+        }));
+    }
+}
