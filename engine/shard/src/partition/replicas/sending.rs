@@ -5,11 +5,13 @@
 //! reference to its pages. Reads that need the device or have catch-up priority run in the
 //! background, one run ahead. Catch-up reads wait for the [`Throttle`](super::throttle::Throttle),
 //! and other reads overtake them.
+//!
+//! **Invariant:** a queued job has not started to read. Other readers wait for a block that is being
+//! loaded, so two streams with suspended reads could wait for each other forever.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -53,11 +55,9 @@ pub struct Job {
     pub class: PullClass,
 }
 
-type Reading = Pin<Box<dyn Future<Output = Result<Vec<Run>, ReadError>>>>;
-
 /// The next step of the background reader.
 enum Next {
-    Read(Job, Option<Reading>),
+    Read(Job),
     /// Wait for a change, or at most for this duration.
     Wait(Option<Duration>),
     /// See [`Permission::Ask`].
@@ -77,8 +77,8 @@ pub struct FollowerStream {
     /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
     live: RefCell<VecDeque<Job>>,
-    /// Jobs for the background reader, each with its read if that has already started.
-    slow: RefCell<VecDeque<(Job, Option<Reading>)>>,
+    /// Jobs for the background reader.
+    slow: RefCell<VecDeque<Job>>,
     /// A completed background read that has not been sent yet.
     ready: RefCell<Option<Read>>,
     /// Partitions that the follower has subscribed to on this stream.
@@ -116,7 +116,7 @@ impl FollowerStream {
         }
         match job.class {
             PullClass::Live => self.live.borrow_mut().push_back(job),
-            PullClass::CatchUp => self.slow.borrow_mut().push_back((job, None)),
+            PullClass::CatchUp => self.slow.borrow_mut().push_back(job),
         }
         self.said.changed().notify();
     }
@@ -203,8 +203,8 @@ impl FollowerStream {
     pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
         loop {
             let changed = self.said.changed().notified();
-            let (job, begun) = match self.next_slow(context) {
-                Next::Read(job, begun) => (job, begun),
+            let job = match self.next_slow(context) {
+                Next::Read(job) => job,
                 Next::Wait(None) => {
                     changed.await;
                     continue;
@@ -223,7 +223,7 @@ impl FollowerStream {
                 }
             };
             let class = job.class;
-            let Some(read) = self.read_one(job, begun).await else {
+            let Some(read) = self.read_one(job).await else {
                 continue;
             };
             if class == PullClass::CatchUp {
@@ -244,7 +244,7 @@ impl FollowerStream {
             return Next::Wait(None);
         }
         let mut slow = self.slow.borrow_mut();
-        let is_far = |(job, _): &(Job, _)| job.class == PullClass::CatchUp;
+        let is_far = |job: &Job| job.class == PullClass::CatchUp;
         let turn = match slow.front().is_some_and(is_far) {
             true => context.throttle.turn(millrace_runtime::now()),
             false => Permission::Now,
@@ -262,12 +262,12 @@ impl FollowerStream {
             }
             let held = context
                 .throttle
-                .holds(now, || self.throttled(context, &next.0));
+                .holds(now, || self.throttled(context, next));
             wait = wait.into_iter().chain(held).min();
             held.is_none()
         });
         match at.and_then(|at| slow.remove(at)) {
-            Some((job, begun)) => Next::Read(job, begun),
+            Some(job) => Next::Read(job),
             None => Next::Wait(wait),
         }
     }
@@ -287,14 +287,13 @@ impl FollowerStream {
 
     /// Reads for a job, waiting for data if necessary. Returns `None` if the job is obsolete or the
     /// read fails.
-    async fn read_one(self: &Rc<Self>, job: Job, mut begun: Option<Reading>) -> Option<Read> {
+    async fn read_one(self: &Rc<Self>, job: Job) -> Option<Read> {
         loop {
             let changed = job.partition.log().changed();
             if !self.is_wanted(&job) {
                 return None;
             }
-            let reading = begun.take().unwrap_or_else(|| read(&job));
-            let reading = named(Work::CatchUp, reading);
+            let reading = named(Work::CatchUp, Box::pin(read(&job)));
             match spawn(Class::CatchUp, reading).await {
                 // The accepted data is not in a page yet.
                 Ok(runs) if runs.is_empty() => {
@@ -337,12 +336,14 @@ impl FollowerStream {
             if !self.is_wanted(&job) {
                 continue;
             }
-            let mut reading = read(&job);
-            match poll_once(reading.as_mut()).await {
+            let at_once = match job.partition.log().is_in_tail(job.from) {
+                true => poll_once(Box::pin(read(&job))).await,
+                false => None,
+            };
+            match at_once {
                 Some(Ok(runs)) if !runs.is_empty() => return Some(Read { job, runs }),
-                Some(Ok(_)) => self.slow.borrow_mut().push_back((job, None)),
                 Some(Err(error)) => self.fail(&job, &error),
-                None => self.slow.borrow_mut().push_back((job, Some(reading))),
+                Some(Ok(_)) | None => self.slow.borrow_mut().push_back(job),
             }
             self.said.changed().notify();
         }
@@ -392,9 +393,9 @@ impl FollowerStream {
     }
 }
 
-fn read(job: &Job) -> Reading {
+fn read(job: &Job) -> impl Future<Output = Result<Vec<Run>, ReadError>> + use<> {
     let (partition, from, below) = (Rc::clone(&job.partition), job.from, job.watermark.end);
-    Box::pin(async move { partition.log().read_for_replica(from, RUN_LEN, below).await })
+    async move { partition.log().read_for_replica(from, RUN_LEN, below).await }
 }
 
 fn len_of(runs: &[Run]) -> usize {
