@@ -134,7 +134,7 @@ fn it_says_ready_once_and_stops_cleanly_on_either_signal() {
         let kafka = broker.address("kafka").unwrap();
         TcpStream::connect(kafka).unwrap();
         let mut http = TcpStream::connect(broker.address("http").unwrap()).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
+        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
         let mut response = String::new();
         http.read_to_string(&mut response).unwrap();

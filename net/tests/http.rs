@@ -64,7 +64,7 @@ impl Server {
         let addr = listener.local_addr().unwrap();
         let (stop, stopped) = flume::bounded::<()>(0);
         let serving = move || async move {
-            let _serving = spawn(Class::Foreground, serve(listener, limits, pages));
+            let _serving = spawn(Class::Foreground, serve(listener, limits, || None, pages));
             stopped.recv_async().await.ok();
         };
         let shard = support::start("http", serving);

@@ -65,7 +65,7 @@ use millrace_replication::{Override, Refusal};
 
 pub use client::ControllerClient;
 pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
-pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER};
+pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER, endpoint_name, kafka_endpoint};
 pub use metadata_log::{
     DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
 };

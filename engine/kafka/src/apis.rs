@@ -133,7 +133,7 @@ apis! {
     OffsetForLeaderEpoch => offsets::for_leader_epoch,
         items(offsets::authorize_for_leader_epoch) in topics;
     AddPartitionsToTxn => transactions::add_partitions,
-        items(transactions::authorize_add_partitions) in results_by_topic;
+        items(transactions::authorize_add_partitions);
     AddOffsetsToTxn => transactions::add_offsets, items(transactions::authorize_add_offsets);
     EndTxn => transactions::end, items(transactions::authorize_end);
     WriteTxnMarkers => transactions::write_markers, cluster_each(transactions::deny_write_markers);

@@ -83,6 +83,7 @@ impl Service for KafkaShard {
         for (listener, settings) in self.listeners.iter().zip(shard.config().kafka_listeners()) {
             listener.configure(settings);
         }
+        self.connections.end_revoked(&shard.metadata().cluster());
         self.issuer.configured();
     }
 

@@ -27,7 +27,7 @@ pub struct ClientsDocument {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientEntry {
-    /// The instance id assigned to the client, as 32 hexadecimal digits.
+    /// The instance id assigned to the client, in URL-safe base64 as Kafka prints it.
     pub client_instance_id: String,
     /// The client id.
     pub client_id: Option<String>,
@@ -155,8 +155,8 @@ mod tests {
     fn the_longest_of_several_nodes_is_shown() {
         let metric = |name: &str, value| ClientMetric {
             name: name.to_owned(),
-            attributes: Vec::new(),
             value,
+            ..ClientMetric::default()
         };
         let client = ClientEntry {
             client_id: Some("a\u{202e}b".to_owned()),

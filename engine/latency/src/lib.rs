@@ -12,6 +12,7 @@
 //! | [`ClientsDocument`] | the metrics that clients report |
 //! | [`TroublesDocument`] | a broker's readiness and its partitions with problems |
 //! | [`HeldBackDocument`] | open transactions that block `read_committed` consumers |
+//! | [`ReplicasDocument`], [`SingleReplicas`] | the replicas of all partitions, and the partitions that have only one |
 //!
 //! The broker creates the documents; `millctl` and `millrace-bench` read them. Counts can be added
 //! across shards and subtracted between snapshots exactly, so percentiles are never averaged.
@@ -31,6 +32,7 @@ mod histogram;
 pub mod otlp;
 mod packed;
 pub mod page;
+mod replicas;
 mod slow;
 mod stage;
 mod troubles;
@@ -43,6 +45,7 @@ pub use document::{Document, ShardDocument, StageCounts, VERSION};
 pub use held_back::{HeldBackDocument, HeldBackEntry};
 pub use histogram::{LONGEST_NANOS, Latency, SHORTEST_NANOS};
 pub use packed::PackedLatency;
+pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas};
 pub use slow::{SlowDocument, SlowEntry};
 pub use stage::Stage;
 pub use troubles::{TroubleEntry, TroublesDocument};

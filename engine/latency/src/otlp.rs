@@ -25,6 +25,22 @@ pub struct ClientMetric {
     pub attributes: Vec<(String, String)>,
     /// The value.
     pub value: f64,
+    /// How the value is aggregated, or `None` for a gauge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sum: Option<Sum>,
+}
+
+/// The properties of a data point of a sum, such as a counter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sum {
+    /// Whether the sum only increases.
+    pub is_monotonic: bool,
+    /// Whether the value counts from the previous report instead of from the client's start.
+    pub is_delta: bool,
+    /// The start of the counted interval, or 0 if it is unknown.
+    pub start_unix_ns: u64,
+    /// The end of the counted interval, or 0 if it is unknown.
+    pub time_unix_ns: u64,
 }
 
 /// The bytes are not a valid `MetricsData` message.
@@ -53,9 +69,14 @@ fn read_metric(metric: &[u8], metrics: &mut Vec<ClientMetric>) -> Result<(), NoM
     })?;
     const GAUGE: u64 = 5;
     const SUM: u64 = 7;
-    for kind in [GAUGE, SUM] {
+    let mut sum = Sum::default();
+    for_each(metric, &[SUM], &mut |message| {
+        sum = read_sum(message)?;
+        Ok(())
+    })?;
+    for (kind, sum) in [(GAUGE, None), (SUM, Some(sum))] {
         for_each(metric, &[kind, 1], &mut |point| {
-            if let Some(metric) = read_point(&name, point)?
+            if let Some(metric) = read_point(&name, sum, point)?
                 && metrics.len() < MAX_METRICS
             {
                 metrics.push(metric);
@@ -66,11 +87,31 @@ fn read_metric(metric: &[u8], metrics: &mut Vec<ClientMetric>) -> Result<(), NoM
     Ok(())
 }
 
-fn read_point(name: &str, point: &[u8]) -> Result<Option<ClientMetric>, NoMetrics> {
+fn read_sum(message: &[u8]) -> Result<Sum, NoMetrics> {
+    const DELTA: u64 = 1;
+    let (mut sum, mut fields) = (Sum::default(), Fields(message));
+    while let Some((field, content)) = fields.next()? {
+        match (field, content) {
+            (2, Content::Number(temporality)) => sum.is_delta = temporality == DELTA,
+            (3, Content::Number(flag)) => sum.is_monotonic = flag != 0,
+            _ => {}
+        }
+    }
+    Ok(sum)
+}
+
+fn read_point(
+    name: &str,
+    sum: Option<Sum>,
+    point: &[u8],
+) -> Result<Option<ClientMetric>, NoMetrics> {
+    let (mut start_unix_ns, mut time_unix_ns) = (0, 0);
     let (mut value, mut attributes) = (None, Vec::new());
     let mut fields = Fields(point);
     while let Some((field, content)) = fields.next()? {
         match (field, content) {
+            (2, Content::Eight(time)) => start_unix_ns = time,
+            (3, Content::Eight(time)) => time_unix_ns = time,
             (4, Content::Eight(bits)) => value = Some(f64::from_bits(bits)),
             #[allow(
                 clippy::cast_precision_loss,
@@ -89,6 +130,11 @@ fn read_point(name: &str, point: &[u8]) -> Result<Option<ClientMetric>, NoMetric
         name: name.to_owned(),
         attributes,
         value,
+        sum: sum.map(|sum| Sum {
+            start_unix_ns,
+            time_unix_ns,
+            ..sum
+        }),
     }))
 }
 
@@ -230,12 +276,20 @@ mod tests {
             name: "a.b".to_owned(),
             attributes: vec![("node_id".to_owned(), "7".to_owned())],
             value: 1.5,
+            sum: None,
         };
+        let sum = ClientMetric {
+            sum: Some(Sum {
+                time_unix_ns: u64::from_le_bytes([1; 8]),
+                ..Sum::default()
+            }),
+            ..expected.clone()
+        };
+        let counter = read_sum(&[2 << 3, 2, 3 << 3, 1]).unwrap();
+        assert!(counter.is_monotonic && !counter.is_delta);
+        assert!(read_sum(&[2 << 3, 1]).unwrap().is_delta);
         let both = [message(5, 1.5), message(7, 1.5), message(9, 1.5)].concat();
-        assert_eq!(
-            read_metrics(&both),
-            Ok(vec![expected.clone(), expected.clone()])
-        );
+        assert_eq!(read_metrics(&both), Ok(vec![expected, sum]));
         assert_eq!(read_metrics(&message(5, f64::NAN)), Ok(Vec::new()));
         assert_eq!(read_metrics(&[]), Ok(Vec::new()));
     }

@@ -155,7 +155,7 @@ async fn answer(
             {
                 return answer.map(Response::Text);
             }
-            observe(shard, &path).await
+            observe(shard, caller, &path).await
         }
         Request::Cluster(ask) => cluster::answer(shard, caller, ask).await,
         Request::Transaction(request) => {
@@ -301,8 +301,9 @@ async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Ref
     })
 }
 
-async fn observe(shard: &Rc<Shard>, path: &str) -> Result<Response, Refusal> {
-    let shown = observe::answer(shard, path).await;
+async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<Response, Refusal> {
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+    let shown = observe::answer_for(shard, path, &may_describe).await;
     shown
         .map(|shown| Response::Text(shown.text))
         .map_err(|unseen| {

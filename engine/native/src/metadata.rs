@@ -40,14 +40,14 @@ pub(super) async fn whole(
         );
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
     }
-    Ok(with_topics(shard, &cluster, topics))
+    Ok(with_topics(shard, caller, &cluster, topics))
 }
 
 /// Returns the next page of topics whose names sort after `after`. An empty page is the last.
 pub(super) async fn page(shard: &Shard, caller: &Caller<'_>, after: &str) -> Metadata {
     let cluster = shard.metadata().cluster().clone();
     let (topics, _) = gather(shard, caller, cluster.topics_after(after), PAGE_LEN).await;
-    with_topics(shard, &cluster, topics)
+    with_topics(shard, caller, &cluster, topics)
 }
 
 /// Collects the topics that the caller may describe, until they exceed `max_len` bytes. Also
@@ -77,9 +77,14 @@ async fn gather(
     (gathered, len)
 }
 
-fn with_topics(shard: &Shard, cluster: &Cluster, topics: Vec<Topic>) -> Metadata {
+fn with_topics(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    cluster: &Cluster,
+    topics: Vec<Topic>,
+) -> Metadata {
     Metadata {
-        cluster_id: shard.cluster_id().to_owned(),
+        cluster_id: super::callers::visible_cluster_id(shard, caller),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         broker: shard.broker(),
         shards: shard.shards().get(),

@@ -20,6 +20,7 @@
 //! - Dropping a [`Ready`] or a [`Sleep`] leaves at most a spurious wake-up.
 //! - A dropped [`Task`] is never polled again. [`Task::detach`] lets it continue.
 //! - [`blocking`] runs to completion even if the caller stops waiting.
+//! - [`detached()`] does the same on its own thread, for which nothing waits.
 //! - When a shard ends, the runtime waits until all buffers are returned.
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
@@ -28,6 +29,7 @@
 mod bell;
 mod clock;
 pub mod collections;
+mod detached;
 mod fault_point;
 mod file;
 mod home;
@@ -49,6 +51,7 @@ mod yielding;
 
 pub use bell::across;
 pub use clock::{elapsed, is_over, now, wall};
+pub use detached::detached;
 pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
 pub use operation::{Ready, readable, writable};

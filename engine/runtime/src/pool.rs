@@ -92,7 +92,7 @@ impl Drop for Pool {
 
 /// Starts a thread that may run on any core of the process. It would otherwise inherit the shard's
 /// affinity and compete with it.
-fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+pub(crate) fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     let shard = thread::current();
     let name = format!("{}-io", shard.name().unwrap_or("shard"));
     let thread = thread::Builder::new().name(name).spawn(|| {

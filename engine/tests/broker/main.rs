@@ -1,11 +1,14 @@
 //! Tests a real broker on real files and sockets with the native client.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admission;
 mod audit;
+mod collector;
 mod connections;
 mod console;
 mod damage;
 mod deletion;
+mod doors;
 mod forwarding;
 mod http;
 mod logins;

@@ -149,7 +149,7 @@ impl Rig {
 
     pub(crate) fn metrics(&self) -> String {
         let mut http = TcpStream::connect(self.address("http")).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
+        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
         let mut text = String::new();
         http.read_to_string(&mut text).unwrap();

@@ -55,7 +55,7 @@ impl Broker {
     /// Returns the sum of a metric over all shards.
     fn metric(&self, name: &str) -> u64 {
         let mut http = TcpStream::connect(self.http).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
+        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
         let mut text = String::new();
         http.read_to_string(&mut text).unwrap();

@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod admin;
+mod admission;
 mod alone;
 mod both;
+mod certificate_logins;
 mod cleanup_settings;
 mod compaction;
 mod connections;
@@ -15,6 +17,7 @@ mod hosts;
 mod journal;
 mod keeping;
 mod limits;
+mod listeners;
 mod logins;
 mod many_shards;
 mod metrics;
@@ -32,6 +35,8 @@ mod stored;
 mod telemetry;
 mod tls;
 mod tokens;
+mod topic_visibility;
+mod transaction_limit;
 mod transactions;
 
 use millrace_testkit::client;

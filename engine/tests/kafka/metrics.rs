@@ -8,7 +8,7 @@ use crate::rig::Rig;
 /// Returns the body of `/metrics`.
 pub(crate) fn metrics(rig: &Rig) -> String {
     let mut http = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
-    http.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
+    http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .unwrap();
     let mut text = String::new();
     http.read_to_string(&mut text).unwrap();

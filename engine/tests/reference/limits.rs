@@ -52,6 +52,8 @@ users, clients and addresses | replication/src/cluster/access/mod.rs | MAX_QUOTA
 logins waiting | engine/operations/src/operations/logins.rs | MAX_WAITING_CHECKS
 rules that map certificates | engine/security/src/certificate/mapping.rs | MAX_RULES
 keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
+wrong HTTP passwords | engine/http/src/http/sessions.rs | WRONG_A_MINUTE
+size of `otlp.headers.file` | engine/http/src/otlp/headers.rs | MAX_FILE_LEN
 rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
@@ -63,7 +65,8 @@ time that a Fetch waits | engine/kafka/src/fetch/mod.rs | MAX_WAIT
 time that requests of a throttled | engine/kafka/src/connection/backlog.rs | MAX_AGE";
 
 /// Settings whose default is the limit. Their rows name them.
-const SETTINGS: [&str; 4] = [
+const SETTINGS: &[&str] = &[
+    "transaction.coordinator.max.ids",
     "socket.request.max.bytes",
     "max.connections",
     "group.consumer.max.size",
@@ -130,7 +133,7 @@ fn the_limits_page_is_current() {
         set(&mut page, &format!("\n| {row}"), value);
     }
     let entries = Layers::default().build().unwrap().config.entries();
-    for name in SETTINGS {
+    for &name in SETTINGS {
         let entry = entries.iter().find(|entry| entry.name == name).unwrap();
         set(
             &mut page,

@@ -61,7 +61,7 @@ fn broker() -> BrokerReport {
             free: 1 << 30,
         }),
         certificates: vec![CertificateEnd {
-            certificate: "server",
+            certificate: "server".to_owned(),
             seconds: -5,
         }],
         lost_audit_events: Some(3),

@@ -1,6 +1,6 @@
 //! The listening sockets of one TCP port.
 
-use crate::bind::{BindError, bind_widely};
+use crate::bind::{BindError, bind_exactly, bind_widely};
 use millrace_model::ShardCount;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -18,17 +18,43 @@ pub struct TcpGroup {
     pub listeners: Vec<TcpListener>,
 }
 
+/// The IP versions that a wildcard address accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Families {
+    Both,
+    One,
+}
+
+impl TcpGroup {
+    /// Like [`bind_tcp_group`], but leaves the port of the other IP version free.
+    ///
+    /// # Errors
+    /// The port is in use, or a socket call fails.
+    pub fn bind_one_family(addr: SocketAddr, shards: ShardCount) -> Result<Self, BindError> {
+        bind(addr, shards, Families::One)
+    }
+}
+
 /// Binds one listening socket per shard to `addr`. Port 0 selects a free port.
 ///
 /// # Errors
 /// The port is in use, even by another `SO_REUSEPORT` group, or a socket call fails.
 pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, BindError> {
+    bind(addr, shards, Families::Both)
+}
+
+fn bind(addr: SocketAddr, shards: ShardCount, families: Families) -> Result<TcpGroup, BindError> {
     let fail = |source| BindError::new(addr, source);
     let local_addr = |socket: &Socket| Ok(socket.local_addr()?.as_socket().unwrap_or(addr));
-    let first = bind_widely(addr, bind_first, local_addr).map_err(fail)?;
+    let bind_first = |addr| bind_first(addr, families);
+    let first = match families {
+        Families::Both => bind_widely(addr, bind_first, local_addr),
+        Families::One => bind_exactly(addr, bind_first, local_addr),
+    };
+    let first = first.map_err(fail)?;
     let mut sockets = vec![first.socket];
     for _ in 1..shards.get() {
-        sockets.push(bind_next(first.to).map_err(fail)?);
+        sockets.push(bind_next(first.to, families).map_err(fail)?);
     }
     // Listen only after all sockets are bound, because adding a socket changes how the kernel
     // distributes connections.
@@ -42,26 +68,25 @@ pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, 
 }
 
 /// Binds without `SO_REUSEPORT`, so that a port in use is an error, and then enables it.
-fn bind_first(addr: SocketAddr) -> io::Result<Socket> {
-    let socket = open(addr)?;
+fn bind_first(addr: SocketAddr, families: Families) -> io::Result<Socket> {
+    let socket = open(addr, families)?;
     socket.bind(&addr.into())?;
     socket.set_reuse_port(true)?;
     Ok(socket)
 }
 
-fn bind_next(addr: SocketAddr) -> io::Result<Socket> {
-    let socket = open(addr)?;
+fn bind_next(addr: SocketAddr, families: Families) -> io::Result<Socket> {
+    let socket = open(addr, families)?;
     socket.set_reuse_port(true)?;
     socket.bind(&addr.into())?;
     Ok(socket)
 }
 
-/// Opens a TCP socket. `[::]` also accepts IPv4. `SO_REUSEADDR` keeps connections from a previous
-/// run from blocking the port.
-fn open(addr: SocketAddr) -> io::Result<Socket> {
+/// Opens a TCP socket. `SO_REUSEADDR` keeps connections from a previous run from blocking the port.
+fn open(addr: SocketAddr, families: Families) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
-        socket.set_only_v6(false)?;
+        socket.set_only_v6(families == Families::One)?;
     }
     socket.set_reuse_address(true)?;
     Ok(socket)

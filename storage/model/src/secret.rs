@@ -24,15 +24,16 @@ impl Secret {
     }
 
     /// Parses a single `name:password` line, as used by HTTP and credential files, splitting at the
-    /// first colon. Neither part may be empty.
+    /// first colon. Neither part may be empty. A byte order mark and trailing blank lines are ignored.
     #[must_use]
     pub fn name_and_password(&self) -> Option<(String, Self)> {
-        let mut lines = self.0.split(|byte| *byte == b'\n');
+        let text = self.0.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.0);
+        let mut lines = text.split(|byte| *byte == b'\n');
         let line = lines.next()?;
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let colon = line.iter().position(|byte| *byte == b':')?;
         let (name, password) = (&line[..colon], &line[colon + 1..]);
-        let is_one_line = lines.all(<[u8]>::is_empty);
+        let is_one_line = lines.all(|line| line.trim_ascii().is_empty());
         let name = std::str::from_utf8(name).ok()?;
         (is_one_line && !name.is_empty() && !password.is_empty())
             .then(|| (name.to_owned(), Self::new(password.to_vec())))

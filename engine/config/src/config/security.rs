@@ -21,31 +21,6 @@ pub enum Security {
     Required,
 }
 
-impl Security {
-    /// Returns whether clients must authenticate.
-    pub fn asks_for_logins(self, has_users: bool) -> bool {
-        match self {
-            Self::Auto => has_users,
-            Self::Open | Self::Optional => false,
-            Self::Required => true,
-        }
-    }
-
-    /// Returns whether access rules are enforced.
-    pub fn has_rules(self, has_users: bool) -> bool {
-        self == Self::Optional || self.asks_for_logins(has_users)
-    }
-
-    /// Returns whether access depends on users existing: the first user must be able to admit
-    /// others, and the last cannot be deleted.
-    pub fn depends_on_users(self) -> bool {
-        match self {
-            Self::Auto | Self::Required => true,
-            Self::Open | Self::Optional => false,
-        }
-    }
-}
-
 impl Setting for Security {
     fn parse(text: &str) -> Result<Self, Expected> {
         match text.to_ascii_lowercase().as_str() {

@@ -92,7 +92,7 @@ fn own_address(shard: &Shard, context: &RequestContext) -> (String, i32) {
         return (host, port);
     }
     // Clients reconnect whenever a broker's address changes, so all brokers should report the same.
-    if !is_default
+    if (!is_default || shard.config().derives_peer_keys)
         && shard.peers().is_some()
         && let Some(registered) = registered_address(shard, context, shard.broker())
     {

@@ -75,7 +75,7 @@ pub(super) async fn api_versions(
         true => offered(|_| true),
         false => versions(),
     };
-    with_features(&cluster, versions)
+    with_features(&cluster, context.version, versions)
 }
 
 /// Returns whether Kafka accepts this as a client software name or version: letters, digits, dots

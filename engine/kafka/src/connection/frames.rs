@@ -16,7 +16,6 @@ use std::time::Instant;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_lite::future::or;
 use millrace_kafka::ApiKey;
-use millrace_net::tls::TlsError;
 use millrace_net::{Room, Stint, TcpConnection};
 use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::metrics::Counter;
@@ -25,6 +24,7 @@ use millrace_shard::stall::{HeldMemory, Watch};
 
 use crate::KafkaShard;
 use crate::groups::speaks_for_itself;
+use crate::listener::{ServedListener, TlsMismatch};
 
 /// Bytes per read while the frame length is unknown: enough for several requests without records.
 /// At most this much of a longer frame is copied again, into the frame's own buffer.
@@ -54,10 +54,6 @@ const LONGEST_OF_A_STRANGER: usize = 64 << 10;
 
 /// Size of the length prefix.
 const PREFIX_LEN: usize = 4;
-
-/// The first bytes of a TLS handshake record (any version 3.x). Read as a length, they exceed the
-/// maximum frame size.
-const TLS_HELLO: [u8; 2] = [0x16, 0x03];
 
 /// The authentication state of a frame's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,9 +88,9 @@ pub(super) enum ReadEnd {
     /// The connection broke.
     #[error(transparent)]
     Broken(#[from] io::Error),
-    /// The broker has no usable TLS certificate.
+    /// The client's use of TLS does not match the listener.
     #[error(transparent)]
-    Identity(#[from] TlsError),
+    Tls(#[from] TlsMismatch),
     /// The client disconnected in the middle of a frame.
     #[error("the connection ended in the middle of a frame")]
     CutShort,
@@ -127,6 +123,7 @@ pub(super) enum ReadEnd {
 pub(super) struct Frames<'a> {
     shard: &'a Rc<Shard>,
     socket: &'a TcpConnection,
+    listener: &'a ServedListener,
     watch: Rc<Watch>,
     /// Received bytes that are not yet part of a frame.
     pending: BytesMut,
@@ -137,10 +134,16 @@ pub(super) struct Frames<'a> {
 
 impl<'a> Frames<'a> {
     /// Creates a reader. `pending` holds bytes that were already read from the socket.
-    pub(super) fn new(shard: &'a Rc<Shard>, socket: &'a TcpConnection, pending: BytesMut) -> Self {
+    pub(super) fn new(
+        shard: &'a Rc<Shard>,
+        socket: &'a TcpConnection,
+        listener: &'a ServedListener,
+        pending: BytesMut,
+    ) -> Self {
         Self {
             shard,
             socket,
+            listener,
             watch: shard.stalls().watch(),
             pending,
             is_drained: false,
@@ -191,8 +194,9 @@ impl<'a> Frames<'a> {
                 };
             }
         }
-        if self.pending.starts_with(&TLS_HELLO) && !self.socket.has_tls() {
-            let identity = self.shard.service::<KafkaShard>().identity(self.shard)?;
+        if !self.socket.has_tls()
+            && let Some(identity) = self.listener.tls_for(self.shard, &self.pending)?
+        {
             self.socket.begin_tls(&identity, self.pending.split())?;
             // The bytes already read still have to be decrypted.
             self.is_drained = false;

@@ -169,6 +169,10 @@ impl Connection {
 
     /// Serves the connection until it ends.
     pub(super) async fn serve(self: Rc<Self>) {
+        // The user may have been removed while the connection was moving between shards.
+        if self.is_revoked(&self.shard.metadata().cluster()) {
+            self.end();
+        }
         let ended = async {
             self.ended.wait().await;
         };

@@ -10,6 +10,7 @@
 
 mod read;
 mod records;
+mod revoked;
 mod session;
 
 use millrace_config::config::ReplicaSelector;
@@ -121,6 +122,7 @@ pub(super) async fn fetch(
     let mut found = FetchState::new(shard, context, &request, &asked)
         .run()
         .await;
+    revoked::withhold(shard, context, &asked, &mut found);
     for one in &mut found {
         one.code = known_code(one.code, context.version);
     }

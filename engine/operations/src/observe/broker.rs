@@ -55,10 +55,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
     let status = shard.controller().status().await.ok();
     let now = clock::timestamp().0 / 1000;
     let config = shard.config();
-    let ends = shard.certificates().ends([
-        ("authority", config.tls_ca.0.as_deref()),
-        ("client_authority", config.tls_client_ca.0.as_deref()),
-    ]);
+    let ends = shard.certificates().ends();
     let space = file_system::space(&config.data_dir).ok();
     BrokerReport {
         io: millrace_runtime::kind().to_string(),

@@ -55,6 +55,9 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
     }
+    if let Some(awaited) = crate::operations::awaited_security(shard) {
+        return Some(awaited);
+    }
     // A standalone broker cannot be fenced.
     shard.peers()?;
     let cluster = shard.metadata().cluster();

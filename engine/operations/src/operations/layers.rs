@@ -87,6 +87,10 @@ impl Layers {
             Some(Layer::new(name, &entry.value, source))
         });
         let mut chain: Vec<Layer> = dynamic.collect();
+        // Earlier releases stored dynamic security settings, which have no effect.
+        chain.retain(|_| {
+            catalogue::broker(name).is_none_or(|it| it.row.change != catalogue::Change::ReadOnly)
+        });
         chain.extend(self.fixed(name));
         chain
     }
@@ -107,6 +111,11 @@ impl Layers {
     /// Returns the static and built-in values.
     fn fixed(&self, name: &str) -> Vec<Layer> {
         let row = catalogue::broker(name).map(|setting| setting.row);
+        // With named listeners, the keys describe only the first one.
+        let is_list = matches!(name, "listeners" | "advertised.listeners");
+        if let Some(list) = self.settings_of_kafka.get(name).filter(|_| is_list) {
+            return vec![Layer::new(name, list, ConfigSource::StaticBroker)];
+        }
         if let Some(entry) = self.configured.iter().find(|entry| entry.name == name) {
             let default = KEYS.iter().find(|key| key.name == name);
             let default = default.map_or(entry.value.as_str(), |key| key.default);

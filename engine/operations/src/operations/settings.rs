@@ -303,7 +303,7 @@ fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, St
                 return Err("it is read from the configuration when the broker starts".to_owned());
             }
             catalogue::Change::ReadOnly => {
-                return Err("it cannot be changed while the broker runs: change the configuration, and restart it".to_owned());
+                return Err("it cannot be changed while the broker runs: change the configuration, and reload or restart it".to_owned());
             }
             catalogue::Change::PerBroker if is_of_all => {
                 return Err("it can only be set per broker, not for all brokers".to_owned());
@@ -317,12 +317,7 @@ fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, St
             _ => {}
         }
     }
-    let canonical = row.canonical(value)?;
-    // Do not store an unused password on every broker's disk.
-    match row.kind == Kind::Password && setting.without_effect().is_some() {
-        true => Ok("[hidden]".to_owned()),
-        false => Ok(canonical),
-    }
+    row.canonical(value)
 }
 
 /// Settings that the metadata state machine itself uses.
@@ -346,7 +341,6 @@ mod tests {
             (&one, "log.retention.ms", "7 days", "604800000"),
             (&all, "num.io.threads", " 16 ", "16"),
             (&all, "min.insync.replicas", "2", "2"),
-            (&one, "ssl.keystore.password", "secret", "[hidden]"),
         ] {
             assert_eq!(judged(owner, name, value).as_deref(), Ok(stored));
         }
@@ -355,7 +349,11 @@ mod tests {
             (&one, "log.retention.hours", "5"),
             (&one, "listeners", "PLAINTEXT://:9093"),
             (&one, "min.insync.replicas", "2"),
-            (&all, "ssl.keystore.location", "/k"),
+            (&all, "cordoned.log.dirs", "/a"),
+            (&one, "ssl.keystore.password", "secret"),
+            (&one, "ssl.client.auth", "required"),
+            (&one, "sasl.enabled.mechanisms", "PLAIN"),
+            (&all, "max.connections.per.ip", "10"),
             (&all, "log.retention.ms", "many"),
             (&all, "num.io.threads", "0"),
         ] {

@@ -97,10 +97,10 @@ pub struct FileSystemReport {
 }
 
 /// The remaining validity of a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateEnd {
-    /// `server`, `authority` or `client_authority`.
-    pub certificate: &'static str,
+    /// The label, such as `server`, `authority`, `client_authority` or `listener:OUTSIDE`.
+    pub certificate: String,
     /// Seconds until expiry. Negative if the certificate has expired.
     pub seconds: i64,
 }

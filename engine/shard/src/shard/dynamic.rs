@@ -60,7 +60,6 @@ impl Shard {
         self.metadata.configure(configured_defaults(&config));
         self.config.now.replace(Rc::new(config));
         self.config.changed.notify();
-        self.certificates().forget();
         let config = self.config();
         self.learn_access();
         self.apply_settings(None);

@@ -3,9 +3,9 @@
 use std::cell::OnceCell;
 use std::net::SocketAddr;
 
-use millrace_net::{ServerIdentity, ShardEndpoint};
+use millrace_net::ShardEndpoint;
 
-use super::certificates::Certificates;
+use super::certificates::{Certificates, LoadedCertificates};
 use crate::metrics::{Counter, ShardMetrics};
 
 /// A shard's endpoints. Each is set once, when the shard starts to serve clients.
@@ -16,9 +16,9 @@ pub(super) struct ClientEndpoints {
 }
 
 impl ClientEndpoints {
-    pub(super) fn new(identity: ServerIdentity) -> Self {
+    pub(super) fn new(certificates: LoadedCertificates) -> Self {
         Self {
-            certificates: Certificates::new(identity),
+            certificates: Certificates::new(certificates),
             quic: OnceCell::new(),
             http: OnceCell::new(),
         }

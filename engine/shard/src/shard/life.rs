@@ -8,12 +8,13 @@ use millrace_config::config::Config;
 use millrace_controller::{ControllerClient, Published};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
-use millrace_net::{PeerIdentity, ServerIdentity, ShardEndpoint, Spinner};
+use millrace_net::{PeerIdentity, ShardEndpoint, Spinner};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{Storage, StorageLimits};
 
 use super::access::{Access, SharedRules};
 use super::budgets::ShardBudgets;
+use super::certificates::LoadedCertificates;
 use super::deleted_logs::DeletedLogs;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
@@ -44,7 +45,7 @@ pub struct ShardParts {
     pub cluster_id: Arc<str>,
     pub config: Arc<Config>,
     pub mesh_endpoint: MeshEndpoint,
-    pub identity: ServerIdentity,
+    pub certificates: LoadedCertificates,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub peer: Option<PeerIdentity>,
     /// The limit on follower catch-up.
@@ -142,7 +143,7 @@ impl Shard {
             spinner: Spinner::new(config.shard_spin.0),
             services: parts.services,
             peers,
-            endpoints: ClientEndpoints::new(parts.identity),
+            endpoints: ClientEndpoints::new(parts.certificates),
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
             deleted_logs: DeletedLogs::default(),

@@ -204,8 +204,11 @@ async fn explain(
         for command in &told.commands {
             text += &format!("to change this, run: {command}\n");
         }
+        if explained.decided_by == DecidedBy::NoRuleAllows {
+            text += "allow.everyone.if.no.acl.found does not apply, because the resource or `*` has ACLs\n";
+        }
         if !told.rules_hold {
-            text += "ACLs are not enforced because the broker does not require authentication\n";
+            text += "ACLs are not enforced on this broker; see docs/security.md\n";
         }
         text
     })

@@ -132,7 +132,7 @@ async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
     // The note is optional; the user has been created even if this request fails.
     match client.explain_access(ask).await {
         Ok(explained) if !explained.rules_hold => {
-            note("passwords are not checked because the broker has security = open");
+            note("ACLs are not enforced on this broker, so every admitted client has full access");
         }
         Ok(explained) if is_first && explained.is_allowed => note(
             "created the cluster's first user, with full access; clients must now authenticate, \

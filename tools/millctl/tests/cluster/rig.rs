@@ -238,7 +238,7 @@ impl Cluster {
     pub(crate) fn metric(&self, broker: usize, name: &str) -> u64 {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let request = "GET /metrics HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
+        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();

@@ -29,16 +29,20 @@ fn transactions_are_whole_or_not_at_all() {
 #[test]
 fn a_cluster_keeps_what_was_promised_while_people_change_it() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Cluster, 14, HISTORIES, jobs, || {}) {
-        Ok(total) => {
-            assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
-            assert!(total.sum.commits > 10 * HISTORIES, "{total}");
-            let changes = [Fault::Reassignment, Fault::Decommission];
-            let is_changed = |fault| total.sum.faults.count(fault) > 0;
-            assert!(changes.into_iter().all(is_changed), "{total}");
+    // Product changes alter the histories, so further seeds run until both changes have occurred.
+    let mut missing = vec![Fault::Reassignment, Fault::Decommission];
+    for round in 0..10 {
+        let first = 14 + round * HISTORIES;
+        let total = brokers::run_many(Load::Cluster, first, HISTORIES, jobs, || {});
+        let total = total.unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
+        assert!(total.sum.commits > 10 * HISTORIES, "{total}");
+        missing.retain(|fault| total.sum.faults.count(*fault) == 0);
+        if missing.is_empty() {
+            return;
         }
-        Err(failure) => panic!("{failure}"),
     }
+    panic!("no history contains {missing:?}");
 }
 
 #[test]

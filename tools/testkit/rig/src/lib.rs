@@ -13,7 +13,7 @@ use millrace_client::{
     Client, ConnectOptions, Consumer, ConsumerOptions, ConsumerRecord, LogId, OffsetSpec,
     PartitionId, Producer, ProducerOptions, ProducerRecord, Trust,
 };
-use millrace_engine::config::{Config, Cores, Layers, Listener, Security};
+use millrace_engine::config::{Config, Cores, Layers, Listener};
 use millrace_engine::{Broker, RunningBroker, StartError};
 use millrace_net::tls::ServerIdentity;
 
@@ -75,11 +75,6 @@ impl Rig {
 
     pub fn start_again(&mut self) {
         self.broker = Some(start(&self.config));
-    }
-
-    /// Requires authentication after the next start.
-    pub fn require_logins(&mut self) {
-        self.config.security = Security::Required;
     }
 
     /// Returns the error of a restart that is expected to fail.

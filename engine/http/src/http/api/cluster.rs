@@ -312,7 +312,15 @@ fn all_troubles(brokers: &[Broker], glance: &ClusterSummary, heard: &Brokers) ->
             broker: Some(id.0),
         })
     });
-    let mut all: Vec<Trouble> = logs.chain(ill).chain(gone).collect();
+    let single = glance.single_replicas.iter().map(|single| Trouble {
+        severity: Severity::Warn,
+        text: format!("{single}."),
+        topic: None,
+        group: None,
+        broker: None,
+        command: Some(single.command()),
+    });
+    let mut all: Vec<Trouble> = logs.chain(ill).chain(gone).chain(single).collect();
     all.sort_by_key(|trouble| trouble.severity);
     all.truncate(MAX_TROUBLES);
     all
