@@ -403,12 +403,14 @@ impl Coordinator {
     ) {
         let before = std::mem::replace(&mut self.topics, topics);
         let after = Arc::clone(&self.topics);
-        let gone = |topic: &str| {
-            let id = |image: &TopicsImage| image.by_name.get(topic).map(|topic| topic.id);
-            id(&before).is_some() && id(&before) != id(&after)
-        };
-        let replaced = before.by_name.difference(&after.by_name);
-        let any_gone = replaced.iter().any(|topic| gone(topic));
+        let id = |image: &TopicsImage, topic: &str| image.by_name.get(topic).map(|topic| topic.id);
+        let changed = before.by_name.difference(&after.by_name).into_iter();
+        let deleted: BTreeSet<&str> = changed
+            .map(String::as_str)
+            .filter(|topic| id(&before, topic) != id(&after, topic))
+            .collect();
+        let gone = |topic: &str| deleted.contains(topic);
+        let any_gone = !deleted.is_empty();
         let new = after.by_name.difference(&before.by_name);
         // The broker assigns partitions only in consumer-protocol groups.
         let concerned = self.groups.values();

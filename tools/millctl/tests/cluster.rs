@@ -9,6 +9,7 @@ mod cluster {
     mod faults;
     mod kafka;
     mod local;
+    mod replication;
     mod rig;
     mod security;
     mod transactions;

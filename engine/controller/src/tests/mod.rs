@@ -6,6 +6,7 @@ mod alone;
 mod balance;
 mod cluster;
 mod foundings;
+mod isolation;
 mod limits;
 mod voters;
 mod world;

@@ -159,7 +159,10 @@ async fn tell(shard: Rc<Shard>) {
     while images.is_news.get() || images.has_queued() {
         images.enqueue(&shard);
         while let Some(delivery) = images.dequeue(|_| true) {
+            let began = millrace_runtime::now();
             delivery.complete();
+            // Use at most half of the shard, so that a request rarely waits for two deliveries.
+            sleep(millrace_runtime::now().saturating_duration_since(began)).await;
             let_others_run().await;
         }
         sleep(PAUSE).await;
