@@ -4,7 +4,7 @@
 
 use millrace_model::{ClusterId, ErrorCode};
 use millrace_replication::cluster::{
-    ACCESS_CONTROL, Acl, AclFilter, Answer, Applied, Changed, Cluster, ClusterRequest, Command,
+    ACCESS_CONTROL, Acl, AclFilter, CommandResult, Applied, Changed, Cluster, ClusterRequest, Command,
     CredentialChange, EntityName, FOUNDING_LEVEL, MAX_ACLS, Operation, PatternFilter, PatternType,
     Permission, QuotaAmount, QuotaChange, QuotaEntity, ResourceType, ScramCredential,
     ScramMechanism,
@@ -77,11 +77,11 @@ fn removing_one_of_three_rules_leaves_two() {
     };
     let all = vec![deny.clone(), allow.clone(), other.clone()];
     let applied = change(&mut cluster, alter_acls(Vec::new(), all)).unwrap();
-    assert_eq!(applied.answer, Answer::Done);
+    assert_eq!(applied.answer, CommandResult::Done);
     assert_eq!(applied.changes, [Changed::Acls]);
     let gone = AclFilter::exactly(&allow);
     let applied = change(&mut cluster, alter_acls(vec![gone], Vec::new())).unwrap();
-    assert_eq!(applied.answer, Answer::AclsRemoved(vec![vec![allow]]));
+    assert_eq!(applied.answer, CommandResult::AclsRemoved(vec![vec![allow]]));
     assert_eq!(rules(&cluster), [deny, other]);
 }
 
@@ -101,7 +101,7 @@ fn rules_are_exchanged_in_one_step() {
     };
     let exchange = alter_acls(vec![alices.clone()], vec![new.clone(), kept.clone()]);
     let applied = change(&mut cluster, exchange.clone()).unwrap();
-    let removed = Answer::AclsRemoved(vec![vec![kept.clone(), old]]);
+    let removed = CommandResult::AclsRemoved(vec![vec![kept.clone(), old]]);
     assert_eq!(applied.answer, removed);
     assert_eq!(rules(&cluster), [kept, new]);
     assert!(cluster.acls_version() > before);

@@ -13,7 +13,7 @@ use millrace_model::{
     PartitionId, ProducerId, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acl, AclFilter, AlterPartition, Answer, Ask, Cluster, ClusterRequest, ClusterSnapshotError,
+    Acl, AclFilter, AlterPartition, CommandResult, Ask, Cluster, ClusterRequest, ClusterSnapshotError,
     Command, ConfigChange, ConfigOwner, CredentialChange, ElectionKind, Endpoint, EntityName,
     FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember, Introduction, LeaderRecovery,
     MetadataSummary, NamedOwner, NewTopic, Operation, Partition, PartitionOutcome, PatternFilter,
@@ -470,7 +470,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
             ..Partition::default()
         }),
     };
-    let ids = Answer::ProducerIds {
+    let ids = CommandResult::ProducerIds {
         first: ProducerId(1000),
         count: 1000,
     };
@@ -524,12 +524,12 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
         ),
         ("heartbeat", PeerRequest::Heartbeat(beat).to_bytes()),
         ("introduce", PeerRequest::Introduce.to_bytes()),
-        ("done", told(Ok(Answer::Done))),
-        ("registered", told(Ok(Answer::Registered(BrokerEpoch(4))))),
+        ("done", told(Ok(CommandResult::Done))),
+        ("registered", told(Ok(CommandResult::Registered(BrokerEpoch(4))))),
         ("producer-ids", told(Ok(ids))),
-        ("partitions", told(Ok(Answer::Partitions(vec![changed])))),
+        ("partitions", told(Ok(CommandResult::Partitions(vec![changed])))),
         ("refused", told(Err(refusal))),
-        ("acls-removed", told(Ok(Answer::AclsRemoved(vec![removed])))),
+        ("acls-removed", told(Ok(CommandResult::AclsRemoved(vec![removed])))),
         ("heartbeat-answer", answered.to_bytes()),
         ("status", PeerRequest::Status.to_bytes()),
         ("status-answer", PeerAnswer::Status(report).to_bytes()),

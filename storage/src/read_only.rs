@@ -16,7 +16,7 @@ use std::path::Path;
 
 /// One finding of an inspection. Findings are reported in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum Finding {
     /// The log-start file.
     Start {
         /// Log start offset.
@@ -111,12 +111,12 @@ pub fn base_of_segment(file: &str) -> Option<Offset> {
 /// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.
 ///
 /// # Errors
-/// [`DiskError`] if a file cannot be read. Damage is reported as a [`Found::Problem`] instead.
+/// [`DiskError`] if a file cannot be read. Damage is reported as a [`Finding::Problem`] instead.
 pub async fn look<D: Disk>(
     disk: &D,
     dir: &Path,
     id: LogId,
-    mut visit: impl FnMut(&str, Found),
+    mut visit: impl FnMut(&str, Finding),
 ) -> Result<Summary, DiskError> {
     let limits = StorageLimits::default();
     let shared = Shared::new(disk.clone(), dir.to_owned(), limits);
@@ -126,7 +126,7 @@ pub async fn look<D: Disk>(
         .filter_map(|e| segment_base(&e.name))
         .collect();
     bases.sort_unstable();
-    let mut look = Look {
+    let mut look = Inspection {
         shared,
         dir,
         seed: id.checksum_seed(),
@@ -141,22 +141,22 @@ pub async fn look<D: Disk>(
         let taken_in = look.segment(base, behind).await?;
         let (left_over, next) = behind.split_at(taken_in);
         for &base in left_over {
-            (look.visit)(&segment_name(base), Found::LeftOver);
+            (look.visit)(&segment_name(base), Finding::LeftOver);
         }
         rest = next;
     }
     Ok(look.summary)
 }
 
-struct Look<'a, D: Disk> {
+struct Inspection<'a, D: Disk> {
     shared: Shared<D>,
     dir: &'a Path,
     seed: u32,
-    visit: &'a mut dyn FnMut(&str, Found),
+    visit: &'a mut dyn FnMut(&str, Finding),
     summary: Summary,
 }
 
-impl<D: Disk> Look<'_, D> {
+impl<D: Disk> Inspection<'_, D> {
     async fn start_file(&mut self) -> Result<(), DiskError> {
         let file = self
             .shared
@@ -173,7 +173,7 @@ impl<D: Disk> Look<'_, D> {
             }) => {
                 (self.visit)(
                     START_FILE,
-                    Found::Start {
+                    Finding::Start {
                         log_start,
                         truncate_to,
                     },
@@ -196,7 +196,7 @@ impl<D: Disk> Look<'_, D> {
         let file_len = file.len().await?;
         self.summary.segments += 1;
         self.summary.bytes += file_len;
-        (self.visit)(&name, Found::Segment { base, file_len });
+        (self.visit)(&name, Finding::Segment { base, file_len });
         let trailer = self.trailer(&file, base, file_len).await?;
         let limit = trailer.map(|trailer| trailer.next);
         let compacted = trailer.filter(|trailer| trailer.compacted_to > Offset::ZERO);
@@ -214,7 +214,7 @@ impl<D: Disk> Look<'_, D> {
                 }
                 visit(
                     &name,
-                    Found::Item {
+                    Finding::Item {
                         position,
                         item: *item,
                     },
@@ -242,7 +242,7 @@ impl<D: Disk> Look<'_, D> {
                 let (stop, torn) = (scanned.stop, beyond.remains);
                 (self.visit)(
                     &name,
-                    Found::End {
+                    Finding::End {
                         position,
                         next,
                         stop,
@@ -299,7 +299,7 @@ impl<D: Disk> Look<'_, D> {
         match (footer, producers) {
             (Ok(footer), Ok(producers)) => (self.visit)(
                 name,
-                Found::Sealed {
+                Finding::Sealed {
                     position: trailer.footer_at,
                     next: trailer.next,
                     max_timestamp: trailer.max_timestamp,
@@ -319,6 +319,6 @@ impl<D: Disk> Look<'_, D> {
 
     fn problem(&mut self, name: &str, position: Position, reason: String) {
         self.summary.problems += 1;
-        (self.visit)(name, Found::Problem { position, reason });
+        (self.visit)(name, Finding::Problem { position, reason });
     }
 }

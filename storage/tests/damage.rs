@@ -316,7 +316,7 @@ fn random_damage_costs_the_batches_that_it_hits() {
             let dir = PathBuf::from("/data/logs").join(ID.to_string());
             let mut suspects = Vec::new();
             let look = read_only::look(&disk, &dir, ID, |file, found| {
-                if let read_only::Found::Problem { .. } = found {
+                if let read_only::Finding::Problem { .. } = found {
                     suspects.extend(read_only::base_of_segment(file));
                 }
             });

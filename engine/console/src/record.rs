@@ -40,7 +40,7 @@ impl<'de> Deserialize<'de> for Long {
 
 /// Bytes prepared for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct DisplayBytes {
     /// The bytes as text, if they are valid UTF-8.
     pub text: Option<String>,
     /// The bytes in hexadecimal, if they are not valid UTF-8.
@@ -49,7 +49,7 @@ pub struct Shown {
     pub is_cut: bool,
 }
 
-impl Shown {
+impl DisplayBytes {
     /// Formats at most the first `most` bytes.
     #[must_use]
     pub fn of(bytes: &[u8], most: usize) -> Self {
@@ -137,10 +137,10 @@ impl Record {
         record: &batch::Record<'_>,
         most: usize,
     ) -> Self {
-        let key = Shown::of_any(record.key, LISTED_BYTES);
-        let value = Shown::of_any(record.value, most);
+        let key = DisplayBytes::of_any(record.key, LISTED_BYTES);
+        let value = DisplayBytes::of_any(record.value, most);
         let headers = record.headers().take(HEADERS).map(|header| {
-            let value = Shown::of_any(header.value, HEADER_BYTES);
+            let value = DisplayBytes::of_any(header.value, HEADER_BYTES);
             let name = &header.key[..header.key.len().min(HEADER_BYTES)];
             Header {
                 name: String::from_utf8_lossy(name).into_owned(),
@@ -184,18 +184,18 @@ mod tests {
 
     #[test]
     fn text_stays_text_and_a_cut_goes_between_letters() {
-        let text = |text: &str, is_cut| Shown {
+        let text = |text: &str, is_cut| DisplayBytes {
             text: Some(text.to_owned()),
             hex: None,
             is_cut,
         };
-        assert_eq!(Shown::of(b"<b>\0", 10), text("<b>\0", false));
-        assert_eq!(Shown::of("aa\u{e9}".as_bytes(), 3), text("aa", true));
-        let bytes = Shown::of(&[0xff, 0x00, 0x1a], 2);
+        assert_eq!(DisplayBytes::of(b"<b>\0", 10), text("<b>\0", false));
+        assert_eq!(DisplayBytes::of("aa\u{e9}".as_bytes(), 3), text("aa", true));
+        let bytes = DisplayBytes::of(&[0xff, 0x00, 0x1a], 2);
         assert_eq!(bytes.hex.as_deref(), Some("ff00"));
         assert!(bytes.text.is_none() && bytes.is_cut);
         // An incomplete character at the real end is not valid text.
-        assert!(Shown::of(&[b'a', 0xc3], 10).hex.is_some());
+        assert!(DisplayBytes::of(&[b'a', 0xc3], 10).hex.is_some());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, Cluster, ClusterRequest, Command, LARGE_METADATA, PartitionOutcome, PeerAnswer,
+    CommandResult, Ask, Cluster, ClusterRequest, Command, LARGE_METADATA, PartitionOutcome, PeerAnswer,
     PeerRequest, VoterChange,
 };
 use millrace_replication::quorum::{
@@ -513,9 +513,9 @@ impl Core {
 /// becomes success, and a rejection that the first attempt could still overturn becomes a timeout.
 fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcome) -> Outcome {
     let refusal = match outcome {
-        Ok(Answer::Partitions(outcomes)) => {
+        Ok(CommandResult::Partitions(outcomes)) => {
             let outcomes = outcomes.into_iter().map(undecided).collect();
-            return Ok(Answer::Partitions(outcomes));
+            return Ok(CommandResult::Partitions(outcomes));
         }
         Ok(_) => return outcome,
         Err(refusal) => refusal,
@@ -550,7 +550,7 @@ fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcom
         _ => false,
     };
     match is_done {
-        true => Ok(Answer::Done),
+        true => Ok(CommandResult::Done),
         false => Err(refusal),
     }
 }
@@ -637,9 +637,9 @@ mod tests {
             ErrorCode::IneligibleReplica,
             ErrorCode::InvalidUpdateVersion,
         ];
-        let refused = Ok(Answer::Partitions(refused.map(outcome).into()));
+        let refused = Ok(CommandResult::Partitions(refused.map(outcome).into()));
         let told = recognize(&Cluster::default(), &Membership::default(), &ask, refused);
         let told_of = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
-        assert_eq!(told, Ok(Answer::Partitions(told_of.map(outcome).into())));
+        assert_eq!(told, Ok(CommandResult::Partitions(told_of.map(outcome).into())));
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, ClusterRequest, Command, FoundingClaim, MetadataSummary, VoterChange,
+    CommandResult, Ask, ClusterRequest, Command, FoundingClaim, MetadataSummary, VoterChange,
 };
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
@@ -89,7 +89,7 @@ impl ControllerClient {
     /// # Errors
     /// The reason for the rejection, or `REQUEST_TIMED_OUT` if no quorum leader was found in time
     /// or the broker is stopping. After a timeout the outcome is unknown.
-    pub async fn request(&self, request: ClusterRequest) -> Result<Answer, Refusal> {
+    pub async fn request(&self, request: ClusterRequest) -> Result<CommandResult, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Request(request), reply))
             .await?
     }
@@ -98,7 +98,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The same as for [`Self::request`].
-    pub async fn propose(&self, command: Command) -> Result<Answer, Refusal> {
+    pub async fn propose(&self, command: Command) -> Result<CommandResult, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Command(command), reply))
             .await?
     }
@@ -127,7 +127,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The same as for [`Self::request`].
-    pub async fn change_voters(&self, change: VoterChange) -> Result<Answer, Refusal> {
+    pub async fn change_voters(&self, change: VoterChange) -> Result<CommandResult, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Voters(change), reply))
             .await?
     }

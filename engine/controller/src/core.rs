@@ -10,7 +10,7 @@ use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput, Leases, PeerAddress,
+    CommandResult, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput, Leases, PeerAddress,
     PeerRequest, VoterChange, VoterStep, Voters,
 };
 use millrace_replication::quorum::{
@@ -390,7 +390,7 @@ impl Core {
     fn commit(&mut self, now: Timestamp, entry: &Entry, proposal: Option<ProposalId>) {
         self.applied = entry.index;
         if let (Payload::Membership(_), Some(id)) = (&entry.payload, proposal) {
-            self.ask_done(now, id, entry.index, Ok(Answer::Done));
+            self.ask_done(now, id, entry.index, Ok(CommandResult::Done));
         }
         if let Payload::Membership(_) = &entry.payload {
             self.keep_founding();

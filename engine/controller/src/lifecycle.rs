@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
+    CommandResult, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
     Registration,
 };
 use millrace_replication::quorum::{Index, Input, PeerStatus};
@@ -139,7 +139,7 @@ impl Core {
                 // The same epoch as before means that the broker was never unregistered.
                 self.lifecycle
                     .struck_off
-                    .take_if(|epoch| *answer == Answer::Registered(*epoch));
+                    .take_if(|epoch| *answer == CommandResult::Registered(*epoch));
                 self.lifecycle.beat_at = now;
                 self.count_unheard_registration();
             }

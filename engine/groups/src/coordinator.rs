@@ -14,7 +14,7 @@ use crate::consumer::JOIN_EPOCH;
 use crate::context::{GroupContext, MemberIds};
 use crate::deadlines::{Deadlines, after};
 use crate::group::Group;
-use crate::pending::{OpenTransactions, Standing};
+use crate::pending::{OpenTransactions, PendingEffect};
 use crate::planted::{Planted, is_planted};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
@@ -188,8 +188,8 @@ impl Coordinator {
         if is_planted(Planted::PendingNotInSnapshot) {
             return records.into_iter().collect();
         }
-        let overtaken = self.pending_batches(Standing::Overtaken);
-        let ahead = self.pending_batches(Standing::Ahead);
+        let overtaken = self.pending_batches(PendingEffect::Overtaken);
+        let ahead = self.pending_batches(PendingEffect::Ahead);
         overtaken.chain(records).chain(ahead).collect()
     }
 

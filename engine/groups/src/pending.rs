@@ -42,7 +42,7 @@ pub(crate) struct Producer {
 
 /// The effect that committing its transaction would have on a pending offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum PendingEffect {
     /// No effect, because a later offset has been committed.
     Overtaken,
     /// It becomes the committed offset, unless a later one is committed first.
@@ -63,7 +63,7 @@ pub(crate) struct PendingOffset<'a> {
 struct PartitionPending {
     /// The latest offset of each producer, in log order.
     staged: Vec<(Producer, OffsetValue)>,
-    /// The number of leading entries that are [`Standing::Overtaken`].
+    /// The number of leading entries that are [`PendingEffect::Overtaken`].
     overtaken: usize,
 }
 
@@ -120,7 +120,7 @@ impl Pending {
                 continue;
             };
             let is_ahead =
-                standing == Standing::Ahead || is_planted(Planted::MarkerOverridesCommit);
+                standing == PendingEffect::Ahead || is_planted(Planted::MarkerOverridesCommit);
             let counts =
                 result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCount);
             if is_ahead && counts {
@@ -167,13 +167,13 @@ impl Pending {
 
     /// Iterates over the offsets with this standing, ordered by topic and partition, then in log
     /// order.
-    pub(crate) fn iter(&self, standing: Standing) -> impl Iterator<Item = PendingOffset<'_>> {
+    pub(crate) fn iter(&self, standing: PendingEffect) -> impl Iterator<Item = PendingOffset<'_>> {
         self.partitions().flat_map(move |(topic, partition)| {
             let line = &self.by_topic[topic][&partition];
             let (overtaken, ahead) = line.staged.split_at(line.overtaken);
             let of_standing = match standing {
-                Standing::Overtaken => overtaken,
-                Standing::Ahead => ahead,
+                PendingEffect::Overtaken => overtaken,
+                PendingEffect::Ahead => ahead,
             };
             let each = of_standing.iter().enumerate();
             each.map(move |(rank, (producer, value))| PendingOffset {
@@ -236,14 +236,14 @@ impl Pending {
 
 impl PartitionPending {
     /// Removes a producer's staged offset and returns it with its index and standing.
-    fn take(&mut self, producer: ProducerId) -> Option<(usize, Standing, OffsetValue)> {
+    fn take(&mut self, producer: ProducerId) -> Option<(usize, PendingEffect, OffsetValue)> {
         let at = self.staged.iter().position(|(by, _)| by.id == producer)?;
         let (_, value) = self.staged.remove(at);
         if at < self.overtaken {
             self.overtaken -= 1;
-            return Some((at, Standing::Overtaken, value));
+            return Some((at, PendingEffect::Overtaken, value));
         }
-        Some((at, Standing::Ahead, value))
+        Some((at, PendingEffect::Ahead, value))
     }
 }
 

@@ -55,7 +55,7 @@ pub use detached::detached;
 pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
 pub use operation::{Ready, readable, writable};
-pub use place::{Place, place};
+pub use place::{ExecutorId, place};
 pub use pool::{blocking, quiesce};
 pub use random::{random, random_bits};
 pub use start::{Kind, Lacking, Running, Start, kind, probe, run, start};

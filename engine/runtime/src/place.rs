@@ -6,24 +6,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The identity of a thread and of the shard that runs on it. Identities are never reused. In a
 /// simulation, each shard has its own and gets a new one when its process restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place(Kind);
+pub struct ExecutorId(Kind);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Thread(u64),
     #[cfg(feature = "simulated")]
-    Simulated(crate::simulated::Place),
+    Simulated(crate::simulated::SiteId),
 }
 
 /// Returns the caller's identity. Values that must stay on their shard use it as a check.
 #[inline]
 #[must_use]
-pub fn place() -> Place {
+pub fn place() -> ExecutorId {
     #[cfg(feature = "simulated")]
     if let Some(place) = crate::simulated::place() {
-        return Place(Kind::Simulated(place));
+        return ExecutorId(Kind::Simulated(place));
     }
-    Place(Kind::Thread(this_thread()))
+    ExecutorId(Kind::Thread(this_thread()))
 }
 
 /// Returns a thread number that is never reused in this process.

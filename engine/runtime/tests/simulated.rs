@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::{FaultPointHit, Overload, ProcessId, ShardId, World};
 use millrace_runtime::{
-    Access, Class, Kind, Place, across, blocking, fault_point, is_over, kind, now, place, random,
+    Access, Class, Kind, ExecutorId, across, blocking, fault_point, is_over, kind, now, place, random,
     readable, sleep, spawn, wall, yield_to_all,
 };
 
@@ -184,7 +184,7 @@ fn each_process_has_clocks_of_its_own() {
 }
 
 /// Records where it is dropped.
-struct Tells(Rc<Cell<Option<Place>>>);
+struct Tells(Rc<Cell<Option<ExecutorId>>>);
 
 impl Drop for Tells {
     fn drop(&mut self) {
@@ -196,7 +196,7 @@ impl Drop for Tells {
 fn a_process_that_is_ended_drops_its_tasks_where_they_ran_and_does_nothing_more() {
     for seed in 0..50 {
         let world = World::new(seed);
-        let dropped = Rc::<Cell<Option<Place>>>::default();
+        let dropped = Rc::<Cell<Option<ExecutorId>>>::default();
         let tells = Tells(Rc::clone(&dropped));
         let lived = world.start(FIRST, SHARD, async move {
             let waits = async move {

@@ -60,9 +60,9 @@ use channels::{Receiver, Sender, bounded, oneshot, unbounded};
 
 struct Shard;
 struct Published;
-type Place = loom::thread::ThreadId;
+type ExecutorId = loom::thread::ThreadId;
 
-fn place() -> Place {
+fn place() -> ExecutorId {
     loom::thread::current().id()
 }
 

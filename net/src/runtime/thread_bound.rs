@@ -4,7 +4,7 @@ use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 
-use millrace_runtime::{Place, place};
+use millrace_runtime::{ExecutorId, place};
 
 /// A value that only its creating thread may access.
 ///
@@ -12,7 +12,7 @@ use millrace_runtime::{Place, place};
 /// another thread. This type implements both traits and asserts the thread on each access. A value
 /// dropped on another thread is leaked, and an error is logged.
 pub(crate) struct ThreadBound<T> {
-    owner: Place,
+    owner: ExecutorId,
     value: ManuallyDrop<T>,
 }
 

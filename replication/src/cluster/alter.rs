@@ -13,7 +13,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use super::elect::ElectionPolicy;
 use super::partition::{once, without};
 use super::{
-    AlterPartition, Answer, Applied, Changed, Cluster, LeaderRecovery, Partition, PartitionOutcome,
+    AlterPartition, CommandResult, Applied, Changed, Cluster, LeaderRecovery, Partition, PartitionOutcome,
     Resignation, WITHDRAWN_PROPOSALS, refuse,
 };
 use crate::metadata::Refusal;
@@ -43,7 +43,7 @@ impl Cluster {
             };
             outcomes.push(outcome);
         }
-        let answer = Answer::Partitions(outcomes);
+        let answer = CommandResult::Partitions(outcomes);
         Ok(Applied { answer, changes })
     }
 
@@ -83,7 +83,7 @@ impl Cluster {
             let partition = self.partition(resignation.log).cloned();
             outcomes.push(PartitionOutcome { code, partition });
         }
-        let answer = Answer::Partitions(outcomes);
+        let answer = CommandResult::Partitions(outcomes);
         Ok(Applied { answer, changes })
     }
 

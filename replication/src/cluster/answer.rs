@@ -10,14 +10,14 @@ use super::{Acl, NamedOwner, Partition, QuotaEntity};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The response for the proposer.
-    pub answer: Answer,
+    pub answer: CommandResult,
     /// The changes, without duplicates and in a fixed order.
     pub changes: Vec<Changed>,
 }
 
 /// The response to a command's proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandResult {
     /// The command succeeded.
     Done,
     /// The broker is registered under this epoch.
@@ -91,7 +91,7 @@ pub enum Changed {
 
 impl Applied {
     pub(super) fn done(changes: Vec<Changed>) -> Self {
-        let answer = Answer::Done;
+        let answer = CommandResult::Done;
         Self { answer, changes }
     }
 }

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 
 use super::partition::{among, without};
 use super::{
-    Answer, Applied, BrokerState, Changed, Cluster, ElectionKind, LeaderRecovery, Partition,
+    CommandResult, Applied, BrokerState, Changed, Cluster, ElectionKind, LeaderRecovery, Partition,
     PartitionOutcome,
 };
 use crate::metadata::Refusal;
@@ -186,7 +186,7 @@ impl Cluster {
             let partition = self.partition(log).cloned();
             outcomes.push(PartitionOutcome { code, partition });
         }
-        let answer = Answer::Partitions(outcomes);
+        let answer = CommandResult::Partitions(outcomes);
         Ok(Applied { answer, changes })
     }
 

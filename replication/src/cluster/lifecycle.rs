@@ -8,7 +8,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, ProducerId, To
 use super::elect::ElectionPolicy;
 use super::partition::without;
 use super::{
-    ANNOUNCED_SHUTDOWNS, Answer, Applied, Broker, BrokerState, Changed, Cluster, DURABLE_RESTARTS,
+    ANNOUNCED_SHUTDOWNS, CommandResult, Applied, Broker, BrokerState, Changed, Cluster, DURABLE_RESTARTS,
     MAX_ENDPOINTS, MAX_NAME_LEN, NO_LOGS, Partition, Registration, refuse,
 };
 use crate::metadata::{MAX_BROKERS, PRODUCER_ID_BLOCK, Refusal};
@@ -61,7 +61,7 @@ impl Cluster {
             cordoned: known.is_some_and(|known| known.cordoned),
         };
         Arc::make_mut(&mut self.brokers).insert(id, broker);
-        let answer = Answer::Registered(epoch);
+        let answer = CommandResult::Registered(epoch);
         Ok(Applied { answer, changes })
     }
 
@@ -283,7 +283,7 @@ impl Cluster {
         };
         let first = ProducerId(self.next_producer_id);
         self.next_producer_id = next;
-        let answer = Answer::ProducerIds { first, count };
+        let answer = CommandResult::ProducerIds { first, count };
         let changes = Vec::new();
         Ok(Applied { answer, changes })
     }

@@ -9,7 +9,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, ProducerId};
 use rkyv::rancor;
 
 use super::{
-    Acl, Answer, ClusterRequest, Command, DiskReport, Heartbeat, MetadataSummary, Partition,
+    Acl, CommandResult, ClusterRequest, Command, DiskReport, Heartbeat, MetadataSummary, Partition,
     PartitionOutcome, VoterChange,
 };
 use crate::metadata::{MAX_BROKERS, PrefixError, Refusal, decode, encode};
@@ -97,7 +97,7 @@ pub enum PeerAnswer {
         /// The log index from which the change is visible.
         at: Index,
         /// The result, or the reason for the rejection.
-        outcome: Result<Answer, Refusal>,
+        outcome: Result<CommandResult, Refusal>,
     },
     /// The response to a heartbeat.
     Heartbeat {
@@ -281,10 +281,10 @@ impl PeerAnswer {
         let body = decode(ANSWER_MAGIC, VERSION, bytes)?;
         let body = rkyv::from_bytes::<AnswerBody, rancor::Error>(&body)?;
         let (at, outcome) = match body {
-            AnswerBody::Done { at } => (at, Ok(Answer::Done)),
-            AnswerBody::Registered { at, epoch } => (at, Ok(Answer::Registered(epoch))),
+            AnswerBody::Done { at } => (at, Ok(CommandResult::Done)),
+            AnswerBody::Registered { at, epoch } => (at, Ok(CommandResult::Registered(epoch))),
             AnswerBody::ProducerIds { at, first, count } => {
-                (at, Ok(Answer::ProducerIds { first, count }))
+                (at, Ok(CommandResult::ProducerIds { first, count }))
             }
             AnswerBody::Partitions { at, outcomes } => {
                 let outcome = |(code, partition)| PartitionOutcome {
@@ -292,7 +292,7 @@ impl PeerAnswer {
                     partition,
                 };
                 let outcomes = outcomes.into_iter().map(outcome).collect();
-                (at, Ok(Answer::Partitions(outcomes)))
+                (at, Ok(CommandResult::Partitions(outcomes)))
             }
             AnswerBody::Refused { at, code, message } => {
                 (at, Err(Refusal::new(ErrorCode::from_i16(code), message)))
@@ -318,24 +318,24 @@ impl PeerAnswer {
             }
             AnswerBody::Compared(summary) => return Ok(Self::Compared(*summary)),
             AnswerBody::Condition(condition) => return Ok(Self::Condition(*condition)),
-            AnswerBody::AclsRemoved { at, acls } => (at, Ok(Answer::AclsRemoved(acls))),
+            AnswerBody::AclsRemoved { at, acls } => (at, Ok(CommandResult::AclsRemoved(acls))),
         };
         let at = Index(at);
         Ok(Self::Outcome { at, outcome })
     }
 }
 
-fn body_of(at: u64, outcome: Result<Answer, Refusal>) -> AnswerBody {
+fn body_of(at: u64, outcome: Result<CommandResult, Refusal>) -> AnswerBody {
     match outcome {
-        Ok(Answer::Done) => AnswerBody::Done { at },
-        Ok(Answer::Registered(epoch)) => AnswerBody::Registered { at, epoch },
-        Ok(Answer::ProducerIds { first, count }) => AnswerBody::ProducerIds { at, first, count },
-        Ok(Answer::Partitions(outcomes)) => {
+        Ok(CommandResult::Done) => AnswerBody::Done { at },
+        Ok(CommandResult::Registered(epoch)) => AnswerBody::Registered { at, epoch },
+        Ok(CommandResult::ProducerIds { first, count }) => AnswerBody::ProducerIds { at, first, count },
+        Ok(CommandResult::Partitions(outcomes)) => {
             let outcome = |it: PartitionOutcome| (it.code as i16, it.partition);
             let outcomes = outcomes.into_iter().map(outcome).collect();
             AnswerBody::Partitions { at, outcomes }
         }
-        Ok(Answer::AclsRemoved(acls)) => AnswerBody::AclsRemoved { at, acls },
+        Ok(CommandResult::AclsRemoved(acls)) => AnswerBody::AclsRemoved { at, acls },
         Err(Refusal { code, message }) => AnswerBody::Refused {
             at,
             code: code as i16,
@@ -428,13 +428,13 @@ mod tests {
             },
         ];
         let outcomes = [
-            Ok(Answer::Done),
-            Ok(Answer::Registered(BrokerEpoch(4))),
-            Ok(Answer::ProducerIds {
+            Ok(CommandResult::Done),
+            Ok(CommandResult::Registered(BrokerEpoch(4))),
+            Ok(CommandResult::ProducerIds {
                 first: ProducerId(1000),
                 count: 1000,
             }),
-            Ok(Answer::Partitions(outcomes)),
+            Ok(CommandResult::Partitions(outcomes)),
             Err(Refusal::new(ErrorCode::TopicAlreadyExists, "it exists")),
         ];
         let told = outcomes.into_iter().map(|outcome| PeerAnswer::Outcome {

@@ -21,7 +21,7 @@ use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
 use super::{
     AlterAnswer, Assignment, Effect, FollowerMessage, InSyncState, LeaderMessage, LogEnds, LogView,
-    ProposalId, PullClass, ReplicaSettings, SessionId, Standing, Watermark,
+    ProposalId, PullClass, ReplicaSettings, SessionId, BrokerStatus, Watermark,
 };
 
 /// The initial state of a leadership.
@@ -38,7 +38,7 @@ pub struct Leadership {
     /// The committed in-sync set, including the leader.
     pub in_sync: InSyncState,
     /// The known broker states.
-    pub standings: BTreeMap<BrokerId, Standing>,
+    pub standings: BTreeMap<BrokerId, BrokerStatus>,
     /// The last known high watermark.
     pub high_watermark: Offset,
 }
@@ -101,7 +101,7 @@ pub enum LeaderInput {
     /// The partition's state has changed within the same leader epoch.
     Assigned(Assignment),
     /// The broker states have changed.
-    Standings(BTreeMap<BrokerId, Standing>),
+    Standings(BTreeMap<BrokerId, BrokerStatus>),
     /// `min.insync.replicas` changed.
     MinInSync(u32),
     /// Time has passed.
@@ -138,7 +138,7 @@ pub struct Leader {
     log: LogView,
     members: BTreeMap<BrokerId, Member>,
     /// The known broker states, including brokers that may become replicas.
-    standings: BTreeMap<BrokerId, Standing>,
+    standings: BTreeMap<BrokerId, BrokerStatus>,
     in_sync: InSync,
     high_watermark: Offset,
     /// See [`LeaderInput::CompactedEnd`].

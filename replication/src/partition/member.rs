@@ -7,7 +7,7 @@ use super::{SessionId, Watermark};
 
 /// A broker's state in the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct BrokerStatus {
     /// The current broker epoch.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker's replicas may be in sync: it is neither fenced nor shutting down.
@@ -28,7 +28,7 @@ pub(super) struct Member {
     caught_up: Timestamp,
     /// The leader's end offset and the time at the follower's last report.
     last_report: Option<(Offset, Timestamp)>,
-    pub(super) standing: Option<Standing>,
+    pub(super) standing: Option<BrokerStatus>,
     sender: Option<Sender>,
     /// The last time at which the follower had a session.
     connected: Timestamp,
@@ -56,7 +56,7 @@ pub(super) enum Sending {
 impl Member {
     /// Creates the state of a new follower, which is assumed to be caught up. It has `grace_ms` to
     /// learn of this leader before it counts as disconnected.
-    pub(super) fn new(standing: Option<Standing>, now: Timestamp, grace_ms: i64) -> Self {
+    pub(super) fn new(standing: Option<BrokerStatus>, now: Timestamp, grace_ms: i64) -> Self {
         Self {
             session: None,
             end: None,

@@ -92,7 +92,7 @@ pub use follower::{Follower, FollowerInput};
 pub use in_sync::{AlterAnswer, InSyncState, Proposal, ProposalId};
 pub use leader::{Acks, Admission, Leader, LeaderInput, Leadership};
 pub use log_view::{LogEnds, LogView};
-pub use member::Standing;
+pub use member::BrokerStatus;
 pub use pull::{
     FollowerMessage, FramesHeader, LeaderMessage, Position, PullClass, SessionId, Watermark,
 };

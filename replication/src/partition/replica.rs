@@ -12,7 +12,7 @@ use super::follower::FollowerStart;
 use super::planted::checks_invariants;
 use super::{
     Effect, Follower, FollowerInput, FollowerMessage, InSyncState, Leader, LeaderInput,
-    LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, Standing,
+    LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, BrokerStatus,
 };
 
 /// A partition's state in the metadata.
@@ -49,7 +49,7 @@ pub enum Input {
     /// registered.
     Assigned(Assignment),
     /// The broker states in the metadata.
-    Standings(BTreeMap<BrokerId, Standing>),
+    Standings(BTreeMap<BrokerId, BrokerStatus>),
     /// The log's end offsets have changed.
     Log(LogEnds),
     /// A truncation or reset is durable, and these are the new end offsets.
@@ -115,7 +115,7 @@ pub struct Replica {
     role: Role,
     /// The latest partition state from the metadata.
     assignment: Option<Assignment>,
-    standings: BTreeMap<BrokerId, Standing>,
+    standings: BTreeMap<BrokerId, BrokerStatus>,
     high_watermark: Offset,
     settings: ReplicaSettings,
     failed: bool,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch};
-use millrace_replication::partition::{AlterAnswer, Assignment, InSyncState, Proposal, Standing};
+use millrace_replication::partition::{AlterAnswer, Assignment, InSyncState, Proposal, BrokerStatus};
 
 /// The session timeout, after which a silent broker is fenced.
 pub(crate) const SESSION_MS: i64 = 400;
@@ -25,7 +25,7 @@ struct Broker {
 pub(crate) struct Image {
     pub(crate) version: u64,
     pub(crate) assignment: Assignment,
-    pub(crate) standings: BTreeMap<BrokerId, Standing>,
+    pub(crate) standings: BTreeMap<BrokerId, BrokerStatus>,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Controller {
     pub(crate) fn image(&self) -> Image {
         let brokers = |set: &BTreeSet<u32>| set.iter().copied().map(BrokerId).collect();
         let everyone: BTreeSet<u32> = (0..).take(self.brokers.len()).collect();
-        let standing = |broker: &Broker| Standing {
+        let standing = |broker: &Broker| BrokerStatus {
             broker_epoch: BrokerEpoch(broker.broker_epoch),
             eligible: !broker.fenced,
             has_disk_fault: false,

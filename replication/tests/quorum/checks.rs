@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionEpoch};
 use millrace_replication::cluster::{
-    Answer, Applied, BrokerState, Cluster, Command, ElectionKind, Partition,
+    CommandResult, Applied, BrokerState, Cluster, Command, ElectionKind, Partition,
 };
 use millrace_replication::quorum::{Entry, Index, ProposalId, Refused, Term};
 
@@ -125,7 +125,7 @@ impl Checks {
             }
         }
         if let (Command::AlterPartitions { partitions, .. }, Some(applied)) = (command, applied)
-            && let Answer::Partitions(outcomes) = &applied.answer
+            && let CommandResult::Partitions(outcomes) = &applied.answer
         {
             for (alter, outcome) in partitions.iter().zip(outcomes) {
                 if outcome.code != ErrorCode::None && outcome.code != ErrorCode::NewLeaderElected {

@@ -19,7 +19,7 @@ use millrace_model::{
 };
 use millrace_replication::Override;
 use millrace_replication::cluster::{
-    AlterPartition, Answer, Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange,
+    AlterPartition, CommandResult, Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange,
     ConfigOwner, ElectionKind, FEATURE_LEVELS, FeatureRange, InSyncMember, LeaderRecovery,
     NewTopic, Partition, Registration, Resignation,
 };
@@ -94,8 +94,8 @@ impl Machine {
 
     fn told(&self, applied: &Applied) -> Vec<String> {
         let mut lines = match &applied.answer {
-            Answer::Done => Vec::new(),
-            Answer::Partitions(outcomes) => {
+            CommandResult::Done => Vec::new(),
+            CommandResult::Partitions(outcomes) => {
                 let code = |outcome: &millrace_replication::cluster::PartitionOutcome| {
                     outcome.code.to_string()
                 };

@@ -19,7 +19,7 @@ use millrace_model::{
 use millrace_replication::partition::{
     Acks, AlterAnswer, Assignment, Effect, FollowerMessage, InSyncState, Leader, LeaderInput,
     LeaderMessage, Leadership, LogEnds, LogView, Position, ProposalId, ReplicaSettings, SessionId,
-    Standing, Watermark,
+    BrokerStatus, Watermark,
 };
 
 use super::{Scripted, value};
@@ -30,7 +30,7 @@ pub(crate) struct Machine {
     replicas: BTreeSet<BrokerId>,
     /// The last session of each follower.
     sessions: BTreeMap<BrokerId, SessionId>,
-    standings: BTreeMap<BrokerId, Standing>,
+    standings: BTreeMap<BrokerId, BrokerStatus>,
     now: Timestamp,
 }
 
@@ -69,7 +69,7 @@ impl Machine {
         self.replicas = brokers(value(words, "replicas").unwrap());
         self.sessions.clear();
         self.now = Timestamp(0);
-        let standing = Standing {
+        let standing = BrokerStatus {
             broker_epoch: BrokerEpoch(1),
             eligible: true,
             has_disk_fault: false,
@@ -164,7 +164,7 @@ impl Machine {
                 ),
             },
             ["stand", broker, ..] => {
-                let standing = Standing {
+                let standing = BrokerStatus {
                     broker_epoch: BrokerEpoch(number(value(words, "life").unwrap())),
                     eligible: !words.contains(&"fenced"),
                     has_disk_fault: words.contains(&"disk-fault"),

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use millrace_model::BrokerId;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Answer, MetadataSummary};
+use millrace_replication::cluster::{CommandResult, MetadataSummary};
 use millrace_replication::quorum::QuorumReport;
 
-pub(crate) type Outcome = Result<Answer, Refusal>;
+pub(crate) type Outcome = Result<CommandResult, Refusal>;
 pub(crate) type Reply = flume::Sender<Outcome>;
 pub(crate) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
 pub(crate) type ReportReply = flume::Sender<Result<QuorumReport, Refusal>>;

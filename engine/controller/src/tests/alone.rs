@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, ClusterId, ErrorCode, TopicId};
 use millrace_replication::cluster::{
-    Answer, BrokerState, Changed, Cluster, ClusterRequest, LeaderRecovery,
+    CommandResult, BrokerState, Changed, Cluster, ClusterRequest, LeaderRecovery,
 };
 use millrace_storage::disk::memory::executor::LocalTasks;
 use millrace_storage::disk::{Disk, memory};
@@ -44,7 +44,7 @@ fn a_change_is_published_before_it_is_answered() {
         assert_eq!(images.borrow().len(), 2, "the first image, and the topic's");
         answer
     });
-    assert_eq!(answer, Ok(Answer::Done));
+    assert_eq!(answer, Ok(CommandResult::Done));
     let image = world.nodes[&ME].image();
     assert_eq!(image.changes, [Changed::TopicCreated(TopicId([1; 16]))]);
     assert!(leads_everything(&image.cluster));
@@ -66,7 +66,7 @@ fn many_changes_share_a_write() {
             async move { client.request(create(&format!("t{id}"), id, 1, 1)).await }
         });
         for created in join(creating).await {
-            assert_eq!(created, Ok(Answer::Done));
+            assert_eq!(created, Ok(CommandResult::Done));
         }
     });
     assert_eq!(world.nodes[&ME].image().cluster.topics().len(), 100);
@@ -184,7 +184,7 @@ fn after_any_other_failure_nothing_is_changed_until_a_restart() {
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
     let again = world.ask(async move { client.request(create("later", 2, 1, 1)).await });
-    assert_eq!(again, Ok(Answer::Done));
+    assert_eq!(again, Ok(CommandResult::Done));
 }
 
 #[test]

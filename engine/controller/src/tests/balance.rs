@@ -2,7 +2,7 @@
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{
-    AlterPartition, Answer, Cluster, Command, InSyncMember, LeaderRecovery,
+    AlterPartition, CommandResult, Cluster, Command, InSyncMember, LeaderRecovery,
 };
 
 use super::cluster::{image, request, started, until_all_serve};
@@ -50,7 +50,7 @@ fn a_broker_is_emptied_as_fast_as_its_replicas_are_copied() {
     until_all_serve(&world);
     let (at, leaving) = (BrokerId(1), BrokerId(4));
     let made = request(&world, at, create("orders", 1, PARTITIONS, 3));
-    assert_eq!(made, Ok(Answer::Done));
+    assert_eq!(made, Ok(CommandResult::Done));
     let share = held(&image(&world, at), leaving);
     assert!(share >= 40, "{share} replicas are nothing to speak of");
     decommission(&world, at, leaving.0);

@@ -3,7 +3,7 @@
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Override;
 use millrace_replication::cluster::{
-    AlterPartition, Answer, BrokerState, Cluster, ClusterRequest, Command, InSyncMember,
+    AlterPartition, CommandResult, BrokerState, Cluster, ClusterRequest, Command, InSyncMember,
     LeaderRecovery, PartitionOutcome,
 };
 use millrace_replication::quorum::RoleName;
@@ -60,7 +60,7 @@ pub(super) fn request(
     world: &World,
     at: BrokerId,
     request: ClusterRequest,
-) -> Result<Answer, ErrorCode> {
+) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
     let answer = world.ask(async move { client.request(request).await });
     answer.map_err(|refusal| refusal.code)
@@ -126,7 +126,7 @@ fn they_elect_and_every_broker_can_be_asked() {
             let name = format!("topic-{at}");
             assert_eq!(
                 request(&world, at, create(&name, id, 6, 3)),
-                Ok(Answer::Done)
+                Ok(CommandResult::Done)
             );
             let found = image(&world, at);
             assert!(
@@ -155,10 +155,10 @@ fn what_a_stale_image_would_refuse_is_judged_by_the_leader() {
         let name = "orders".to_owned();
         assert_eq!(
             request(&world, leads, create(&name, id, 1, 3)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
         let deleted = request(&world, other, ClusterRequest::DeleteTopic { name });
-        assert_eq!(deleted, Ok(Answer::Done));
+        assert_eq!(deleted, Ok(CommandResult::Done));
     }
 }
 
@@ -169,7 +169,7 @@ fn a_dead_leader_is_replaced_and_fenced() {
         let dead = leader(&world);
         assert_eq!(
             request(&world, dead, create("orders", 1, 9, 3)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
         until_all_agree(&world);
         world.kill(dead);
@@ -177,7 +177,7 @@ fn a_dead_leader_is_replaced_and_fenced() {
         let at = other_than(&world, dead);
         assert_eq!(
             request(&world, at, create("more", 2, 3, 2)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
         world.until("nothing is led by the dead", |world| {
             !leaders(&image(world, at)).contains(&Some(dead))
@@ -212,7 +212,7 @@ fn missed_for(seed: u64, leads: bool, tells: bool) -> i64 {
     let at = other_than(&world, dead);
     assert_eq!(
         request(&world, at, create("orders", 1, 9, 3)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     until_all_agree(&world);
     assert!(leaders(&image(&world, at)).contains(&Some(dead)));
@@ -261,7 +261,7 @@ fn a_leader_that_is_cut_off_makes_no_change_and_learns_when_the_line_heals() {
         let at = other_than(&world, lonely);
         assert_eq!(
             request(&world, at, create("kept", 2, 3, 2)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
         assert!(image(&world, lonely).topic_named("kept").is_none());
         world.heal();
@@ -283,7 +283,7 @@ fn a_change_outlives_the_leader_that_was_asked() {
         world.pass(i64::try_from(seed % 10).unwrap());
         world.kill(dies);
         world.until("an answer", |_| answer.borrow().is_some());
-        assert_eq!(answer.take().unwrap(), Ok(Answer::Done), "seed {seed}");
+        assert_eq!(answer.take().unwrap(), Ok(CommandResult::Done), "seed {seed}");
         assert!(image(&world, at).topic_named("orders").is_some());
     }
 }
@@ -370,7 +370,7 @@ fn a_broker_that_is_added_learns_and_serves() {
     world.start(added);
     until_all_serve(&world);
     let answer = request(&world, added, create("wide", 2, 4, 4));
-    assert_eq!(answer, Ok(Answer::Done));
+    assert_eq!(answer, Ok(CommandResult::Done));
     until_all_agree(&world);
     // The learner keeps replicating after its own restart and after the leader is killed.
     let dead = leader(&world);
@@ -435,7 +435,7 @@ fn sync_all(world: &World) -> usize {
         };
         let client = node.client.clone();
         let answer = world.ask(async move { client.propose(command).await });
-        let Ok(Answer::Partitions(outcomes)) = answer else {
+        let Ok(CommandResult::Partitions(outcomes)) = answer else {
             panic!("{answer:?}");
         };
         let is_done = |it: &&PartitionOutcome| it.code == ErrorCode::None;
@@ -523,7 +523,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
     assert_ne!(leader(&world), full, "after {made} topics");
     assert_eq!(
         request(&world, at, create("small", 251, 1, 2)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     disk.set_capacity(None);
     until_all_serve(&world);
@@ -616,7 +616,7 @@ fn the_defaults_of_who_leads_are_those_of_the_cluster() {
     until_all_serve(&world);
     assert_eq!(
         request(&world, BrokerId(1), create("t", 1, 1, 3)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     let of_topic = |world: &World, at| {
         let cluster = image(world, at);

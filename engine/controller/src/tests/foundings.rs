@@ -1,7 +1,7 @@
 //! Tests two clusters that share an id, and clusters created before foundings were recorded.
 
 use millrace_model::BrokerId;
-use millrace_replication::cluster::{Answer, Founding};
+use millrace_replication::cluster::{CommandResult, Founding};
 
 use super::cluster::{image, request, until_all_agree, until_all_serve};
 use super::world::{World, create};
@@ -26,7 +26,7 @@ fn grown(seed: u64) -> World {
     (1..=3).for_each(|id| world.configure(BrokerId(id), &[1]));
     start(&mut world, [1]);
     let made = request(&world, BrokerId(1), create("orders", 1, 2, 1));
-    assert_eq!(made, Ok(Answer::Done));
+    assert_eq!(made, Ok(CommandResult::Done));
     world
 }
 
@@ -74,7 +74,7 @@ fn two_clusters_under_one_id_are_kept_apart() {
                 BrokerId(1),
                 create(&format!("t{round}"), 9 + round, 1, 1),
             );
-            assert_eq!(made, Ok(Answer::Done), "each goes on");
+            assert_eq!(made, Ok(CommandResult::Done), "each goes on");
             world.stop(BrokerId(order[round as usize]));
             start(&mut world, [order[round as usize]]);
         }
@@ -132,7 +132,7 @@ fn a_cluster_of_an_earlier_version_gets_its_founding_when_all_know_it() {
             until_all_serve(&world);
             let name = format!("t{id}");
             let made = request(&world, BrokerId(id), create(&name, 20 + id as u8, 2, 3));
-            assert_eq!(made, Ok(Answer::Done), "{seed}: it goes on meanwhile");
+            assert_eq!(made, Ok(CommandResult::Done), "{seed}: it goes on meanwhile");
         }
         world.until("the founding is known", |world| {
             (1..=3).all(|id| founding(world, id).is_some())

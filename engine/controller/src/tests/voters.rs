@@ -2,7 +2,7 @@
 //! rejoining after an absence.
 
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::cluster::{Answer, BrokerState, Command, VoterChange};
+use millrace_replication::cluster::{CommandResult, BrokerState, Command, VoterChange};
 use millrace_replication::quorum::QuorumReport;
 use millrace_storage::disk::memory::Operation;
 
@@ -40,7 +40,7 @@ fn until_they_vote(world: &World, at: BrokerId, voters: &[u32]) {
     }
 }
 
-fn change(world: &World, at: BrokerId, change: VoterChange) -> Result<Answer, ErrorCode> {
+fn change(world: &World, at: BrokerId, change: VoterChange) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
     let answer = world.ask(async move { client.change_voters(change).await });
     answer.map_err(|refusal| refusal.code)
@@ -184,7 +184,7 @@ fn decommissioned_voters_are_replaced_the_leader_too() {
         let at = other_than(&world, dead);
         assert_eq!(
             request(&world, at, create("orders", 1, 2, 2)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
         world.start(dead);
         until_all_serve(&world);
@@ -248,14 +248,14 @@ fn a_voter_whose_disk_is_lost_is_removed_and_comes_back_as_another() {
     let at = leader(&world);
     assert_eq!(
         change(&world, at, VoterChange::Remove(lost)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     world.wipe(lost);
     world.start(lost);
     until_all_serve(&world);
     until_all_agree(&world);
     // Add the removed voter again.
-    assert_eq!(change(&world, at, VoterChange::Add(lost)), Ok(Answer::Done));
+    assert_eq!(change(&world, at, VoterChange::Add(lost)), Ok(CommandResult::Done));
     until_they_vote(&world, lost, &[1, 2, 3]);
 }
 
@@ -277,7 +277,7 @@ fn people_change_the_voters_from_any_broker() {
     let leads = leader(&world);
     assert_eq!(
         change(&world, BrokerId(2), VoterChange::Remove(leads)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     assert_ne!(leader(&world), leads);
     let stay: Vec<u32> = (1..=4).filter(|id| *id != leads.0).collect();
@@ -297,7 +297,7 @@ fn a_change_that_would_cost_the_majority_is_refused() {
     assert_eq!(refused, Err(ErrorCode::PolicyViolation));
     assert_eq!(
         change(&world, alive, VoterChange::Remove(dead)),
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     );
     let mut stay = vec![leads.0, alive.0];
     stay.sort_unstable();
@@ -326,7 +326,7 @@ fn a_broker_whose_journal_fails_is_fenced_and_its_partitions_go_on() {
         });
         assert_eq!(
             request(&world, at, create("after", 3, 1, 2)),
-            Ok(Answer::Done)
+            Ok(CommandResult::Done)
         );
     }
 }

@@ -11,14 +11,14 @@ use millrace_model::coordinator::Ticket;
 use super::{Coordinator, Machine};
 
 /// The coordinator's half.
-pub(super) struct Answer<R>(Rc<Slot<R>>);
+pub(super) struct ResponseSender<R>(Rc<Slot<R>>);
 
 struct Slot<R> {
     response: Cell<Option<R>>,
     waker: Cell<Option<Waker>>,
 }
 
-impl<R> Answer<R> {
+impl<R> ResponseSender<R> {
     /// Delivers the response.
     pub(super) fn give(self, response: R) {
         self.0.response.set(Some(response));
@@ -39,7 +39,7 @@ pub(super) struct Awaited<M: Machine> {
 pub(super) fn answer<M: Machine>(
     ticket: Ticket,
     coordinator: &Rc<Coordinator<M>>,
-) -> (Answer<M::Response>, Awaited<M>) {
+) -> (ResponseSender<M::Response>, Awaited<M>) {
     let slot = Rc::new(Slot {
         response: Cell::new(None),
         waker: Cell::new(None),
@@ -49,7 +49,7 @@ pub(super) fn answer<M: Machine>(
         ticket,
         coordinator: Rc::downgrade(coordinator),
     };
-    (Answer(slot), awaited)
+    (ResponseSender(slot), awaited)
 }
 
 impl<M: Machine> Awaited<M> {

@@ -23,7 +23,7 @@ use millrace_shard::shard::Shard;
 use millrace_storage::Guard;
 
 use super::ShardCoordinators;
-use super::answer::{Answer, Awaited, answer};
+use super::answer::{ResponseSender, Awaited, answer};
 use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};
 use super::log::{CoordinatorLog, Purpose, WriteResult};
@@ -41,7 +41,7 @@ pub struct Coordinator<M: Machine> {
     /// Whether an input is being handled. New inputs are queued meanwhile.
     is_busy: Cell<bool>,
     has_ended: Cell<bool>,
-    waiting: RefCell<HashMap<Ticket, Answer<M::Response>>>,
+    waiting: RefCell<HashMap<Ticket, ResponseSender<M::Response>>>,
     next_ticket: Cell<u64>,
     coordinator_log: CoordinatorLog,
     /// Receives the results of appends.

@@ -4,7 +4,7 @@ use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Command, ConfigChange, ElectionKind, MetadataSummary, NamedOwner, Operation,
+    CommandResult, Command, ConfigChange, ElectionKind, MetadataSummary, NamedOwner, Operation,
     TRANSACTIONS, VoterChange,
 };
 use millrace_replication::quorum::QuorumReport;
@@ -69,7 +69,7 @@ pub async fn elect(
             partitions: partitions.to_vec(),
         };
         let refused = match shard.controller().propose(command).await {
-            Ok(Answer::Partitions(outcomes)) if outcomes.len() == partitions.len() => {
+            Ok(CommandResult::Partitions(outcomes)) if outcomes.len() == partitions.len() => {
                 results.extend(outcomes.iter().map(|outcome| judged(outcome.code)));
                 continue;
             }

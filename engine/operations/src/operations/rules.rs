@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    ACCESS_CONTROL, Acl, AclFilter, Answer, ClusterRequest, Operation, PatternType, ResourceType,
+    ACCESS_CONTROL, Acl, AclFilter, CommandResult, ClusterRequest, Operation, PatternType, ResourceType,
 };
 use millrace_security::rules::{Explanation, Resource, Subject};
 use millrace_shard::shard::Shard;
@@ -73,8 +73,8 @@ pub async fn exchange(
     let added: Vec<String> = add.iter().map(told).collect();
     let request = ClusterRequest::AlterAcls { remove, add };
     let removed = match shard.controller().request(request).await? {
-        Answer::AclsRemoved(removed) => removed,
-        Answer::Done => nothing,
+        CommandResult::AclsRemoved(removed) => removed,
+        CommandResult::Done => nothing,
         _ => {
             let message = "unexpected response from the controller";
             return Err(Refusal::new(ErrorCode::UnknownServerError, message));

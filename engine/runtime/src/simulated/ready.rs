@@ -4,12 +4,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_task::Runnable;
 
-use super::site::Place;
+use super::site::SiteId;
 use crate::bell::this_thread;
 
 /// A task that is ready to run.
 pub(super) struct Ready {
-    pub(super) place: Place,
+    pub(super) place: SiteId,
     pub(super) task: u64,
     pub(super) runnable: Runnable,
     /// Whether the task has already served an overload delay.
@@ -45,7 +45,7 @@ impl ReadyTasks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn push(&self, place: Place, task: u64, runnable: Runnable) {
+    pub(super) fn push(&self, place: SiteId, task: u64, runnable: Runnable) {
         let mut state = self.state();
         let before = state.count;
         state.count += 1;
@@ -74,7 +74,7 @@ impl ReadyTasks {
     }
 
     /// Removes the tasks whose place matches `which`.
-    pub(super) fn take_all(&self, which: impl Fn(Place) -> bool) -> Vec<Ready> {
+    pub(super) fn take_all(&self, which: impl Fn(SiteId) -> bool) -> Vec<Ready> {
         let mut state = self.state();
         state
             .tasks
@@ -88,7 +88,7 @@ impl ReadyTasks {
     }
 
     /// Removes all tasks of one shard.
-    pub(super) fn take_all_of(&self, place: Place) -> Vec<Ready> {
+    pub(super) fn take_all_of(&self, place: SiteId) -> Vec<Ready> {
         self.take_all(|of| of == place)
     }
 
@@ -102,7 +102,7 @@ impl ReadyTasks {
     }
 
     /// Returns whether any of the first `count` tasks to become ready still waits on this shard.
-    pub(super) fn any_of_first(&self, count: u64, place: Place) -> bool {
+    pub(super) fn any_of_first(&self, count: u64, place: SiteId) -> bool {
         let state = self.state();
         let mut of_shard = state.tasks.iter().filter(|ready| ready.place == place);
         of_shard.any(|ready| ready.before < count)

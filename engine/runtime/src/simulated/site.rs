@@ -25,14 +25,14 @@ pub struct ShardId(pub u32);
 
 /// Identifies a shard in one run of its process, or one of its blocking threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SiteId {
     pub(super) process: ProcessId,
     pub(super) shard: ShardId,
     /// A number that is unique in the simulation.
     number: u64,
 }
 
-impl Place {
+impl SiteId {
     pub(super) fn number(self) -> u64 {
         self.number
     }
@@ -86,7 +86,7 @@ impl Shared {
 pub(super) struct Site {
     pub(super) shared: Rc<Shared>,
     pub(super) clock: Rc<Clock>,
-    pub(super) place: Place,
+    pub(super) place: SiteId,
 }
 
 thread_local! {
@@ -105,7 +105,7 @@ impl Site {
         Rc::new(Self {
             shared: Rc::clone(shared),
             clock: Rc::clone(clock),
-            place: Place {
+            place: SiteId {
                 process,
                 shard,
                 number,
@@ -115,7 +115,7 @@ impl Site {
 
     /// Creates the context for a blocking thread of this shard.
     pub(super) fn beside(&self) -> Rc<Self> {
-        let Place { process, shard, .. } = self.place;
+        let SiteId { process, shard, .. } = self.place;
         Self::new(&self.shared, &self.clock, process, shard)
     }
 
@@ -193,7 +193,7 @@ pub(crate) fn random() -> Option<u64> {
     here(|site| site.shared.draws.value())
 }
 
-pub(crate) fn place() -> Option<Place> {
+pub(crate) fn place() -> Option<SiteId> {
     here(|site| site.place)
 }
 

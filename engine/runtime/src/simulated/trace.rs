@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use super::clock::Moment;
-use super::site::Place;
+use super::site::SiteId;
 
 /// Polls without time advancing after which the program is considered livelocked. A real program
 /// would have been busy for a second.
@@ -61,7 +61,7 @@ impl Trace {
     ///
     /// # Panics
     /// If the tasks are livelocked.
-    pub(super) fn add(&self, at: Moment, place: Place, event: Event) {
+    pub(super) fn add(&self, at: Moment, place: SiteId, event: Event) {
         // If two runs of one seed differ, these lines show where they diverge.
         tracing::trace!(nanos = at.0, ?place, ?event);
         let [kind, task] = event.words();
@@ -82,7 +82,7 @@ impl Trace {
     ///
     /// # Panics
     /// If the task spins on the clock, which does not advance during a poll.
-    pub(super) fn clock_is_asked(&self, place: Place) {
+    pub(super) fn clock_is_asked(&self, place: SiteId) {
         self.questions.set(self.questions.get() + 1);
         assert!(
             self.questions.get() <= MOST_QUESTIONS,

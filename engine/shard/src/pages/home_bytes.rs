@@ -5,12 +5,12 @@
 //! executor.
 
 use bytes::Bytes;
-use millrace_runtime::{Place, place};
+use millrace_runtime::{ExecutorId, place};
 
 /// A page that is used and dropped on the thread that created it.
 struct HomePage<P> {
     page: Option<P>,
-    home: Place,
+    home: ExecutorId,
 }
 
 // SAFETY: the page is accessed only by `as_ref`, which `Bytes::from_owner` calls once, in `share`,

@@ -17,7 +17,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Time
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
     Acks, Admission, Effect, FollowerInput, FollowerMessage, FramesHeader, Input, Leader,
-    LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, Standing,
+    LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, BrokerStatus,
     Watermark,
 };
 use millrace_replication::{Refusal, cluster};
@@ -111,7 +111,7 @@ impl Partition {
     pub fn assigned(
         &self,
         state: &cluster::Partition,
-        standings: BTreeMap<BrokerId, Standing>,
+        standings: BTreeMap<BrokerId, BrokerStatus>,
         broker_epoch: BrokerEpoch,
     ) {
         let assignment = image::assignment(state);
@@ -152,7 +152,7 @@ impl Partition {
     }
 
     /// Applies changed broker states.
-    pub fn standings(&self, standings: &BTreeMap<BrokerId, Standing>) {
+    pub fn standings(&self, standings: &BTreeMap<BrokerId, BrokerStatus>) {
         if !self.is_alone() {
             self.hear(Input::Standings(standings.clone()));
         }

@@ -201,13 +201,13 @@ mod tests {
     use millrace_runtime::Kind;
     use std::sync::LazyLock;
 
-    type Answer = io::Result<Vec<SocketAddr>>;
+    type CommandResult = io::Result<Vec<SocketAddr>>;
 
     /// A name server that answers each lookup of `slow` only when the test sends the answer.
-    static ANSWERS: LazyLock<(flume::Sender<Answer>, flume::Receiver<Answer>)> =
+    static ANSWERS: LazyLock<(flume::Sender<CommandResult>, flume::Receiver<CommandResult>)> =
         LazyLock::new(flume::unbounded);
 
-    fn scripted(host: &str) -> Answer {
+    fn scripted(host: &str) -> CommandResult {
         match host {
             "slow" => ANSWERS.1.recv().unwrap(),
             _ => Ok(addresses(&["[fd00::1]:0", "10.0.0.1:0", "10.0.0.1:0"])),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     /// Completes the running lookup of `slow`.
-    async fn answer(resolver: &Resolver, answer: Answer) {
+    async fn answer(resolver: &Resolver, answer: CommandResult) {
         let name = Rc::clone(&resolver.names.borrow()["slow"]);
         let ended = name.ended.notified();
         ANSWERS.0.send(answer).unwrap();

@@ -19,11 +19,11 @@ pub(super) struct Deadlines {
 #[derive(Default)]
 struct Looks {
     by_time: BTreeSet<(Timestamp, LogId)>,
-    by_log: HashMap<LogId, Look>,
+    by_log: HashMap<LogId, ScheduledCheck>,
 }
 
 #[derive(Clone, Copy)]
-struct Look {
+struct ScheduledCheck {
     /// The deadline that the log reported.
     deadline: Timestamp,
     /// When the log is checked: at the deadline, or later after a failed attempt.
@@ -31,7 +31,7 @@ struct Look {
 }
 
 impl Looks {
-    fn set(&mut self, log: LogId, look: Look) {
+    fn set(&mut self, log: LogId, look: ScheduledCheck) {
         if let Some(before) = self.by_log.insert(log, look) {
             self.by_time.remove(&(before.at, log));
         }
@@ -54,7 +54,7 @@ impl Deadlines {
         }
         let is_nearer = looks.nearest().is_none_or(|nearest| deadline < nearest);
         let at = deadline;
-        looks.set(log, Look { deadline, at });
+        looks.set(log, ScheduledCheck { deadline, at });
         drop(looks);
         if is_nearer {
             self.nearer.notify();
@@ -92,7 +92,7 @@ impl Deadlines {
         let mut looks = self.looks.borrow_mut();
         if let Some(deadline) = deadline {
             let at = deadline.max(not_before);
-            looks.set(log, Look { deadline, at });
+            looks.set(log, ScheduledCheck { deadline, at });
         } else if let Some(before) = looks.by_log.remove(&log) {
             looks.by_time.remove(&(before.at, log));
         }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use millrace_model::ProducerId;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Answer, Command};
+use millrace_replication::cluster::{CommandResult, Command};
 
 use super::Shard;
 
@@ -50,7 +50,7 @@ impl Shard {
             epoch: self.broker_epoch()?,
         };
         match self.controller.propose(command).await? {
-            Answer::ProducerIds { first, count } => Ok((first, count)),
+            CommandResult::ProducerIds { first, count } => Ok((first, count)),
             _ => Ok((ProducerId::NONE, 0)),
         }
     }

@@ -28,7 +28,7 @@ pub use quota::{EntityName, QuotaAmount, QuotaChange, QuotaEntity, QuotaValue};
 
 pub(super) use image::AccessImage;
 
-use super::{Answer, Applied, Changed, Cluster, refuse};
+use super::{CommandResult, Applied, Changed, Cluster, refuse};
 use crate::metadata::Refusal;
 use crate::quorum::Index;
 
@@ -124,8 +124,8 @@ impl Cluster {
         }
         let told = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
         let answer = match remove.is_empty() {
-            true => Answer::Done,
-            false => Answer::AclsRemoved(found.iter().map(told).collect()),
+            true => CommandResult::Done,
+            false => CommandResult::AclsRemoved(found.iter().map(told).collect()),
         };
         if next == **present {
             let changes = Vec::new();

@@ -8,10 +8,10 @@ use super::Leader;
 use crate::partition::departures::Departures;
 use crate::partition::member::Member;
 use crate::partition::planted::{Planted, is_planted};
-use crate::partition::{Assignment, Effect, InSyncState, Proposal, ProposalId, Standing};
+use crate::partition::{Assignment, Effect, InSyncState, Proposal, ProposalId, BrokerStatus};
 
 impl Leader {
-    pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, Standing>) {
+    pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, BrokerStatus>) {
         for (replica, member) in &mut self.members {
             member.standing = standings.get(replica).copied().or(member.standing);
         }

@@ -6,7 +6,7 @@ use millrace_operations::operations::{rules, users};
 use millrace_replication::cluster::{Acl, AclFilter, PatternFilter, PatternType, Permission};
 use millrace_security::sasl::Mechanism;
 
-use super::{Answer, Request, json};
+use super::{ApiResult, Request, json};
 
 /// Maximum number of users, and of rules, in a response.
 const MAX_TOLD: usize = 1_000;
@@ -22,7 +22,7 @@ const EVERY: AclFilter = AclFilter {
     permission: None,
 };
 
-pub(super) async fn answer(request: &Request<'_>) -> Answer {
+pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let names = users::names(shard, &caller)?;
     let found = rules::find(shard, &caller, &EVERY)?;

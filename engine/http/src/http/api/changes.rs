@@ -28,7 +28,7 @@ use serde_json::Value;
 
 use super::problem::Problem;
 use super::records::next_record;
-use super::{Answer, Request, body, groups, json};
+use super::{ApiResult, Request, body, groups, json};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,7 +110,7 @@ fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
 }
 
 /// `POST topics`.
-pub(super) async fn create(request: &Request<'_>) -> Answer {
+pub(super) async fn create(request: &Request<'_>) -> ApiResult {
     let create: Create = body(request)?;
     let settings = settings(create.configs)?;
     let settings = settings
@@ -168,7 +168,7 @@ fn check_seen(
 }
 
 /// `PATCH topics/NAME`.
-pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let alter: Alter = body(request)?;
     let topic = same(request, name, &alter.id)?;
@@ -194,7 +194,7 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
 }
 
 /// `DELETE topics/NAME`.
-pub(super) async fn delete(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn delete(request: &Request<'_>, name: &str) -> ApiResult {
     let delete: Delete = body(request)?;
     let topic = same(request, name, &delete.id)?;
     if delete.name != name {
@@ -223,7 +223,7 @@ fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Probl
 }
 
 /// `POST topics/NAME/records`.
-pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn produce(request: &Request<'_>, name: &str) -> ApiResult {
     let produce: Produce = body(request)?;
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     let (key, value) = (produce.key.as_deref(), produce.value.as_deref());
@@ -275,7 +275,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
 }
 
 /// `DELETE group`.
-pub(super) async fn delete_group(request: &Request<'_>) -> Answer {
+pub(super) async fn delete_group(request: &Request<'_>) -> ApiResult {
     let group = groups::name(request)?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     match intent(request) {
@@ -315,7 +315,7 @@ fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Proble
 }
 
 /// `POST group/reset`.
-pub(super) async fn reset(request: &Request<'_>) -> Answer {
+pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     let group = groups::name(request)?;
     let reset: ResetTo = body(request)?;
     let (shard, caller) = (request.shard, request.caller());

@@ -20,13 +20,13 @@ use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_wire::Trouble as PartitionProblem;
 
-use super::{Answer, Request, json};
+use super::{ApiResult, Request, json};
 use crate::http::console::Brokers;
 
 /// Maximum number of problems in a response. The most severe are kept.
 const MAX_TROUBLES: usize = 50;
 
-pub(super) async fn answer(request: &Request<'_>) -> Answer {
+pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let (shard, console) = (request.shard, request.console);
     let status = operations::cluster::status(shard, &request.caller()).await?;
     let glance = console.glance().await;
@@ -218,7 +218,7 @@ pub(super) fn missing(shard: &Shard, unheard: &[FailedBroker]) -> Vec<Missing> {
 }
 
 /// `GET changes`: the recent changes on all brokers and the users who made them.
-pub(super) async fn changes(request: &Request<'_>) -> Answer {
+pub(super) async fn changes(request: &Request<'_>) -> ApiResult {
     let (shard, cluster_queries, caller) = (
         request.shard,
         &request.console.cluster_queries,

@@ -14,7 +14,7 @@ use millrace_net::http::Reply;
 
 use super::problem::Problem;
 use super::records::place;
-use super::{Answer, Request};
+use super::{ApiResult, Request};
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
 
@@ -40,7 +40,7 @@ pub(super) async fn value(
     name: &str,
     partition: &str,
     offset: &str,
-) -> Answer {
+) -> ApiResult {
     let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());

@@ -21,7 +21,7 @@ use millrace_shard::clock;
 use millrace_shard::shard::pace::{Pace, beside, discard};
 
 use super::problem::Problem;
-use super::{Answer, Request, cluster, json};
+use super::{ApiResult, Request, cluster, json};
 use crate::http::visitors::HttpClient;
 
 /// Maximum age of the cached list of groups.
@@ -182,7 +182,7 @@ pub(super) async fn read_by(
 }
 
 /// `GET groups`.
-pub(super) async fn list(request: &Request<'_>) -> Answer {
+pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let all = all(request).await?;
     let word = request.query.value("match").unwrap_or_default();
     let (word, limit) = (word.to_lowercase(), request.limit()?);
@@ -243,7 +243,7 @@ pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
 }
 
 /// `GET group`.
-pub(super) async fn one(request: &Request<'_>) -> Answer {
+pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let name = name(request)?;
     let cluster_queries = &request.console.cluster_queries;
     let (group, coordinator, unheard) = cluster_queries.group(&request.caller(), name).await?;

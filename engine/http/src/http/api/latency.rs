@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::problem::Problem;
-use super::{Answer, Request, cluster, json};
+use super::{ApiResult, Request, cluster, json};
 use crate::http::console::Console;
 
 /// Time that the first request waits to obtain a second sample to compare with.
@@ -124,7 +124,7 @@ fn sum(documents: impl Iterator<Item = Document>) -> Document {
 
 /// `GET slow` and `GET connections`: merges the lists of all brokers and adds the broker ID to each
 /// row.
-pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> Answer {
+pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
     check(request)?;
     let (told, unheard) = observed::<Map<String, Value>>(request, path).await?;
     let (mut whole, mut rows) = (Map::new(), Vec::new());
@@ -181,7 +181,7 @@ async fn lately(
 }
 
 /// `GET latency`.
-pub(super) async fn latency(request: &Request<'_>) -> Answer {
+pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
     check(request)?;
     let window = request.query.value("window").unwrap_or("1m");
     let topic = request.query.value("topic");
@@ -245,7 +245,7 @@ fn told(stages: &[StageCounts]) -> Vec<StageTold> {
 }
 
 /// `GET cores`.
-pub(super) async fn cores(request: &Request<'_>) -> Answer {
+pub(super) async fn cores(request: &Request<'_>) -> ApiResult {
     check(request)?;
     let (passed, unheard) = lately(request, CORES).await?;
     let cores = passed.iter().flat_map(|(broker, passed)| {

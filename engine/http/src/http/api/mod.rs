@@ -65,7 +65,7 @@ const DEFAULT_LIMIT: usize = 100;
 /// Maximum number of rows in a list.
 const MAX_LIMIT: usize = 500;
 
-type Answer = Result<Reply, Problem>;
+type ApiResult = Result<Reply, Problem>;
 
 /// An API request together with its client's identity.
 struct Request<'a> {
@@ -104,7 +104,7 @@ pub(super) async fn answer(console: &Rc<Console>, asked: HttpRequest) -> Reply {
         .with("x-content-type-options", "nosniff")
 }
 
-async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> Answer {
+async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> ApiResult {
     let shard = &console.shard;
     guards::check(shard, asked)?;
     let path = parts(&asked.path[ROOT.len()..]);
@@ -130,7 +130,7 @@ async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> Answer {
     dispatch(&request, endpoint?, &path).await
 }
 
-async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) -> Answer {
+async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) -> ApiResult {
     // The positions in `topics/{topic}/records/{partition}/{offset}`.
     let [topic, partition, offset] =
         [1, 3, 4].map(|at: usize| path.get(at).map_or("", String::as_str));

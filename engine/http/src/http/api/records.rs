@@ -19,7 +19,7 @@ use millrace_shard::join;
 
 use super::groups::read_by;
 use super::problem::Problem;
-use super::{Answer, Request, json};
+use super::{ApiResult, Request, json};
 
 /// Maximum number of partitions merged in a forward read. A backward read of more starts with the
 /// most recently written.
@@ -87,7 +87,7 @@ pub(super) fn readable(request: &Request<'_>, name: &str) -> Result<ClusterTopic
 }
 
 /// `GET topics/NAME/records`.
-pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable(request, name)?;
     let course = course(request)?;
     let only: Option<u32> = request.query.number("partition").map_err(Problem::query)?;
@@ -415,7 +415,7 @@ pub(super) async fn one(
     name: &str,
     partition: &str,
     offset: &str,
-) -> Answer {
+) -> ApiResult {
     let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let found = next_record(

@@ -36,7 +36,7 @@ use serde::Serialize;
 
 use super::problem::Problem;
 use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query, readable};
-use super::{Answer, Request};
+use super::{ApiResult, Request};
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
 
@@ -105,7 +105,7 @@ fn event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
 }
 
 /// `GET topics/NAME/search`.
-pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     let since = match request
         .query
         .value("from")
@@ -281,7 +281,7 @@ impl Search {
 }
 
 /// `GET topics/NAME/follow`.
-pub(super) async fn follow(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
     let course = match request.asked.header("last-event-id") {
         Some(cursor) => {
             going_on(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?

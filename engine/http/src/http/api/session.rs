@@ -11,7 +11,7 @@ use millrace_shard::shard::Shard;
 use serde::Deserialize;
 
 use super::problem::Problem;
-use super::{Answer, Request, body, json};
+use super::{ApiResult, Request, body, json};
 use crate::http::logins::Login;
 use crate::http::sessions;
 use crate::http::visitors::{HttpClient, is_restricted};
@@ -69,7 +69,7 @@ fn session(shard: &Shard, visitor: &HttpClient) -> Session {
 }
 
 /// `POST session`.
-pub(super) async fn begin(request: &Request<'_>) -> Answer {
+pub(super) async fn begin(request: &Request<'_>) -> ApiResult {
     let (console, shard) = (request.console, request.shard);
     let form: LoginForm = body(request)?;
     let (address, password) = (request.visitor.address, Secret::from(form.password));

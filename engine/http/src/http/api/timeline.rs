@@ -6,7 +6,7 @@ use millrace_shard::clock;
 
 use super::problem::Problem;
 use super::records::readable;
-use super::{Answer, Request, cluster, json};
+use super::{ApiResult, Request, cluster, json};
 
 /// Default number of bars.
 const BARS: usize = 60;
@@ -18,7 +18,7 @@ const MAX_PARTITIONS: usize = 64;
 /// Default time range.
 const USUAL_MS: i64 = 10 * 60_000;
 
-pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn answer(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable(request, name)?;
     let now = clock::timestamp().0;
     let moment = |name: &str| match request.query.value(name) {

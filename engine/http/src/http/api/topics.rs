@@ -16,7 +16,7 @@ use millrace_shard::shard::{Shard, partition_count, topic_settings_of};
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;
-use super::{Answer, Request, cluster, groups, json};
+use super::{ApiResult, Request, cluster, groups, json};
 use crate::http::console::TopicRates;
 
 /// The sort key of the topic list.
@@ -28,7 +28,7 @@ enum Order {
 }
 
 /// `GET topics`.
-pub(super) async fn list(request: &Request<'_>) -> Answer {
+pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let order = match request.query.value("sort") {
         None | Some("name") => Order::Name,
         Some("bytes") => Order::Bytes,
@@ -144,7 +144,7 @@ const fn state_of(trouble: Option<Trouble>) -> &'static str {
 }
 
 /// `GET topics/NAME`.
-pub(super) async fn one(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn one(request: &Request<'_>, name: &str) -> ApiResult {
     let shard = request.shard;
     let topic = topics::describe(shard, &request.caller(), name)?;
     let configs = topic_settings::describe(shard, &request.caller(), &topic);
@@ -170,7 +170,7 @@ pub(super) async fn one(request: &Request<'_>, name: &str) -> Answer {
 }
 
 /// `GET topics/NAME/partitions`.
-pub(super) async fn partitions(request: &Request<'_>, name: &str) -> Answer {
+pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
     let shard = request.shard;
     let topic = topics::describe(shard, &request.caller(), name)?;
     let after: Option<u32> = request.query.number("after").map_err(Problem::query)?;

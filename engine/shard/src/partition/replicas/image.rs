@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{BrokerState, Cluster, Partition};
-use millrace_replication::partition::{Assignment, Standing};
+use millrace_replication::partition::{Assignment, BrokerStatus};
 
 /// Returns the partition's replica assignment and leader.
 pub fn assignment(partition: &Partition) -> Assignment {
@@ -18,12 +18,12 @@ pub fn assignment(partition: &Partition) -> Assignment {
 }
 
 /// Returns the state of each broker that holds a replica.
-pub fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, Standing> {
+pub fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, BrokerStatus> {
     let brokers = partition
         .replicas
         .iter()
         .filter_map(|id| cluster.broker(*id));
-    let standing = |broker: &millrace_replication::cluster::Broker| Standing {
+    let standing = |broker: &millrace_replication::cluster::Broker| BrokerStatus {
         broker_epoch: broker.epoch,
         eligible: broker.state == BrokerState::Active,
         has_disk_fault: cluster.disk_fault(broker.id).is_some(),

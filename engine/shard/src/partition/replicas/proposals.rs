@@ -13,7 +13,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    AlterPartition, Answer, Command, InSyncMember, LeaderRecovery, PartitionOutcome, Resignation,
+    AlterPartition, CommandResult, Command, InSyncMember, LeaderRecovery, PartitionOutcome, Resignation,
 };
 use millrace_replication::partition::{
     AlterAnswer, InSyncState, Input, LeaderInput, Proposal, ProposalId,
@@ -36,7 +36,7 @@ pub const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
 pub(crate) type Propose =
-    Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<Answer, Refusal>>>>>;
+    Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<CommandResult, Refusal>>>>>;
 
 /// The shard's queue of in-sync set proposals.
 pub(super) struct Proposals {
@@ -69,7 +69,7 @@ impl Proposals {
         &self,
         epoch: BrokerEpoch,
         partitions: Vec<Resignation>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<CommandResult, Refusal> {
         let broker = self.broker;
         let command = Command::ResignLeaders {
             broker,
@@ -118,7 +118,7 @@ impl Proposals {
             let answer = (self.propose)(command).await;
             fault_point(ANSWER_TO_PROPOSAL).await;
             let mut outcomes = match answer {
-                Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
+                Ok(CommandResult::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),
                 Err(refusal) => {
                     millrace_log::debug!(%refusal, "cannot change the in-sync replicas");

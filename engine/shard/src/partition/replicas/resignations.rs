@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use millrace_model::{BrokerEpoch, ErrorCode, LeaderEpoch, LogId};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::cluster::{Answer, Resignation};
+use millrace_replication::cluster::{CommandResult, Resignation};
 use millrace_runtime::{Class, sleep, spawn};
 
 use super::proposals::Proposals;
@@ -86,7 +86,7 @@ impl Resignations {
                 continue;
             }
             match self.proposals.resign(broker_epoch, batch.clone()).await {
-                Ok(Answer::Partitions(outcomes)) => {
+                Ok(CommandResult::Partitions(outcomes)) => {
                     for (resignation, outcome) in batch.iter().zip(outcomes) {
                         self.decided(*resignation, outcome.code);
                     }

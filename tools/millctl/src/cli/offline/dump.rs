@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 
 use millrace_model::text::hex;
 use millrace_model::{Decompressor, Frame, MAX_FRAME_LEN, Offset, Record};
-use millrace_storage::read_only::Found;
+use millrace_storage::read_only::Finding;
 use millrace_storage::{FrameSummary, Item};
 use serde_json::{Value, json};
 
@@ -53,7 +53,7 @@ struct Dump {
 }
 
 impl Dump {
-    fn visit(&mut self, log: &LogDirectory, file: &str, found: &Found) {
+    fn visit(&mut self, log: &LogDirectory, file: &str, found: &Finding) {
         if self.error.is_some() {
             return;
         }
@@ -71,7 +71,7 @@ impl Dump {
         self.write(&line);
         if let (
             true,
-            Found::Item {
+            Finding::Item {
                 position,
                 item: Item::Frame(frame),
             },
@@ -122,27 +122,27 @@ impl Dump {
     }
 }
 
-fn as_text(file: &str, found: &Found) -> String {
+fn as_text(file: &str, found: &Finding) -> String {
     match found {
-        Found::Start {
+        Finding::Start {
             log_start,
             truncate_to: None,
         } => format!("{file}: starts at {log_start}"),
-        Found::Start {
+        Finding::Start {
             log_start,
             truncate_to: Some(to),
         } => {
             format!("{file}: starts at {log_start}; a truncation to {to} is in progress")
         }
-        Found::Segment { base, file_len } => {
+        Finding::Segment { base, file_len } => {
             format!("{file}: {file_len} bytes, first offset {base}")
         }
-        Found::LeftOver => {
+        Finding::LeftOver => {
             format!(
                 "{file}: left over from a compaction; the previous segment contains all of its records"
             )
         }
-        Found::Item {
+        Finding::Item {
             position,
             item: Item::Write(write),
         } => format!(
@@ -154,13 +154,13 @@ fn as_text(file: &str, found: &Found) -> String {
             write.leader_epoch,
             write.timestamp
         ),
-        Found::Item {
+        Finding::Item {
             position,
             item: Item::Frame(frame),
         } => {
             format!("{:>12}  frame   {}", position.0, frame_text(frame))
         }
-        Found::Sealed {
+        Finding::Sealed {
             position,
             next,
             index,
@@ -178,7 +178,7 @@ fn as_text(file: &str, found: &Found) -> String {
                 to => format!(", compacted below {to}"),
             }
         ),
-        Found::End {
+        Finding::End {
             position,
             next,
             stop,
@@ -192,7 +192,7 @@ fn as_text(file: &str, found: &Found) -> String {
                 ""
             }
         ),
-        Found::Problem { position, reason } => format!("{:>12}  DAMAGE  {reason}", position.0),
+        Finding::Problem { position, reason } => format!("{:>12}  DAMAGE  {reason}", position.0),
     }
 }
 
@@ -215,9 +215,9 @@ fn frame_text(frame: &FrameSummary) -> String {
     text
 }
 
-fn as_json(found: &Found) -> Value {
+fn as_json(found: &Finding) -> Value {
     match found {
-        Found::Start {
+        Finding::Start {
             log_start,
             truncate_to,
         } => json!({
@@ -225,11 +225,11 @@ fn as_json(found: &Found) -> Value {
             "log_start": log_start.0,
             "truncate_to": truncate_to.map(|to| to.0),
         }),
-        Found::Segment { base, file_len } => {
+        Finding::Segment { base, file_len } => {
             json!({ "kind": "segment", "base_offset": base.0, "bytes": file_len })
         }
-        Found::LeftOver => json!({ "kind": "left_over" }),
-        Found::Item {
+        Finding::LeftOver => json!({ "kind": "left_over" }),
+        Finding::Item {
             position,
             item: Item::Write(write),
         } => json!({
@@ -241,7 +241,7 @@ fn as_json(found: &Found) -> Value {
             "leader_epoch": write.leader_epoch.0,
             "timestamp": write.timestamp.0,
         }),
-        Found::Item {
+        Finding::Item {
             position,
             item: Item::Frame(frame),
         } => json!({
@@ -261,7 +261,7 @@ fn as_json(found: &Found) -> Value {
                 "last_sequence": producer.last.0,
             })),
         }),
-        Found::Sealed {
+        Finding::Sealed {
             position,
             next,
             max_timestamp,
@@ -283,7 +283,7 @@ fn as_json(found: &Found) -> Value {
                 "producers": producers,
             })
         }
-        Found::End {
+        Finding::End {
             position,
             next,
             stop,
@@ -295,7 +295,7 @@ fn as_json(found: &Found) -> Value {
             "reason": stop.to_string(),
             "torn": torn,
         }),
-        Found::Problem { position, reason } => {
+        Finding::Problem { position, reason } => {
             json!({ "kind": "problem", "position": position.0, "reason": reason })
         }
     }

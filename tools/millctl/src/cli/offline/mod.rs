@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use millrace_storage::disk::DiskError;
-use millrace_storage::read_only::{self, Found, Summary};
+use millrace_storage::read_only::{self, Finding, Summary};
 
 use self::directories::{LogDirectory, Logs};
 use self::files::Files;
@@ -81,7 +81,7 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
 }
 
 /// Scans one log, calling `visit` with the file name and each item found.
-fn look(log: &LogDirectory, visit: impl FnMut(&str, Found)) -> Result<Summary, Failure> {
+fn look(log: &LogDirectory, visit: impl FnMut(&str, Finding)) -> Result<Summary, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
     runtime

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicSettings};
 use millrace_storage::disk::Disk;
-use millrace_storage::read_only::{Found, base_of_segment};
+use millrace_storage::read_only::{Finding, base_of_segment};
 use millrace_storage::{Log, Lost, Storage, StorageLimits};
 use serde::Serialize;
 
@@ -85,7 +85,7 @@ pub(super) fn run(
 fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
     look(log, |file, found| {
-        if let (Found::Problem { .. }, Some(base)) = (found, base_of_segment(file))
+        if let (Finding::Problem { .. }, Some(base)) = (found, base_of_segment(file))
             && !suspects.contains(&base)
         {
             suspects.push(base);
@@ -292,7 +292,7 @@ mod tests {
     fn end(log: &LogDirectory) -> u64 {
         let mut end = 0;
         let look = look(log, |_, found| {
-            if let Found::End { next, .. } = found {
+            if let Finding::End { next, .. } = found {
                 end = next.0;
             }
         });

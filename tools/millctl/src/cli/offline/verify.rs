@@ -1,7 +1,7 @@
 //! `millctl log verify`: checks every byte of the log files. It applies the broker's checks, and
 //! also verifies the footer data that a starting broker trusts.
 
-use millrace_storage::read_only::Found;
+use millrace_storage::read_only::Finding;
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -64,16 +64,16 @@ pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
 fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
     let (mut problems, mut torn_tail, mut next_offset) = (Vec::new(), false, 0);
     let summary = look(log, |file, found| match found {
-        Found::Problem { position, reason } => {
+        Finding::Problem { position, reason } => {
             problems.push(Problem {
                 file: file.to_owned(),
                 position: position.0,
                 reason,
             });
         }
-        Found::End { next, torn, .. } => (next_offset, torn_tail) = (next.0, torn),
-        Found::Sealed { next, .. } => next_offset = next.0,
-        Found::Start { .. } | Found::Segment { .. } | Found::LeftOver | Found::Item { .. } => {}
+        Finding::End { next, torn, .. } => (next_offset, torn_tail) = (next.0, torn),
+        Finding::Sealed { next, .. } => next_offset = next.0,
+        Finding::Start { .. } | Finding::Segment { .. } | Finding::LeftOver | Finding::Item { .. } => {}
     })?;
     Ok(Verified {
         log: log.id.to_string(),

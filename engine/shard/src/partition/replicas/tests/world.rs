@@ -19,7 +19,7 @@ use millrace_model::{
 };
 use millrace_net::Spinner;
 use millrace_replication::cluster::{
-    Answer, Cluster, Command, FEATURE_LEVELS, NewTopic, Registration,
+    CommandResult, Cluster, Command, FEATURE_LEVELS, NewTopic, Registration,
 };
 use millrace_replication::partition::{Acks, ReplicaSettings};
 use millrace_replication::quorum::Index;
@@ -204,7 +204,7 @@ impl World {
             shards: 1,
             features: FEATURE_LEVELS,
         }));
-        let Ok(Answer::Registered(epoch)) = registered else {
+        let Ok(CommandResult::Registered(epoch)) = registered else {
             panic!("{registered:?}")
         };
         self.apply(&Command::Unfence { broker: id, epoch }).unwrap();
@@ -315,7 +315,7 @@ impl World {
         Rc::clone(&self.brokers.borrow()[n - 1])
     }
 
-    pub(super) fn apply(&self, command: &Command) -> Result<Answer, ErrorCode> {
+    pub(super) fn apply(&self, command: &Command) -> Result<CommandResult, ErrorCode> {
         self.index.set(self.index.get() + 1);
         let index = Index(self.index.get());
         let applied = self.cluster.borrow_mut().apply(index, command);
@@ -324,7 +324,7 @@ impl World {
             .map_err(|refusal| refusal.code)
     }
 
-    fn propose(&self, from: BrokerId, command: &Command) -> Result<Answer, ErrorCode> {
+    fn propose(&self, from: BrokerId, command: &Command) -> Result<CommandResult, ErrorCode> {
         let fenced = !self.cluster.borrow().is_active(from);
         let losing = self.losing.get();
         self.losing.set(losing.saturating_sub(1));
