@@ -4,10 +4,10 @@
 
 use millrace_model::{ClusterId, ErrorCode};
 use millrace_replication::cluster::{
-    ACCESS_CONTROL, Acl, AclFilter, CommandResult, Applied, Changed, Cluster, ClusterRequest, Command,
-    CredentialChange, EntityName, FOUNDING_LEVEL, MAX_ACLS, Operation, PatternFilter, PatternType,
-    Permission, QuotaAmount, QuotaChange, QuotaEntity, ResourceType, ScramCredential,
-    ScramMechanism,
+    ACCESS_CONTROL, Acl, AclFilter, Applied, Changed, Cluster, ClusterRequest, Command,
+    CommandResult, CredentialChange, EntityName, FOUNDING_LEVEL, MAX_ACLS, Operation,
+    PatternFilter, PatternType, Permission, QuotaAmount, QuotaChange, QuotaEntity, ResourceType,
+    ScramCredential, ScramMechanism,
 };
 use millrace_replication::quorum::Index;
 
@@ -81,7 +81,10 @@ fn removing_one_of_three_rules_leaves_two() {
     assert_eq!(applied.changes, [Changed::Acls]);
     let gone = AclFilter::exactly(&allow);
     let applied = change(&mut cluster, alter_acls(vec![gone], Vec::new())).unwrap();
-    assert_eq!(applied.answer, CommandResult::AclsRemoved(vec![vec![allow]]));
+    assert_eq!(
+        applied.answer,
+        CommandResult::AclsRemoved(vec![vec![allow]])
+    );
     assert_eq!(rules(&cluster), [deny, other]);
 }
 

@@ -13,8 +13,8 @@ use millrace_model::{
     PartitionId, ProducerId, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acl, AclFilter, AlterPartition, CommandResult, Ask, Cluster, ClusterRequest, ClusterSnapshotError,
-    Command, ConfigChange, ConfigOwner, CredentialChange, ElectionKind, Endpoint, EntityName,
+    Acl, AclFilter, AlterPartition, Ask, Cluster, ClusterRequest, ClusterSnapshotError, Command,
+    CommandResult, ConfigChange, ConfigOwner, CredentialChange, ElectionKind, Endpoint, EntityName,
     FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember, Introduction, LeaderRecovery,
     MetadataSummary, NamedOwner, NewTopic, Operation, Partition, PartitionOutcome, PatternFilter,
     PatternType, PeerAddress, PeerAnswer, PeerRequest, Permission, QuotaAmount, QuotaChange,
@@ -525,11 +525,20 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
         ("heartbeat", PeerRequest::Heartbeat(beat).to_bytes()),
         ("introduce", PeerRequest::Introduce.to_bytes()),
         ("done", told(Ok(CommandResult::Done))),
-        ("registered", told(Ok(CommandResult::Registered(BrokerEpoch(4))))),
+        (
+            "registered",
+            told(Ok(CommandResult::Registered(BrokerEpoch(4)))),
+        ),
         ("producer-ids", told(Ok(ids))),
-        ("partitions", told(Ok(CommandResult::Partitions(vec![changed])))),
+        (
+            "partitions",
+            told(Ok(CommandResult::Partitions(vec![changed]))),
+        ),
         ("refused", told(Err(refusal))),
-        ("acls-removed", told(Ok(CommandResult::AclsRemoved(vec![removed])))),
+        (
+            "acls-removed",
+            told(Ok(CommandResult::AclsRemoved(vec![removed]))),
+        ),
         ("heartbeat-answer", answered.to_bytes()),
         ("status", PeerRequest::Status.to_bytes()),
         ("status-answer", PeerAnswer::Status(report).to_bytes()),

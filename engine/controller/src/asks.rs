@@ -13,8 +13,8 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    CommandResult, Ask, Cluster, ClusterRequest, Command, LARGE_METADATA, PartitionOutcome, PeerAnswer,
-    PeerRequest, VoterChange,
+    Ask, Cluster, ClusterRequest, Command, CommandResult, LARGE_METADATA, PartitionOutcome,
+    PeerAnswer, PeerRequest, VoterChange,
 };
 use millrace_replication::quorum::{
     Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
@@ -640,6 +640,9 @@ mod tests {
         let refused = Ok(CommandResult::Partitions(refused.map(outcome).into()));
         let told = recognize(&Cluster::default(), &Membership::default(), &ask, refused);
         let told_of = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
-        assert_eq!(told, Ok(CommandResult::Partitions(told_of.map(outcome).into())));
+        assert_eq!(
+            told,
+            Ok(CommandResult::Partitions(told_of.map(outcome).into()))
+        );
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    CommandResult, Ask, ClusterRequest, Command, FoundingClaim, MetadataSummary, VoterChange,
+    Ask, ClusterRequest, Command, CommandResult, FoundingClaim, MetadataSummary, VoterChange,
 };
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    CommandResult, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput, Leases, PeerAddress,
-    PeerRequest, VoterChange, VoterStep, Voters,
+    Changed, Cluster, Command, CommandResult, FoundingClaim, LeaseEffect, LeaseInput, Leases,
+    PeerAddress, PeerRequest, VoterChange, VoterStep, Voters,
 };
 use millrace_replication::quorum::{
     Effect, Entry, Index, Input, Message, Payload, ProposalId, Quorum, Snapshot, Term, Write,

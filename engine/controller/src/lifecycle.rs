@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    CommandResult, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
+    Ask, Command, CommandResult, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
     Registration,
 };
 use millrace_replication::quorum::{Index, Input, PeerStatus};

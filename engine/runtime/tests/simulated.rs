@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::{FaultPointHit, Overload, ProcessId, ShardId, World};
 use millrace_runtime::{
-    Access, Class, Kind, ExecutorId, across, blocking, fault_point, is_over, kind, now, place, random,
-    readable, sleep, spawn, wall, yield_to_all,
+    Access, Class, ExecutorId, Kind, across, blocking, fault_point, is_over, kind, now, place,
+    random, readable, sleep, spawn, wall, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);

@@ -13,8 +13,8 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use super::elect::ElectionPolicy;
 use super::partition::{once, without};
 use super::{
-    AlterPartition, CommandResult, Applied, Changed, Cluster, LeaderRecovery, Partition, PartitionOutcome,
-    Resignation, WITHDRAWN_PROPOSALS, refuse,
+    AlterPartition, Applied, Changed, Cluster, CommandResult, LeaderRecovery, Partition,
+    PartitionOutcome, Resignation, WITHDRAWN_PROPOSALS, refuse,
 };
 use crate::metadata::Refusal;
 use crate::planted::{Planted, is_planted};

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 
 use super::partition::{among, without};
 use super::{
-    CommandResult, Applied, BrokerState, Changed, Cluster, ElectionKind, LeaderRecovery, Partition,
+    Applied, BrokerState, Changed, Cluster, CommandResult, ElectionKind, LeaderRecovery, Partition,
     PartitionOutcome,
 };
 use crate::metadata::Refusal;

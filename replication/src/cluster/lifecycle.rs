@@ -8,8 +8,8 @@ use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, ProducerId, To
 use super::elect::ElectionPolicy;
 use super::partition::without;
 use super::{
-    ANNOUNCED_SHUTDOWNS, CommandResult, Applied, Broker, BrokerState, Changed, Cluster, DURABLE_RESTARTS,
-    MAX_ENDPOINTS, MAX_NAME_LEN, NO_LOGS, Partition, Registration, refuse,
+    ANNOUNCED_SHUTDOWNS, Applied, Broker, BrokerState, Changed, Cluster, CommandResult,
+    DURABLE_RESTARTS, MAX_ENDPOINTS, MAX_NAME_LEN, NO_LOGS, Partition, Registration, refuse,
 };
 use crate::metadata::{MAX_BROKERS, PRODUCER_ID_BLOCK, Refusal};
 use crate::quorum::Index;

@@ -68,7 +68,7 @@ pub use access::{
     MAX_USERS, Operation, PatternFilter, PatternType, Permission, QuotaAmount, QuotaChange,
     QuotaEntity, QuotaValue, ResourceType, ScramCredential, ScramMechanism, UserCredential,
 };
-pub use answer::{CommandResult, Applied, Changed, PartitionOutcome};
+pub use answer::{Applied, Changed, CommandResult, PartitionOutcome};
 pub use balance::LeaderMove;
 pub use broker::{Broker, BrokerState, Endpoint, FeatureRange, NO_LOGS, Registration};
 pub use command::{

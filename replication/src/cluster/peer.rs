@@ -9,7 +9,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, ProducerId};
 use rkyv::rancor;
 
 use super::{
-    Acl, CommandResult, ClusterRequest, Command, DiskReport, Heartbeat, MetadataSummary, Partition,
+    Acl, ClusterRequest, Command, CommandResult, DiskReport, Heartbeat, MetadataSummary, Partition,
     PartitionOutcome, VoterChange,
 };
 use crate::metadata::{MAX_BROKERS, PrefixError, Refusal, decode, encode};
@@ -329,7 +329,9 @@ fn body_of(at: u64, outcome: Result<CommandResult, Refusal>) -> AnswerBody {
     match outcome {
         Ok(CommandResult::Done) => AnswerBody::Done { at },
         Ok(CommandResult::Registered(epoch)) => AnswerBody::Registered { at, epoch },
-        Ok(CommandResult::ProducerIds { first, count }) => AnswerBody::ProducerIds { at, first, count },
+        Ok(CommandResult::ProducerIds { first, count }) => {
+            AnswerBody::ProducerIds { at, first, count }
+        }
         Ok(CommandResult::Partitions(outcomes)) => {
             let outcome = |it: PartitionOutcome| (it.code as i16, it.partition);
             let outcomes = outcomes.into_iter().map(outcome).collect();

@@ -20,8 +20,8 @@ use super::in_sync::InSync;
 use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
 use super::{
-    AlterAnswer, Assignment, Effect, FollowerMessage, InSyncState, LeaderMessage, LogEnds, LogView,
-    ProposalId, PullClass, ReplicaSettings, SessionId, BrokerStatus, Watermark,
+    AlterAnswer, Assignment, BrokerStatus, Effect, FollowerMessage, InSyncState, LeaderMessage,
+    LogEnds, LogView, ProposalId, PullClass, ReplicaSettings, SessionId, Watermark,
 };
 
 /// The initial state of a leadership.

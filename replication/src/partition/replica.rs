@@ -11,8 +11,8 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, T
 use super::follower::FollowerStart;
 use super::planted::checks_invariants;
 use super::{
-    Effect, Follower, FollowerInput, FollowerMessage, InSyncState, Leader, LeaderInput,
-    LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, BrokerStatus,
+    BrokerStatus, Effect, Follower, FollowerInput, FollowerMessage, InSyncState, Leader,
+    LeaderInput, LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId,
 };
 
 /// A partition's state in the metadata.

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch};
-use millrace_replication::partition::{AlterAnswer, Assignment, InSyncState, Proposal, BrokerStatus};
+use millrace_replication::partition::{
+    AlterAnswer, Assignment, BrokerStatus, InSyncState, Proposal,
+};
 
 /// The session timeout, after which a silent broker is fenced.
 pub(crate) const SESSION_MS: i64 = 400;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionEpoch};
 use millrace_replication::cluster::{
-    CommandResult, Applied, BrokerState, Cluster, Command, ElectionKind, Partition,
+    Applied, BrokerState, Cluster, Command, CommandResult, ElectionKind, Partition,
 };
 use millrace_replication::quorum::{Entry, Index, ProposalId, Refused, Term};
 

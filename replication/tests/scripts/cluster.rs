@@ -19,9 +19,9 @@ use millrace_model::{
 };
 use millrace_replication::Override;
 use millrace_replication::cluster::{
-    AlterPartition, CommandResult, Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange,
-    ConfigOwner, ElectionKind, FEATURE_LEVELS, FeatureRange, InSyncMember, LeaderRecovery,
-    NewTopic, Partition, Registration, Resignation,
+    AlterPartition, Applied, Changed, Cluster, ClusterRequest, Command, CommandResult,
+    ConfigChange, ConfigOwner, ElectionKind, FEATURE_LEVELS, FeatureRange, InSyncMember,
+    LeaderRecovery, NewTopic, Partition, Registration, Resignation,
 };
 use millrace_replication::quorum::Index;
 

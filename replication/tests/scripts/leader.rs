@@ -17,9 +17,9 @@ use millrace_model::{
     PartitionEpoch, Timestamp,
 };
 use millrace_replication::partition::{
-    Acks, AlterAnswer, Assignment, Effect, FollowerMessage, InSyncState, Leader, LeaderInput,
-    LeaderMessage, Leadership, LogEnds, LogView, Position, ProposalId, ReplicaSettings, SessionId,
-    BrokerStatus, Watermark,
+    Acks, AlterAnswer, Assignment, BrokerStatus, Effect, FollowerMessage, InSyncState, Leader,
+    LeaderInput, LeaderMessage, Leadership, LogEnds, LogView, Position, ProposalId,
+    ReplicaSettings, SessionId, Watermark,
 };
 
 use super::{Scripted, value};

@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, ClusterId, ErrorCode, TopicId};
 use millrace_replication::cluster::{
-    CommandResult, BrokerState, Changed, Cluster, ClusterRequest, LeaderRecovery,
+    BrokerState, Changed, Cluster, ClusterRequest, CommandResult, LeaderRecovery,
 };
 use millrace_storage::disk::memory::executor::LocalTasks;
 use millrace_storage::disk::{Disk, memory};

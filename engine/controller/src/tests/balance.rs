@@ -2,7 +2,7 @@
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{
-    AlterPartition, CommandResult, Cluster, Command, InSyncMember, LeaderRecovery,
+    AlterPartition, Cluster, Command, CommandResult, InSyncMember, LeaderRecovery,
 };
 
 use super::cluster::{image, request, started, until_all_serve};

@@ -3,7 +3,7 @@
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Override;
 use millrace_replication::cluster::{
-    AlterPartition, CommandResult, BrokerState, Cluster, ClusterRequest, Command, InSyncMember,
+    AlterPartition, BrokerState, Cluster, ClusterRequest, Command, CommandResult, InSyncMember,
     LeaderRecovery, PartitionOutcome,
 };
 use millrace_replication::quorum::RoleName;
@@ -283,7 +283,11 @@ fn a_change_outlives_the_leader_that_was_asked() {
         world.pass(i64::try_from(seed % 10).unwrap());
         world.kill(dies);
         world.until("an answer", |_| answer.borrow().is_some());
-        assert_eq!(answer.take().unwrap(), Ok(CommandResult::Done), "seed {seed}");
+        assert_eq!(
+            answer.take().unwrap(),
+            Ok(CommandResult::Done),
+            "seed {seed}"
+        );
         assert!(image(&world, at).topic_named("orders").is_some());
     }
 }

@@ -132,7 +132,11 @@ fn a_cluster_of_an_earlier_version_gets_its_founding_when_all_know_it() {
             until_all_serve(&world);
             let name = format!("t{id}");
             let made = request(&world, BrokerId(id), create(&name, 20 + id as u8, 2, 3));
-            assert_eq!(made, Ok(CommandResult::Done), "{seed}: it goes on meanwhile");
+            assert_eq!(
+                made,
+                Ok(CommandResult::Done),
+                "{seed}: it goes on meanwhile"
+            );
         }
         world.until("the founding is known", |world| {
             (1..=3).all(|id| founding(world, id).is_some())

@@ -2,7 +2,7 @@
 //! rejoining after an absence.
 
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::cluster::{CommandResult, BrokerState, Command, VoterChange};
+use millrace_replication::cluster::{BrokerState, Command, CommandResult, VoterChange};
 use millrace_replication::quorum::QuorumReport;
 use millrace_storage::disk::memory::Operation;
 
@@ -255,7 +255,10 @@ fn a_voter_whose_disk_is_lost_is_removed_and_comes_back_as_another() {
     until_all_serve(&world);
     until_all_agree(&world);
     // Add the removed voter again.
-    assert_eq!(change(&world, at, VoterChange::Add(lost)), Ok(CommandResult::Done));
+    assert_eq!(
+        change(&world, at, VoterChange::Add(lost)),
+        Ok(CommandResult::Done)
+    );
     until_they_vote(&world, lost, &[1, 2, 3]);
 }
 

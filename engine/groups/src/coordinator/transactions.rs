@@ -6,7 +6,7 @@ use millrace_model::coordinator::LogBatch;
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp, TransactionFlow, TransactionMarker};
 
 use super::Coordinator;
-use crate::pending::{Producer, PendingEffect};
+use crate::pending::{PendingEffect, Producer};
 use crate::{Effect, GroupRecord, Record, RecordError, Response, Ticket, TransactionalCommit};
 
 impl Coordinator {
@@ -77,7 +77,10 @@ impl Coordinator {
 
     /// Returns the pending offsets of all groups as batches. Of two offsets for one partition, the
     /// one staged first is in an earlier batch.
-    pub(super) fn pending_batches(&self, standing: PendingEffect) -> impl Iterator<Item = LogBatch> {
+    pub(super) fn pending_batches(
+        &self,
+        standing: PendingEffect,
+    ) -> impl Iterator<Item = LogBatch> {
         let mut batches: BTreeMap<(usize, Producer), Vec<Record>> = BTreeMap::new();
         for group in self.groups.values() {
             for pending in group.offsets.pending.iter(standing) {

@@ -23,7 +23,7 @@ use millrace_shard::shard::Shard;
 use millrace_storage::Guard;
 
 use super::ShardCoordinators;
-use super::answer::{ResponseSender, Awaited, answer};
+use super::answer::{Awaited, ResponseSender, answer};
 use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};
 use super::log::{CoordinatorLog, Purpose, WriteResult};

@@ -4,7 +4,7 @@ use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    CommandResult, Command, ConfigChange, ElectionKind, MetadataSummary, NamedOwner, Operation,
+    Command, CommandResult, ConfigChange, ElectionKind, MetadataSummary, NamedOwner, Operation,
     TRANSACTIONS, VoterChange,
 };
 use millrace_replication::quorum::QuorumReport;

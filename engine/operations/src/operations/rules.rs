@@ -5,7 +5,8 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    ACCESS_CONTROL, Acl, AclFilter, CommandResult, ClusterRequest, Operation, PatternType, ResourceType,
+    ACCESS_CONTROL, Acl, AclFilter, ClusterRequest, CommandResult, Operation, PatternType,
+    ResourceType,
 };
 use millrace_security::rules::{Explanation, Resource, Subject};
 use millrace_shard::shard::Shard;

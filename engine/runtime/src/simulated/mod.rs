@@ -36,7 +36,7 @@ mod world;
 
 pub use fault_points::FaultPointHit;
 pub use late::Overload;
-pub use site::{SiteId, ProcessId, ShardId, is_here};
+pub use site::{ProcessId, ShardId, SiteId, is_here};
 pub(crate) use site::{fault_point, is_patience_over, now, place, random, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

@@ -16,8 +16,8 @@ use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
-    Acks, Admission, Effect, FollowerInput, FollowerMessage, FramesHeader, Input, Leader,
-    LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, BrokerStatus,
+    Acks, Admission, BrokerStatus, Effect, FollowerInput, FollowerMessage, FramesHeader, Input,
+    Leader, LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId,
     Watermark,
 };
 use millrace_replication::{Refusal, cluster};

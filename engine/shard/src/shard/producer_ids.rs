@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use millrace_model::ProducerId;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{CommandResult, Command};
+use millrace_replication::cluster::{Command, CommandResult};
 
 use super::Shard;
 

@@ -28,7 +28,7 @@ pub use quota::{EntityName, QuotaAmount, QuotaChange, QuotaEntity, QuotaValue};
 
 pub(super) use image::AccessImage;
 
-use super::{CommandResult, Applied, Changed, Cluster, refuse};
+use super::{Applied, Changed, Cluster, CommandResult, refuse};
 use crate::metadata::Refusal;
 use crate::quorum::Index;
 

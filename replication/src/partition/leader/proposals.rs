@@ -8,7 +8,7 @@ use super::Leader;
 use crate::partition::departures::Departures;
 use crate::partition::member::Member;
 use crate::partition::planted::{Planted, is_planted};
-use crate::partition::{Assignment, Effect, InSyncState, Proposal, ProposalId, BrokerStatus};
+use crate::partition::{Assignment, BrokerStatus, Effect, InSyncState, Proposal, ProposalId};
 
 impl Leader {
     pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, BrokerStatus>) {

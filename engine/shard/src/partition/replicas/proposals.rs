@@ -13,7 +13,8 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    AlterPartition, CommandResult, Command, InSyncMember, LeaderRecovery, PartitionOutcome, Resignation,
+    AlterPartition, Command, CommandResult, InSyncMember, LeaderRecovery, PartitionOutcome,
+    Resignation,
 };
 use millrace_replication::partition::{
     AlterAnswer, InSyncState, Input, LeaderInput, Proposal, ProposalId,

@@ -73,7 +73,10 @@ fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
         }
         Finding::End { next, torn, .. } => (next_offset, torn_tail) = (next.0, torn),
         Finding::Sealed { next, .. } => next_offset = next.0,
-        Finding::Start { .. } | Finding::Segment { .. } | Finding::LeftOver | Finding::Item { .. } => {}
+        Finding::Start { .. }
+        | Finding::Segment { .. }
+        | Finding::LeftOver
+        | Finding::Item { .. } => {}
     })?;
     Ok(Verified {
         log: log.id.to_string(),

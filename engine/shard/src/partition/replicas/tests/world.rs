@@ -19,7 +19,7 @@ use millrace_model::{
 };
 use millrace_net::Spinner;
 use millrace_replication::cluster::{
-    CommandResult, Cluster, Command, FEATURE_LEVELS, NewTopic, Registration,
+    Cluster, Command, CommandResult, FEATURE_LEVELS, NewTopic, Registration,
 };
 use millrace_replication::partition::{Acks, ReplicaSettings};
 use millrace_replication::quorum::Index;
