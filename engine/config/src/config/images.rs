@@ -168,19 +168,8 @@ impl Images {
             }
             return settings;
         }
-        let mut stated = layer.others.values().chain(&layer.prefixed);
-        let has_store = stated.any(|it| {
-            it.name.ends_with("ssl.keystore.location") || it.name.ends_with("ssl.keystore.key")
-        });
         if self.is_bitnami {
-            // Bitnami's image requires client certificates unless it is told otherwise.
-            let source = Source::Environment("the default of KAFKA_TLS_CLIENT_AUTH".to_owned());
-            let required = SourcedValue::new("ssl.client.auth", "required", source, Origin::Image);
-            let has_own_certificate = !layer.is_default("tls.certificate.file");
-            if !has_store && !has_own_certificate {
-                settings.push(required);
-                settings.extend(self.bitnami_stores(report));
-            }
+            settings.extend(self.bitnami_tls(layer, report));
         }
         settings.extend(self.secrets(layer, report));
         settings
@@ -312,6 +301,39 @@ impl Images {
         self.variables.keys().filter_map(setting).collect()
     }
 
+    /// Returns the TLS defaults of Bitnami's image. It requires client certificates unless it is
+    /// told otherwise, wherever the key comes from.
+    fn bitnami_tls(&self, layer: &Layer, report: &mut Report) -> Vec<SourcedValue> {
+        let mut stated = layer.others.values().chain(&layer.prefixed);
+        let has_store = stated.any(|it| {
+            it.name.ends_with("ssl.keystore.location") || it.name.ends_with("ssl.keystore.key")
+        });
+        let has_own_certificate = !layer.is_default("tls.certificate.file");
+        let has_bitnami_listeners = layer.kafka("listeners").is_some_and(is_bitnami_variable);
+        if (has_store || has_own_certificate) && !has_bitnami_listeners {
+            return Vec::new();
+        }
+        let mut settings = self.bitnami_stores(report);
+        // Millrace's own files replace those of Bitnami that are not mounted.
+        let is_replaced = |file: &SourcedValue, own: &str| {
+            !layer.is_default(own) && !Path::new(&file.text).exists()
+        };
+        settings.retain(|it| match it.name.as_str() {
+            "ssl.keystore.location" | "ssl.keystore.key.file" => {
+                !has_store && !is_replaced(it, "tls.certificate.file")
+            }
+            "ssl.truststore.location" => {
+                layer.kafka("ssl.truststore.certificates").is_none()
+                    && !is_replaced(it, "tls.client.ca.file")
+            }
+            _ => true,
+        });
+        let source = Source::Environment("the default of KAFKA_TLS_CLIENT_AUTH".to_owned());
+        let required = SourcedValue::new("ssl.client.auth", "required", source, Origin::Image);
+        settings.push(required);
+        settings
+    }
+
     fn bitnami_stores(&self, report: &mut Report) -> Vec<SourcedValue> {
         let source = Source::Environment("KAFKA_TLS_TYPE".to_owned());
         let stated =
@@ -356,6 +378,11 @@ impl Images {
             false => preferred,
         }
     }
+}
+
+/// Returns whether a setting comes from a `KAFKA_CFG_` variable.
+pub(super) fn is_bitnami_variable(stated: &SourcedValue) -> bool {
+    matches!(&stated.source, Source::Environment(it) if it.starts_with(BITNAMI_PREFIX))
 }
 
 /// Splits a list at commas, semicolons and white space.

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use millrace_replication::cluster::{MAX_ENDPOINTS, MAX_NAME_LEN};
 
-use super::super::error::Source;
+use super::super::images::is_bitnami_variable;
 use super::super::stated::{Layer, Origin, Report, SourcedValue};
 use super::super::value::is_none;
-use super::super::variables::BITNAMI_PREFIX;
 use super::ListenerProtocol;
 
 const LISTENERS: &str = "listeners";
@@ -99,11 +98,9 @@ fn derive_listeners(layer: &mut Layer) {
     let Some(advertised) = layer.kafka(ADVERTISED) else {
         return;
     };
-    let is_of_bitnami =
-        matches!(&advertised.source, Source::Environment(it) if it.starts_with(BITNAMI_PREFIX));
     if layer.kafka(LISTENERS).is_some()
         || advertised.origin != Origin::KafkaVariable
-        || is_of_bitnami
+        || is_bitnami_variable(advertised)
     {
         return;
     }

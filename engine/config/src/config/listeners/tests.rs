@@ -325,6 +325,35 @@ fn the_images_find_their_stores_and_passwords() {
 }
 
 #[test]
+fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
+    let bitnami = "KAFKA_CFG_LISTENERS=SSL://:9093
+        KAFKA_CERTS_DIR=/certs
+        KAFKA_CERTIFICATE_PASSWORD=secret";
+    let tls = |more: &str| {
+        let config = built("", &format!("{bitnami}\n{more}")).config;
+        config.kafka_listeners().remove(0).tls
+    };
+    let with_store = tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own.jks");
+    assert_eq!(with_store.client_auth, ClientAuth::Required);
+    let expected = KeySource::Store {
+        path: "/own.jks".into(),
+        password: Some(Password::new("secret")),
+        key_password: Some(Password::new("secret")),
+    };
+    assert_eq!(with_store.key, Some(expected));
+
+    let of_broker = tls("MILLRACE_TLS_CERTIFICATE_FILE=/a.pem\nMILLRACE_TLS_KEY_FILE=/a.key");
+    assert_eq!(of_broker.client_auth, ClientAuth::Required);
+    assert_eq!(
+        of_broker.files(),
+        [Path::new("/certs/kafka.truststore.jks")]
+    );
+
+    let without = tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own.jks\nKAFKA_TLS_CLIENT_AUTH=none");
+    assert_eq!(without.client_auth, ClientAuth::None);
+}
+
+#[test]
 fn token_settings_of_listeners_become_the_brokers() {
     let prefix = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer";
     let file = format!(
