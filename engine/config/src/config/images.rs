@@ -31,7 +31,10 @@ const JVM_TLS_LIMITS: [&str; 3] = [
     "-Djdk.tls.namedGroups",
 ];
 
-const INTERPRETED: [&str; 20] = [
+/// A shell command that Bitnami's image runs to obtain `controller.quorum.voters`.
+const VOTERS_COMMAND: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND";
+
+const INTERPRETED: [&str; 21] = [
     "KAFKA_ADVERTISED_HOST_NAME",
     "KAFKA_ADVERTISED_PORT",
     "KAFKA_CERTIFICATE_PASSWORD",
@@ -41,6 +44,7 @@ const INTERPRETED: [&str; 20] = [
     "KAFKA_CLIENT_PASSWORDS_FILE",
     "KAFKA_CLIENT_USERS",
     "KAFKA_CLIENT_USERS_FILE",
+    VOTERS_COMMAND,
     "KAFKA_CREATE_TOPICS",
     "KAFKA_KRAFT_CLUSTER_ID",
     "KAFKA_OPTS",
@@ -147,6 +151,10 @@ impl Images {
                 let port = port.or(self.text("ADVERTISED_PORT")).unwrap_or("9092");
                 settings.push(host.with_text(format!("{}:{port}", host.text)));
             }
+        }
+        if self.text(VOTERS_COMMAND).is_some() {
+            let why = "the broker runs no commands; set KAFKA_CFG_CONTROLLER_QUORUM_VOTERS instead";
+            report.conflict(format!("{VOTERS_COMMAND}: {why}"));
         }
         settings.extend(self.jaas_file(report));
         settings

@@ -354,6 +354,12 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
 }
 
 #[test]
+fn a_command_for_the_voters_is_refused() {
+    let why = refusal("", "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=cat /voters");
+    assert!(why.contains("runs no commands"), "{why}");
+}
+
+#[test]
 fn token_settings_of_listeners_become_the_brokers() {
     let prefix = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer";
     let file = format!(
