@@ -7,7 +7,7 @@ use millrace_net::tls::{ClientAuth, Password};
 use super::super::addresses::{Advertised, Listener, advertised_address};
 use super::super::keys::Config;
 use super::super::security::Security;
-use super::super::stated::{Layer, Report, SourcedValue};
+use super::super::stated::{Layer, Origin, Report, SourcedValue};
 use super::super::value::{Setting as _, is_none};
 use super::super::{file, jaas};
 use super::sasl::{self, JaasFile};
@@ -126,7 +126,12 @@ fn set_named(
             "it turns off the Kafka protocol, but listeners names listeners; remove one of the two";
         report.reject(kafka.refused(why));
     } else if !layer.is_default("kafka") {
-        report.explain("the addresses in listeners apply", "kafka");
+        match layer.kafka("listeners").map(|it| it.origin) {
+            Some(Origin::Image) => {
+                report.remark("the listeners use the host in kafka, and the advertised ports");
+            }
+            _ => report.explain("the addresses in listeners apply", "kafka"),
+        }
     }
     if let Some(rate) = layer.kafka(CREATION_RATE)
         && limit(Some(rate)).is_some()

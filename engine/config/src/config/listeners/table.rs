@@ -104,14 +104,18 @@ fn derive_listeners(layer: &mut Layer) {
     {
         return;
     }
+    // The broker never listens on more interfaces than an explicit `kafka` address allows. On the
+    // adaptive port that address takes precedence, and named listeners use its host.
+    let host = match layer.winner("kafka").text.trim().rsplit_once(':') {
+        Some((host, _)) if !layer.is_default("kafka") => host,
+        _ => "0.0.0.0",
+    };
     let listener = |element: &str| {
         let (name, address) = element.split_once("://")?;
-        Some(format!("{name}://0.0.0.0:{}", address.rsplit_once(':')?.1))
+        Some(format!("{name}://{host}:{}", address.rsplit_once(':')?.1))
     };
     let listeners: Vec<String> = advertised.elements().filter_map(listener).collect();
     if !listeners.is_empty() {
-        // An explicit `kafka` address takes precedence, so that the broker never listens on more
-        // interfaces than it was told to.
         let derived = SourcedValue {
             origin: Origin::Image,
             ..advertised.with_text(listeners.join(","))

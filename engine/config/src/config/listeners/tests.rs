@@ -360,6 +360,15 @@ fn a_command_for_the_voters_is_refused() {
 }
 
 #[test]
+fn listeners_that_follow_from_the_advertised_ones_keep_an_explicit_host() {
+    let variables = "MILLRACE_KAFKA=127.0.0.1:9092
+        KAFKA_ADVERTISED_LISTENERS=A://a:1,B://b:2
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
+    let expected = ["A Plaintext 127.0.0.1:1 a:1", "B Plaintext 127.0.0.1:2 b:2"];
+    assert_eq!(described(&built("", variables).config), expected);
+}
+
+#[test]
 fn token_settings_of_listeners_become_the_brokers() {
     let prefix = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer";
     let file = format!(
