@@ -1,5 +1,6 @@
 //! Logs who is admitted on each listener, at startup and whenever that changes.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use millrace_config::config::{KafkaListener, ListenerProtocol};
@@ -34,7 +35,9 @@ pub(super) async fn tell(shard: Rc<Shard>) {
             millrace_log::warn!("clients no longer have to authenticate");
         }
         asked_for_logins = shard.access().asks_for_logins();
-        let messages = messages(setup, &config.kafka_listeners(), config.allow_everyone);
+        let listeners = config.kafka_listeners();
+        let mut messages = messages(setup, &listeners, config.allow_everyone);
+        messages.extend(open_native_port(setup, &listeners, config.quic));
         for message in messages.iter().filter(|it| !logged.contains(*it)) {
             match message {
                 Message::Info(text) => millrace_log::info!("{text}"),
@@ -138,6 +141,23 @@ fn unencrypted_secrets(listener: &KafkaListener) -> Option<Message> {
     })
 }
 
+/// Warns if the Kafka listeners are confined to this machine, but the native port is not.
+fn open_native_port(
+    setup: AccessSetup,
+    listeners: &[KafkaListener],
+    quic: SocketAddr,
+) -> Option<Message> {
+    let enforcement = setup.enforcement();
+    let is_open =
+        setup.mode == Mode::Auto && !enforcement.requires_logins && !enforcement.enforces_acls;
+    let is_confined = !listeners.is_empty() && !listeners.iter().any(is_reachable);
+    (is_open && is_confined && !quic.ip().is_loopback()).then(|| {
+        Message::Warning(format!(
+            "Kafka clients can connect only from this machine, but any native client that can reach {quic} (UDP) may read and delete everything: set quic to a loopback address, or create a user (docs/security.md)"
+        ))
+    })
+}
+
 fn other_ports(setup: AccessSetup) -> Message {
     let enforcement = setup.enforcement();
     let admitted = match (
@@ -219,6 +239,27 @@ mod tests {
             only(with_certificates),
             "info the Kafka port: clients must authenticate with a client certificate; ACLs apply"
         );
+    }
+
+    #[test]
+    fn an_open_native_port_is_reported_beside_a_local_listener() {
+        let bind = vec!["127.0.0.1:9092".parse().unwrap()];
+        let local = [KafkaListener::new(
+            "KAFKA",
+            ListenerProtocol::Adaptive,
+            bind,
+        )];
+        let warns = |setup: AccessSetup, quic: &str| {
+            open_native_port(setup, &local, quic.parse().unwrap()).is_some()
+        };
+        let open = AccessSetup::default();
+        let closed = AccessSetup {
+            has_users: true,
+            ..open
+        };
+        assert!(warns(open, "0.0.0.0:9644"));
+        assert!(!warns(open, "127.0.0.1:9644"));
+        assert!(!warns(closed, "0.0.0.0:9644"));
     }
 
     #[test]
