@@ -43,3 +43,14 @@ export async function pictures(open, base, folder, { screens, settle }) {
     await page.context().close()
   }
 }
+
+/** The overview needs several samples before it shows rates and trends. */
+const OVERVIEW_WAIT_MS = 25_000
+
+/** Saves the overview of a running console as `overview.png`, for the manual. */
+export async function overview(open, base, folder) {
+  const page = await open({ colorScheme: 'light', timezoneId: 'UTC', viewport: { width: 1200, height: 730 }, deviceScaleFactor: 1.5 })
+  await page.goto(base)
+  await page.waitForTimeout(OVERVIEW_WAIT_MS)
+  await page.screenshot({ path: join(folder, 'overview.png') })
+}

@@ -7,14 +7,14 @@ import { parseArgs } from 'node:util'
 import { NOW } from './answers.js'
 import { measure } from './measure.js'
 import { start } from './mock.js'
-import { pictures, REAL, RECORDED } from './pictures.js'
+import { overview, pictures, REAL, RECORDED } from './pictures.js'
 import { RealBroker, withBroker } from './broker.js'
 import { RealCluster, withCluster } from './cluster.js'
 import { recorded } from './recorded.js'
 import { stage } from './scene.js'
 import { withStrain } from './strain.js'
 
-const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, measure: { type: 'boolean' } } })
+const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, overview: { type: 'string' }, measure: { type: 'boolean' } } })
 const require = createRequire(resolve(options.modules, 'package.json'))
 const { chromium } = require('playwright-core')
 const LONGEST_WAIT_MS = 15_000
@@ -63,7 +63,9 @@ async function attempt(name, { statuses, browser: browserOptions, fixed }, work)
 }
 
 let failed = 0
-if (options.pictures && options['broker-binary']) {
+if (options.pictures && options.overview) {
+  await overview(more => open({ fixed: false, ...more }), options.overview, options.pictures)
+} else if (options.pictures && options['broker-binary']) {
   const cluster = RealCluster.start(resolve(options['broker-binary']), options.modules)
   let end
   try {
