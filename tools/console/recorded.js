@@ -67,7 +67,7 @@ export const recorded = require => [
     async test({ page, base }) {
       await page.goto(base)
       await says(page, 'payments: 2 of 12 partitions')
-      match(await text(page, '.figures'), /brokers 2 of 3 answer topics 10,012 .* 41.2 MB\/s .* 1.08 ms/)
+      match(await text(page, '.figures'), /brokers 2 of 3 responding topics 10,012 .* 41.2 MB\/s .* 1.08 ms/)
       match(await text(page, 'table[aria-label="Groups with lag"]'), /billing 4.1 million 12 min behind, growing/)
       await page.getByRole('link', { name: 'View', exact: true }).first().click()
       await says(page, '2 of 12 partitions need attention')

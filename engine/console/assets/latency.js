@@ -42,7 +42,7 @@ export function composition(produce) {
       const part = stage.p50_us / sum
       return h('div', { class: fill(stage.stage), title: `${stage.stage}: ${micros(stage.p50_us)}, ${Math.round(part * 100)} %`, style: { 'flex-grow': part } }, part >= NAMED && h('span', stage.stage, ' ', Math.round(part * 100), ' %'))
     })),
-    h('p.soft', `${micros(sum)}: the sum of the stages\u2019 medians, widths true to time`),
+    h('p.soft', `${micros(sum)}: the sum of the stages\u2019 medians, drawn to scale`),
   ]
 }
 

@@ -105,7 +105,7 @@ export async function overview(page) {
         ? h('section.troubles', { 'aria-label': 'Problems' }, cluster.troubles.map(trouble))
         : h('p.well', state('fine', 'Healthy'), h('span.soft', alone ? 'One broker, no problems.' : 'All partitions have a leader and all their replicas.')),
       h('section.figures', { 'aria-label': 'Figures' },
-        figure(alone ? 'broker' : 'brokers', alone ? `${brokers[0].id}` : `${answering} of ${brokers.length}`, { under: alone ? `Millrace ${cluster.version}` : 'answer' }),
+        figure(alone ? 'broker' : 'brokers', alone ? `${brokers[0].id}` : `${answering} of ${brokers.length}`, { under: alone ? `Millrace ${cluster.version}` : 'responding' }),
         figure('topics', whole(cluster.topics), { under: many(cluster.partitions, 'partition') }),
         figure('written', rates ? `${bytes(rates.in_bytes)}/s` : '–', { under: rates && `${count(rates.in_records)} records/s`, line: seen.in, title: 'What producers sent in the last seconds' }),
         figure('read', rates ? `${bytes(rates.out_bytes)}/s` : '–', { under: rates && `${count(rates.out_records)} records/s`, line: seen.out, title: 'What consumers got in the last seconds' }),

@@ -20,7 +20,7 @@ use crate::rig::Rig;
 /// The number of items of each kind. It is large enough that responses are encoded off the shard.
 const ITEMS: usize = 5000;
 
-/// The maximum items between two pauses: a slice, plus the topic or coordinator that ends it.
+/// The maximum items between two pauses: one slice, plus the items of one topic or coordinator.
 const MOST_ITEMS: usize = 1600;
 
 fn names(prefix: &str) -> Vec<String> {

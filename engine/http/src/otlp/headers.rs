@@ -25,7 +25,7 @@ const RESERVED: [&str; 6] = [
     "transfer-encoding",
 ];
 
-/// The variable whose assignment hosted collectors offer for copying.
+/// Hosted collectors show their headers as an assignment to this variable, which users paste.
 const VARIABLE: &str = "OTEL_EXPORTER_OTLP_HEADERS=";
 
 /// Header names in lower case, with their values.

@@ -26,7 +26,7 @@
 //! | `users` | set and remove passwords |
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
-//! Supporting modules: `bootstrap` creates users from files at startup, `secured` tells when clients
+//! Supporting modules: `bootstrap` creates users from files at startup, `secured` decides when clients
 //! may be served, `logins` authenticates
 //! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
 //! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize

@@ -1,4 +1,4 @@
-//! Tells when a starting broker may serve clients.
+//! Decides when a starting broker may serve clients.
 //!
 //! A broker is *secured* once it has joined its cluster and has the bootstrap user and the token
 //! issuer's keys, if these are configured. Before that, it would refuse valid credentials, and
