@@ -43,6 +43,10 @@ pub(super) fn apply(stated: &SourcedValue, layer: &mut Layer, report: &mut Repor
         layer.prefixed.push(stated.clone());
         return;
     }
+    if is_printed_as_unset(stated) {
+        report.explain("`null` means that a setting is not set", &stated.name);
+        return;
+    }
     match meaning(&stated.name, value_of(stated, &stated.name)) {
         Err(why) => report.reject(stated.refused(why)),
         Ok(Meaning::Key { key, text, rank }) => {
@@ -62,6 +66,19 @@ pub(super) fn apply(stated: &SourcedValue, layer: &mut Layer, report: &mut Repor
         Ok(Meaning::Gone(_) | Meaning::Unknown) => report_unknown(stated, report),
         Ok(Meaning::Unset) => {}
     }
+}
+
+/// Returns whether a properties file has `null`, which Kafka prints for a setting without a value,
+/// for a Kafka-only setting that has no default. A password may be that word.
+fn is_printed_as_unset(stated: &SourcedValue) -> bool {
+    let name = stated.name.as_str();
+    let has_no_default = |it: Setting| it.row.default.is_none() && it.row.heeded_as.is_none();
+    stated.origin == Origin::Properties
+        && stated.text.trim() == "null"
+        && name != "listeners"
+        && !name.ends_with(".password")
+        && KEYS.iter().all(|key| key.name != name)
+        && catalogue::broker(name).is_some_and(has_no_default)
 }
 
 /// Returns the value of the setting `name`, without the quotes that people write in properties

@@ -31,7 +31,7 @@ pub(super) const FAMILIES: &[Family] = &[
     Family {
         help: "The delay after a failed login.",
         without_effect: Some("a failed login is always answered after 100 ms"),
-        rows: &[int("connection.failed.authentication.delay.ms").is("100").within(0, 100).only(&[])],
+        rows: &[int("connection.failed.authentication.delay.ms").is("100").from(0)],
     },
     Family {
         help: "The size of a request before the login.",

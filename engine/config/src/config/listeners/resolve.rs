@@ -86,7 +86,7 @@ fn listener(
         listener.principal_mapping = tls::principal_mapping(scope, report);
     }
     if client.protocol.allows_sasl() {
-        listener.mechanisms = sasl::mechanisms(scope, report);
+        listener.mechanisms = sasl::mechanisms(scope, client.protocol, report);
         listener.plain_users = sasl::users(scope, jaas_file, report);
         listener.max_reauth_ms = sasl::max_reauth_ms(scope, report);
     }
@@ -238,13 +238,14 @@ fn check_ports(config: &Config, report: &mut Report) {
     }
 }
 
-/// Rejects a value of `security` that contradicts a listener or the authorizer.
+/// Rejects a value of `security` that contradicts a listener, and warns if it disables the
+/// authorizer.
 fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
     let stated = layer.winner("security");
     if config.security == Security::Open && config.has_authorizer {
-        let why =
-            "open turns ACLs off, but authorizer.class.name asks for them; remove one of the two";
-        report.reject(stated.refused(why));
+        report.remark(
+            "security = open overrides authorizer.class.name: ACLs are NOT enforced, and every client has full access. Remove security = open to enforce them",
+        );
     }
     for listener in config.kafka_listeners() {
         let (name, is_named) = (

@@ -9,6 +9,7 @@ use millrace_security::sasl::Mechanism;
 use super::super::file;
 use super::super::jaas::{self, Section};
 use super::super::stated::{Layer, Report, SourcedValue};
+use super::ListenerProtocol;
 use super::scope::Scope;
 use super::table::Table;
 
@@ -126,8 +127,18 @@ pub(super) fn inline_users(stated: &SourcedValue, report: &mut Report) -> Users 
 }
 
 /// Returns the enabled mechanisms, or `None` if they are not stated.
-pub(super) fn mechanisms(scope: Scope<'_>, report: &mut Report) -> Option<Vec<Mechanism>> {
+pub(super) fn mechanisms(
+    scope: Scope<'_>,
+    protocol: ListenerProtocol,
+    report: &mut Report,
+) -> Option<Vec<Mechanism>> {
     let stated = scope.get("sasl.enabled.mechanisms")?;
+    // This is Kafka's default, which asks for nothing on a listener without SASL.
+    if !protocol.requires_sasl() && stated.text.eq_ignore_ascii_case("GSSAPI") {
+        let why = "GSSAPI is not supported, so the default mechanisms are offered";
+        report.explain(why, &stated.name);
+        return None;
+    }
     let mut mechanisms = Vec::new();
     for name in stated.elements().map(str::to_ascii_uppercase) {
         match Mechanism::from_name(&name) {

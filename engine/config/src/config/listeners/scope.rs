@@ -27,6 +27,21 @@ const LIMITS: [&str; 3] = [
     "max.connections",
 ];
 
+/// Words that mark a prefixed name as a security setting or a limit.
+const PROTECTION_WORDS: [&str; 11] = [
+    "auth",
+    "connection",
+    "connections",
+    "jaas",
+    "keystore",
+    "principal",
+    "sasl",
+    "security",
+    "ssl",
+    "tls",
+    "truststore",
+];
+
 /// A setting of one listener.
 pub(super) struct Override {
     listener: String,
@@ -168,6 +183,8 @@ fn unmatched(
         why
     } else if !table.is_complete {
         return Ok(());
+    } else if !asks_for_protection(rest, &stated.text) {
+        "they name an unknown listener or setting"
     } else {
         let names: Vec<&str> = table.clients.iter().map(|it| it.name.as_str()).collect();
         return Err(format!(
@@ -177,6 +194,11 @@ fn unmatched(
     };
     report.explain(why, &stated.name);
     Ok(())
+}
+
+fn asks_for_protection(rest: &str, text: &str) -> bool {
+    let is_off = rest.ends_with(".ssl.client.auth") && text.trim().eq_ignore_ascii_case("none");
+    !is_off && rest.split('.').any(|word| PROTECTION_WORDS.contains(&word))
 }
 
 fn dotted(name: &str) -> String {

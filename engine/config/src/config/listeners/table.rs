@@ -16,6 +16,11 @@ const PROTOCOLS: &str = "listener.security.protocol.map";
 /// The name of a listener that is written without one.
 const DEFAULT_NAME: &str = "PLAINTEXT";
 
+/// A listener with one of these in its name is never assumed to be `PLAINTEXT`.
+const SECURED_NAMES: [&str; 3] = ["SASL", "SSL", "TLS"];
+
+const WILDCARD: &str = "clients on other machines cannot connect to a wildcard address; write a host name, or leave the host empty";
+
 /// Maximum number of named listeners. A broker registers two more endpoints beside them.
 const MAX_LISTENERS: usize = MAX_ENDPOINTS - 2;
 
@@ -146,6 +151,9 @@ impl Reader<'_> {
             endpoints
         };
         let (listeners, advertised) = (of_clients(listeners), of_clients(advertised));
+        if let [only] = listeners.as_slice() {
+            self.assume_plaintext(&only.name, &names);
+        }
         let is_plaintext =
             |it: &Endpoint| self.protocol_of(&it.name) == Some(ListenerProtocol::Plaintext);
         let is_unsecured = listeners.iter().all(is_plaintext);
@@ -160,7 +168,7 @@ impl Reader<'_> {
                 protocol: protocol.or(is_unsecured.then_some(ListenerProtocol::Plaintext)),
                 names,
                 address,
-                advertised: advertised_address,
+                advertised: advertised_address.filter(|it| !is_wildcard(it)),
             },
             is_complete: self.is_complete,
         }
@@ -197,6 +205,28 @@ impl Reader<'_> {
         mapped.or_else(|| ListenerProtocol::from_name(name))
     }
 
+    /// Makes the only listener `PLAINTEXT` if it has no protocol and nothing suggests that it was
+    /// meant to be secured, such as a misspelling of its name in the protocol map.
+    fn assume_plaintext(&mut self, name: &str, controllers: &[String]) {
+        let secures_an_unknown_name = self.protocols.iter().any(|(other, protocol)| {
+            *protocol != ListenerProtocol::Plaintext
+                && ListenerProtocol::from_name(other).is_none()
+                && !controllers.contains(other)
+        });
+        if self.protocol_of(name).is_some()
+            || !self.is_complete
+            || secures_an_unknown_name
+            || SECURED_NAMES.iter().any(|part| name.contains(part))
+        {
+            return;
+        }
+        self.protocols
+            .insert(name.to_owned(), ListenerProtocol::Plaintext);
+        self.report.remark(format!(
+            "the listener {name} has no security protocol and is served as PLAINTEXT; add {name}:PLAINTEXT to {PROTOCOLS}"
+        ));
+    }
+
     fn endpoints(&mut self, setting: &str) -> Vec<Endpoint> {
         let mut endpoints: Vec<Endpoint> = Vec::new();
         let Some(stated) = self.layer.kafka(setting) else {
@@ -207,7 +237,6 @@ impl Reader<'_> {
             let name = name.to_ascii_uppercase();
             let is_legal = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
             let address = address.trim_end_matches('/');
-            let is_wildcard = address.starts_with("0.0.0.0:") || address.starts_with("[::]:");
             if name.is_empty() || name.len() > MAX_NAME_LEN || !name.chars().all(is_legal) {
                 let why = "a name has letters, digits, `_` and `-`";
                 self.refuse(
@@ -216,9 +245,6 @@ impl Reader<'_> {
                 );
             } else if endpoints.iter().any(|known| known.name == name) {
                 self.refuse(stated, format!("two listeners are named {name}"));
-            } else if setting == ADVERTISED && is_wildcard && element.contains("://") {
-                let why = "clients cannot connect to this address; write a host name, or leave the host empty";
-                self.refuse(stated, format!("`{element}`: {why}"));
             } else {
                 let address = stated.with_text(address);
                 endpoints.push(Endpoint { name, address });
@@ -243,6 +269,9 @@ impl Reader<'_> {
                 address_of(advertised, name)
             }
         };
+        if own.as_ref().is_some_and(is_wildcard) {
+            self.report.remark(format!("{ADVERTISED}: {WILDCARD}"));
+        }
         let stated = self.layer.kafka(LISTENERS);
         if let (None, Some(map)) = (stated, self.layer.kafka(PROTOCOLS))
             && self.protocol_of(name) != Some(ListenerProtocol::Plaintext)
@@ -265,6 +294,11 @@ impl Reader<'_> {
         self.check_advertised(advertised, |name| {
             listeners.iter().any(|it| it.name == name)
         });
+        for Endpoint { name, address } in advertised {
+            if is_wildcard(address) {
+                self.refuse(address, format!("{name}: {WILDCARD}"));
+            }
+        }
         if let Some(extra) = listeners.get(MAX_LISTENERS) {
             let why = format!("a broker has at most {MAX_LISTENERS} listeners for clients");
             self.refuse(&extra.address, why);
@@ -327,6 +361,10 @@ impl Reader<'_> {
         }
         Some(name)
     }
+}
+
+fn is_wildcard(address: &SourcedValue) -> bool {
+    address.text.starts_with("0.0.0.0:") || address.text.starts_with("[::]:")
 }
 
 fn address_of(endpoints: &[Endpoint], name: &str) -> Option<SourcedValue> {

@@ -387,7 +387,17 @@ fn protection_that_would_not_be_given_refuses_the_start() {
     let provided =
         format!("config.providers=env\nsasl.jaas.config={PLAIN} user_a=\"x${{env:P}}\";");
     for (file, variables, why) in [
-        ("listeners=A://:1", "", "A has no security protocol"),
+        ("listeners=MTLS://:1", "", "MTLS has no security protocol"),
+        (
+            "listeners=A://:1,PLAINTEXT://:2",
+            "",
+            "A has no security protocol",
+        ),
+        (
+            "listeners=A://:1",
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=AA:SSL",
+            "A has no security protocol",
+        ),
         (
             "listeners=A://:1",
             "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL-SSL",
@@ -411,7 +421,7 @@ fn protection_that_would_not_be_given_refuses_the_start() {
             "not among the names",
         ),
         (
-            "advertised.listeners=PLAINTEXT://0.0.0.0:1",
+            "listeners=SSL://:1\nadvertised.listeners=SSL://0.0.0.0:1",
             "",
             "cannot connect",
         ),
@@ -494,7 +504,11 @@ fn protection_that_would_not_be_given_refuses_the_start() {
             "",
             "TLSv1.2, TLSv1.3 or both",
         ),
-        ("sasl.enabled.mechanisms=GSSAPI", "", "Kerberos"),
+        (
+            "listeners=SASL_SSL://:1\nsasl.enabled.mechanisms=GSSAPI",
+            "",
+            "Kerberos",
+        ),
         ("sasl.enabled.mechanisms=OAUTHBEARER", "", "unsigned tokens"),
         (
             "sasl.oauthbearer.jwks.endpoint.url=file:///k",
@@ -530,6 +544,60 @@ fn protection_that_would_not_be_given_refuses_the_start() {
         let error = refusal(file, variables);
         assert!(error.contains(why), "{file} {variables}: {error}");
     }
+}
+
+#[test]
+fn harmless_settings_of_the_previous_release_start_with_a_warning() {
+    for (file, warning) in [
+        ("sasl.enabled.mechanisms=GSSAPI", "GSSAPI is not supported"),
+        ("connection.failed.authentication.delay.ms=1000", "100 ms"),
+        (
+            "security=open\nauthorizer.class.name=kafka.security.authorizer.AclAuthorizer",
+            "ACLs are NOT enforced",
+        ),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", "wildcard"),
+        ("listeners=INTERNAL://:1", "served as PLAINTEXT"),
+        (
+            "listener.name.other.ssl.client.auth=none",
+            "unknown listener",
+        ),
+        (
+            "listener.name.other.num.network.threads=3",
+            "unknown listener",
+        ),
+        ("ssl.keystore.location=null\nssl.provider=null", "not set"),
+    ] {
+        let Effective {
+            config, remarks, ..
+        } = built(file, "");
+        assert!(remarks.concat().contains(warning), "{file}: {remarks:?}");
+        assert!(config.named_listeners.is_empty(), "{file}");
+        assert_eq!(
+            config.adaptive_listener,
+            KafkaListener::adaptive(),
+            "{file}"
+        );
+    }
+    built(
+        THREE_VOTERS,
+        "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k1:9092,CONTROLLER://0.0.0.0:9093",
+    );
+}
+
+#[test]
+fn a_file_with_all_defaults_of_kafka_is_accepted() {
+    let defaults = crate::catalogue::brokers().filter_map(|setting| {
+        let default = setting.row.default?;
+        Some(format!("{}={default}", setting.row.name))
+    });
+    let mut lines: Vec<String> = defaults.collect();
+    lines.push("sasl.enabled.mechanisms=GSSAPI".to_owned());
+    assert!(
+        built(&lines.join("\n"), "")
+            .config
+            .named_listeners
+            .is_empty()
+    );
 }
 
 #[test]
