@@ -190,7 +190,8 @@ impl AccessSetup {
             // Earlier releases required a login with an authorizer, and these clients have one.
             || self.listeners == Listeners::Adaptive && self.has_authorizer && self.has_client_ca;
         let wants_acls = match self.listeners.are_named() {
-            true => self.has_acls,
+            // A super user needs no ACLs, so a cluster that it closed may store none.
+            true => self.has_acls || self.has_users && self.has_super_users,
             false => {
                 let has_administrator =
                     self.has_users || self.has_bootstrap_user || self.has_super_users;

@@ -92,7 +92,10 @@ fn settings_and_stored_data_decide_the_restrictions() {
         ("anonymous acls", "acls"),
         ("anonymous authorizer", "acls strict"),
         ("mixed jaas", "logins"),
-        ("mixed users super", "logins"),
+        ("anonymous super", ""),
+        ("anonymous users super", "logins acls"),
+        ("mixed jaas super", "logins"),
+        ("mixed users super", "logins acls"),
         ("mixed users acls", "logins acls"),
         ("mixed authorizer", "logins acls strict"),
         ("authenticated", "logins strict"),
@@ -156,6 +159,7 @@ fn the_last_user_stays_unless_another_login_remains() {
         ("users authorizer", Some(LastUser::KeepsClusterClosed)),
         ("users issuer", Some(LastUser::KeepsClusterClosed)),
         ("users anonymous", Some(LastUser::KeepsClusterClosed)),
+        ("users mixed super", Some(LastUser::KeepsClusterClosed)),
         ("users required", Some(LastUser::IsOnlyLogin)),
         ("users bootstrap", Some(LastUser::IsOnlyLogin)),
         ("users authenticated", Some(LastUser::IsOnlyLogin)),
@@ -197,11 +201,12 @@ fn named_listeners_accept_only_acls_that_they_enforce() {
         "issuer",
         "mixed authorizer",
         "mixed acls",
+        "mixed users super",
         "anonymous open",
     ] {
         assert!(setup(words).accepts_acls(), "{words}");
     }
-    for words in ["anonymous", "mixed users super", "authenticated jaas"] {
+    for words in ["anonymous", "mixed users", "authenticated jaas"] {
         assert!(!setup(words).accepts_acls(), "{words}");
     }
 }
