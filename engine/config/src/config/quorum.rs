@@ -4,6 +4,9 @@
 //! a PLAINTEXT controller listener become a cluster whose brokers use the UDP port of the same
 //! number and derive their keys from the cluster ID.
 
+use std::fs;
+use std::net::IpAddr;
+
 use millrace_model::{BrokerId, ClusterId};
 
 use super::addresses::{advertised_address, host_and_port_text};
@@ -19,6 +22,8 @@ const VOTERS: &str = "controller.quorum.voters";
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 const CONTROLLERS: &str = "dynamic quorums are not supported; set controller.quorum.voters instead, as in 1@host:9093,2@host:9093,3@host:9093. For a cluster with certificates, `millctl certs --nodes 0,1,2` generates them and prints the settings";
+
+const OTHER_CONTROLLER: &str = "the address is not this node's own, and a broker cannot join a dynamic quorum; list all brokers in controller.quorum.voters, as in 1@host:9093,2@host:9093,3@host:9093, or remove the setting to run a standalone broker";
 
 const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a cluster has no dedicated controllers: start its brokers only, and list them in controller.quorum.voters";
 
@@ -38,7 +43,7 @@ pub(super) struct Quorum {
 
 /// Adjusts the voters, the QUIC addresses and the IDs in `layer`.
 pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> Quorum {
-    refuse_unsupported(layer, report);
+    refuse_unsupported(layer, table, report);
     let voters = layer.winner(VOTERS).clone();
     let is_of_kafka = layer.kafka("process.roles").is_some()
         || voters.origin == Origin::KafkaVariable
@@ -71,18 +76,59 @@ pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> 
 }
 
 /// Rejects Kafka nodes that would otherwise start as standalone brokers.
-fn refuse_unsupported(layer: &Layer, report: &mut Report) {
+fn refuse_unsupported(layer: &Layer, table: &Table, report: &mut Report) {
     let roles = layer.kafka("process.roles");
     if let Some(roles) = roles.filter(|roles| roles.text.eq_ignore_ascii_case("controller")) {
         report.reject_key(VOTERS, roles.refused(ONLY_CONTROLLER));
     }
     let is_broker_only = roles.is_some_and(|roles| roles.text.eq_ignore_ascii_case("broker"));
     if let Some(servers) = layer.kafka("controller.quorum.bootstrap.servers")
-        && (is_broker_only || servers.text.contains(','))
         && layer.is_default(VOTERS)
     {
-        report.reject_key(VOTERS, servers.refused(CONTROLLERS));
+        if is_broker_only || servers.text.contains(',') {
+            report.reject_key(VOTERS, servers.refused(CONTROLLERS));
+        } else if !can_be_own_controller(&servers.text, table) {
+            report.reject_key(VOTERS, servers.refused(OTHER_CONTROLLER));
+        }
     }
+}
+
+/// Returns whether `address` is a loopback address, or has one of this node's hosts and the port
+/// of its controller listener. Names are compared without a DNS lookup.
+fn can_be_own_controller(address: &str, table: &Table) -> bool {
+    let Some((host, port)) = advertised_address(address) else {
+        return false;
+    };
+    let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+    if host.is_empty()
+        || host.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(is_local)
+    {
+        return true;
+    }
+    let of_controller = [&table.controller.address, &table.controller.advertised];
+    let ports: Vec<u16> = of_controller
+        .into_iter()
+        .flatten()
+        .filter_map(|it| port_of(&it.text))
+        .collect();
+    let of_clients = table
+        .clients
+        .iter()
+        .flat_map(|it| [&it.address, &it.advertised]);
+    let is_listed = of_clients
+        .chain(of_controller)
+        .flatten()
+        .filter_map(|it| advertised_address(&it.text))
+        .any(|(own, _)| own.eq_ignore_ascii_case(&host));
+    (ports.is_empty() || ports.contains(&port)) && (is_listed || is_own_host_name(&host))
+}
+
+/// Returns whether `host` is this machine's name. Either may have a domain that the other lacks.
+fn is_own_host_name(host: &str) -> bool {
+    let own = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let (own, host) = (own.trim().to_ascii_lowercase(), host.to_ascii_lowercase());
+    own == host || own.starts_with(&format!("{host}.")) || host.starts_with(&format!("{own}."))
 }
 
 /// Removes a single voter, which must be this node. Its address is not used and need not be valid.

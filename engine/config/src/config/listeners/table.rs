@@ -40,7 +40,7 @@ pub(in super::super) struct Client {
     pub(super) name: String,
     pub(super) protocol: ListenerProtocol,
     /// The listen address. `None` if `listeners` is not set.
-    pub(super) address: Option<SourcedValue>,
+    pub(in super::super) address: Option<SourcedValue>,
     pub(in super::super) advertised: Option<SourcedValue>,
 }
 

@@ -601,6 +601,35 @@ fn a_file_with_all_defaults_of_kafka_is_accepted() {
 }
 
 #[test]
+fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
+    let file = |server: &str| {
+        format!(
+            "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093
+            advertised.listeners=PLAINTEXT://clients.example:9092,CONTROLLER://own.example:19093
+            controller.quorum.bootstrap.servers={server}"
+        )
+    };
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let by_name = format!("{}.example:9093", name.trim());
+    for own in [
+        "localhost:9093",
+        "127.0.0.1:9093",
+        "[::1]:9093",
+        "OWN.example:19093",
+        "clients.example:9093",
+        by_name.as_str(),
+    ] {
+        assert!(built(&file(own), "").config.cluster().is_none(), "{own}");
+    }
+    for other in ["other.example:9093", "own.example:29093", "192.0.2.1:9093"] {
+        assert!(
+            refusal(&file(other), "").contains("dynamic quorum"),
+            "{other}"
+        );
+    }
+}
+
+#[test]
 fn all_errors_are_reported_at_once() {
     let file = "listeners=SSL://:1,A://:2\nnum.partitions=none\nlog.dirs=/a,/b\nnum.partition=1
         ssl.keystore.location=/missing/k.jks\nssl.truststore.location=/missing/t.jks\nssl.client.auth=required
