@@ -214,6 +214,14 @@ fn one_directory(text: &str) -> Result<String, String> {
 /// belong to a plugin or another program, and is an error only if it looks like a security setting
 /// or, in a file, like a typo.
 fn report_unknown(stated: &SourcedValue, report: &mut Report) {
+    if matches!(stated.source, Source::File(_))
+        && let Some(variable) = variables::protective_variable(stated)
+    {
+        report.reject(stated.refused(format!(
+            "{variable} is an environment variable and has no effect in a file; set it in the environment, or write the name of the setting"
+        )));
+        return;
+    }
     let name = stated.name.as_str();
     let variable = match &stated.source {
         Source::Environment(variable) => Some(variable),

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::error::Source;
+use super::hints::asks_for_protection;
 use super::keys::Key;
 use super::stated::{Origin, SourcedValue};
-use super::{images, properties};
+use super::{images, jaas, older_kafka, properties};
 
 const OWN_PREFIX: &str = "MILLRACE_";
 const KAFKA_PREFIX: &str = "KAFKA_";
@@ -99,6 +100,29 @@ pub(super) fn of_kafka(all: &BTreeMap<String, String>) -> Vec<SourcedValue> {
         })
     };
     variables.into_iter().filter_map(setting).collect()
+}
+
+/// Returns the variable that a line of a file sets, if the variable would set listeners or protect
+/// the broker. The line may be copied from a shell script or a YAML list.
+pub(super) fn protective_variable(line: &SourcedValue) -> Option<String> {
+    let (variable, text) = match line.name.as_str() {
+        "export" | "-" => line.text.split_once('=')?,
+        name => (name, line.text.as_str()),
+    };
+    let variable = variable.trim_matches(['"', '\'', ' ']).to_ascii_uppercase();
+    let prefixes = [BITNAMI_PREFIX, KAFKA_PREFIX, OWN_PREFIX];
+    let name = property_name(
+        prefixes
+            .into_iter()
+            .find_map(|it| variable.strip_prefix(it))?,
+    );
+    let is_protective = match name.as_str() {
+        "opts" => text.contains(jaas::FILE),
+        "client.users" | "client.users.file" | "http" | "kafka" | "quic" => true,
+        other => asks_for_protection(other) && older_kafka::instead_of(other).is_none(),
+    };
+    let has_effect = !text.trim().is_empty() && !is_service_link(&variable, text);
+    (is_protective && has_effect).then_some(variable)
 }
 
 /// Converts a variable's name without its prefix: `___` is a dash, `__` an underscore and `_` a

@@ -630,6 +630,26 @@ fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
 }
 
 #[test]
+fn protective_variables_are_refused_in_a_file() {
+    for line in [
+        "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092",
+        "KAFKA_CFG_ADVERTISED_LISTENERS: SSL://a:1",
+        "export KAFKA_SSL_CLIENT_AUTH=required",
+        "- KAFKA_AUTHORIZER_CLASS_NAME=a.B",
+        "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas.conf",
+        "KAFKA_CLIENT_USERS=app",
+        "MILLRACE_SECURITY=required",
+    ] {
+        assert!(
+            refusal(line, "").contains("is an environment variable"),
+            "{line}"
+        );
+    }
+    let harmless = built("KAFKA_HEAP_OPTS=-Xmx1G\nKAFKA_OPTS=-Xss1m", "");
+    assert!(harmless.remarks.concat().contains("KAFKA_HEAP_OPTS"));
+}
+
+#[test]
 fn all_errors_are_reported_at_once() {
     let file = "listeners=SSL://:1,A://:2\nnum.partitions=none\nlog.dirs=/a,/b\nnum.partition=1
         ssl.keystore.location=/missing/k.jks\nssl.truststore.location=/missing/t.jks\nssl.client.auth=required
