@@ -3,12 +3,17 @@
 //! The file is read again and combined with the process's original environment and flags.
 //! Reloadable settings take effect immediately ([`Config::updated`]) and are logged. Other changed
 //! settings are logged as requiring a restart. An invalid configuration changes nothing, and an
-//! invalid certificate leaves the old one in use; both log an error.
+//! invalid certificate leaves the old one in use; both log an error. A configuration that would
+//! open the default port without saying so in `security` is refused too.
 
 use crate::broker::RunningBroker;
 use millrace_config::command_line::{Invocation, environment};
-use millrace_config::config::{Config, MemoryLimit, Resources, differences};
+use millrace_config::config::{
+    Config, KafkaListener, MemoryLimit, Resources, Security, differences,
+};
 use millrace_config::logging;
+use millrace_net::tls::ClientAuth;
+use millrace_security::enforcement::{AccessSetup, Listeners, Mode};
 use millrace_shard::audit::ChangeKind;
 
 /// Settings for which the whole cluster uses the values of the metadata quorum's leader.
@@ -57,11 +62,17 @@ impl Reloader {
             tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used; nothing was changed");
             return;
         }
+        let mut updated = self.in_force.updated(&next.config);
+        if self.would_open(broker, &updated) {
+            tracing::error!(
+                "SIGHUP: the configuration removes the last way to log in (JAAS users, the token issuer or required certificates), which would admit anonymous clients; nothing was changed. To open the broker on purpose, set security=open"
+            );
+            return;
+        }
         for remark in &next.remarks {
             tracing::warn!("{remark}");
         }
         logging::configure(&next);
-        let mut updated = self.in_force.updated(&next.config);
         // Changing how brokers authenticate each other requires a restart, and so do its files.
         let peers = |config: &Config| (config.cluster().is_some(), config.derives_peer_keys);
         if peers(&next.config) != peers(&self.in_force) {
@@ -75,6 +86,16 @@ impl Reloader {
             let names = left.join(", ");
             tracing::warn!("these changed settings take effect only after a restart: {names}");
         }
+    }
+
+    /// Returns whether `updated` would end the login requirement of the default port under
+    /// `security=auto`.
+    fn would_open(&self, broker: &RunningBroker, updated: &Config) -> bool {
+        let stored = broker.on_first_shard(|shard| std::future::ready(shard.access().setup()));
+        let stored = stored.unwrap_or_default();
+        automatic_setup(&self.in_force, stored)
+            .zip(automatic_setup(updated, stored))
+            .is_some_and(|(running, next)| running.is_opened_by(next))
     }
 
     fn take_up(&mut self, broker: &RunningBroker, updated: Config) {
@@ -108,4 +129,27 @@ impl Reloader {
             );
         }
     }
+}
+
+/// Combines `config` with the users and ACLs of `stored`. Returns `None` unless the broker has the
+/// default port and `security=auto`.
+fn automatic_setup(config: &Config, stored: AccessSetup) -> Option<AccessSetup> {
+    if config.security != Security::Auto || !config.named_listeners.is_empty() {
+        return None;
+    }
+    let port = config.kafka_listeners();
+    Some(AccessSetup {
+        mode: Mode::Auto,
+        listeners: match port.iter().all(KafkaListener::admits_anonymous) {
+            true => Listeners::Adaptive,
+            false => Listeners::AdaptiveWithCertificates,
+        },
+        has_authorizer: config.has_authorizer,
+        has_issuer: config.has_issuer(),
+        has_jaas_users: port.iter().any(|it| !it.plain_users.is_empty()),
+        has_client_ca: port.iter().any(|it| it.tls.client_auth != ClientAuth::None),
+        has_bootstrap_user: config.bootstrap_user.0.is_some(),
+        has_super_users: !config.super_users.0.is_empty(),
+        ..stored
+    })
 }

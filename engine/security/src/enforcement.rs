@@ -143,6 +143,17 @@ impl AccessSetup {
         })
     }
 
+    /// Returns whether changing to `next` would end the login requirement of the default port
+    /// although the mode stays `auto`.
+    #[must_use]
+    pub fn is_opened_by(self, next: Self) -> bool {
+        self.mode == Mode::Auto
+            && next.mode == Mode::Auto
+            && !self.listeners.are_named()
+            && self.enforcement().requires_logins
+            && !next.enforcement().requires_logins
+    }
+
     /// Returns how the next user that is created is treated.
     #[must_use]
     pub fn new_user(self) -> NewUser {

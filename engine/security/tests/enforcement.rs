@@ -152,6 +152,22 @@ fn a_permitted_deletion_removes_no_restriction() {
 }
 
 #[test]
+fn removing_the_only_login_opens_the_default_port() {
+    for (before, after, opens) in [
+        ("jaas", "", true),
+        ("issuer super acls", "super acls", true),
+        ("certificates ca", "ca", true),
+        ("jaas", "issuer", false),
+        ("jaas users", "users", false),
+        ("jaas", "open", false),
+        ("authenticated jaas", "authenticated", false),
+        ("", "", false),
+    ] {
+        assert_eq!(setup(before).is_opened_by(setup(after)), opens, "{before}");
+    }
+}
+
+#[test]
 fn the_last_user_stays_unless_another_login_remains() {
     for (words, expected) in [
         ("users", Some(LastUser::KeepsClusterClosed)),

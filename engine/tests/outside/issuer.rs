@@ -133,6 +133,31 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
 }
 
 #[test]
+fn a_reload_drops_the_only_issuer_only_with_security_open() {
+    let (directory, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
+    issuer.serve_key(1);
+    let addresses = "listeners=PLAINTEXT://127.0.0.1:0\nquic=127.0.0.1:0\n";
+    let with_issuer = format!(
+        "{addresses}sasl.oauthbearer.jwks.endpoint.url={}\n{}",
+        issuer.url,
+        properties(&issuer.url, "kafka")
+            .lines()
+            .filter(|line| line.contains(".expected."))
+            .collect::<Vec<_>>()
+            .join("\n")
+    );
+    let mut broker = Process::start(directory.path(), &with_issuer, &[]);
+    let kafka = broker.ready();
+
+    broker.reload(addresses);
+    broker.logged("To open the broker on purpose");
+    assert!(logs_in(kafka, 1, "kafka"));
+
+    broker.reload(&format!("{addresses}security=open\n"));
+    broker.logged("changed settings: security");
+}
+
+#[test]
 fn a_shutdown_does_not_wait_for_a_silent_issuer() {
     let directory = tempfile::tempdir().unwrap();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
