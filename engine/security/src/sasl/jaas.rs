@@ -28,7 +28,7 @@ impl JaasUsers {
         }
     }
 
-    /// Makes these the only users that PLAIN accepts, as in Kafka. An empty list is unchanged.
+    /// Restricts PLAIN to these users, as in Kafka. Has no effect if the list is empty.
     #[must_use]
     pub fn exclusive(self) -> Self {
         Self {
