@@ -136,16 +136,8 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
 fn a_reload_drops_the_only_issuer_only_with_security_open() {
     let (directory, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     issuer.serve_key(1);
-    let addresses = "listeners=PLAINTEXT://127.0.0.1:0\nquic=127.0.0.1:0\n";
-    let with_issuer = format!(
-        "{addresses}sasl.oauthbearer.jwks.endpoint.url={}\n{}",
-        issuer.url,
-        properties(&issuer.url, "kafka")
-            .lines()
-            .filter(|line| line.contains(".expected."))
-            .collect::<Vec<_>>()
-            .join("\n")
-    );
+    let addresses = "quic=127.0.0.1:0\nkafka=127.0.0.1:0\n";
+    let with_issuer = properties(&issuer.url, "kafka");
     let mut broker = Process::start(directory.path(), &with_issuer, &[]);
     let kafka = broker.ready();
 
