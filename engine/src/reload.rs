@@ -8,12 +8,8 @@
 
 use crate::broker::RunningBroker;
 use millrace_config::command_line::{Invocation, environment};
-use millrace_config::config::{
-    Config, KafkaListener, MemoryLimit, Resources, Security, differences,
-};
+use millrace_config::config::{Config, MemoryLimit, Resources, differences};
 use millrace_config::logging;
-use millrace_net::tls::ClientAuth;
-use millrace_security::enforcement::{AccessSetup, Listeners, Mode};
 use millrace_shard::audit::ChangeKind;
 
 /// Settings for which the whole cluster uses the values of the metadata quorum's leader.
@@ -63,7 +59,11 @@ impl Reloader {
             return;
         }
         let mut updated = self.in_force.updated(&next.config);
-        if self.would_open(broker, &updated) {
+        let stored = broker.on_first_shard(|shard| std::future::ready(shard.access().setup()));
+        if self
+            .in_force
+            .is_opened_by(&updated, stored.unwrap_or_default())
+        {
             tracing::error!(
                 "SIGHUP: the configuration removes the last way to log in (JAAS users, the token issuer or required certificates), which would admit anonymous clients; nothing was changed. To open the broker on purpose, set security=open"
             );
@@ -86,16 +86,6 @@ impl Reloader {
             let names = left.join(", ");
             tracing::warn!("these changed settings take effect only after a restart: {names}");
         }
-    }
-
-    /// Returns whether `updated` would end the login requirement of the default port under
-    /// `security=auto`.
-    fn would_open(&self, broker: &RunningBroker, updated: &Config) -> bool {
-        let stored = broker.on_first_shard(|shard| std::future::ready(shard.access().setup()));
-        let stored = stored.unwrap_or_default();
-        automatic_setup(&self.in_force, stored)
-            .zip(automatic_setup(updated, stored))
-            .is_some_and(|(running, next)| running.is_opened_by(next))
     }
 
     fn take_up(&mut self, broker: &RunningBroker, updated: Config) {
@@ -129,27 +119,4 @@ impl Reloader {
             );
         }
     }
-}
-
-/// Combines `config` with the users and ACLs of `stored`. Returns `None` unless the broker has the
-/// default port and `security=auto`.
-fn automatic_setup(config: &Config, stored: AccessSetup) -> Option<AccessSetup> {
-    if config.security != Security::Auto || !config.named_listeners.is_empty() {
-        return None;
-    }
-    let port = config.kafka_listeners();
-    Some(AccessSetup {
-        mode: Mode::Auto,
-        listeners: match port.iter().all(KafkaListener::admits_anonymous) {
-            true => Listeners::Adaptive,
-            false => Listeners::AdaptiveWithCertificates,
-        },
-        has_authorizer: config.has_authorizer,
-        has_issuer: config.has_issuer(),
-        has_jaas_users: port.iter().any(|it| !it.plain_users.is_empty()),
-        has_client_ca: port.iter().any(|it| it.tls.client_auth != ClientAuth::None),
-        has_bootstrap_user: config.bootstrap_user.0.is_some(),
-        has_super_users: !config.super_users.0.is_empty(),
-        ..stored
-    })
 }

@@ -1,7 +1,11 @@
 //! The settings that a running broker can change when its configuration is reloaded.
 
+use millrace_net::tls::ClientAuth;
+use millrace_security::enforcement::{AccessSetup, Listeners, Mode};
+
 use super::keys::Config;
 use super::listeners::KafkaListener;
+use super::security::Security;
 
 /// Kafka-only settings that decide what is bound and announced at startup.
 const ADDRESS_SETTINGS: [&str; 6] = [
@@ -44,6 +48,37 @@ impl Config {
             None => updated.keep_security_of(self),
         }
         updated
+    }
+
+    /// Returns whether `next` would end the login requirement of the default port under
+    /// `security=auto`. Only the cluster's users and ACLs are taken from `stored`.
+    #[must_use]
+    pub fn is_opened_by(&self, next: &Self, stored: AccessSetup) -> bool {
+        self.automatic_setup(stored)
+            .zip(next.automatic_setup(stored))
+            .is_some_and(|(running, next)| running.is_opened_by(next))
+    }
+
+    /// Returns `None` unless the broker has the default port and `security=auto`.
+    fn automatic_setup(&self, stored: AccessSetup) -> Option<AccessSetup> {
+        if self.security != Security::Auto || !self.named_listeners.is_empty() {
+            return None;
+        }
+        let port = self.kafka_listeners();
+        Some(AccessSetup {
+            mode: Mode::Auto,
+            listeners: match port.iter().all(KafkaListener::admits_anonymous) {
+                true => Listeners::Adaptive,
+                false => Listeners::AdaptiveWithCertificates,
+            },
+            has_authorizer: self.has_authorizer,
+            has_issuer: self.has_issuer(),
+            has_jaas_users: port.iter().any(|it| !it.plain_users.is_empty()),
+            has_client_ca: port.iter().any(|it| it.tls.client_auth != ClientAuth::None),
+            has_bootstrap_user: self.bootstrap_user.0.is_some(),
+            has_super_users: !self.super_users.0.is_empty(),
+            ..stored
+        })
     }
 
     fn has_peer_files(&self) -> bool {
@@ -161,6 +196,22 @@ mod tests {
         assert_eq!(listener.bind[0].port(), 1);
         assert_eq!(differences(&running, &updated), [LISTENER_SETTINGS]);
         assert!(differences(&updated, &next).contains(&"listeners"));
+    }
+
+    #[test]
+    fn an_emptied_user_list_opens_the_default_port() {
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+        let running = config(&[("sasl.jaas.config", &format!("{module} user_a=b;"))]);
+        let emptied = running.updated(&config(&[("sasl.jaas.config", &format!("{module};"))]));
+        let nothing = AccessSetup::default();
+        assert!(running.is_opened_by(&emptied, nothing));
+        assert!(!running.is_opened_by(&running, nothing));
+        assert!(!running.is_opened_by(&config(&[("security", "open")]), nothing));
+        let with_users = AccessSetup {
+            has_users: true,
+            ..nothing
+        };
+        assert!(!running.is_opened_by(&emptied, with_users));
     }
 
     #[test]
