@@ -60,7 +60,10 @@ class Secured(Millrace):
                 "tls.key.file": "broker.key",
                 "tls.client.ca.file": "ca.pem",
                 "audit.file": "audit",
+                "bootstrap.user.file": "admin.secret",
             }
+            (self.secured / "admin.secret").touch(0o600)
+            (self.secured / "admin.secret").write_text(":".join(ADMIN))
             stated = {**SETTINGS, **tokens.settings(self.secured), **{name: str(self.secured / file) for name, file in files.items()}}
             settings.write_text("".join(f"{name}={value}\n" for name, value in stated.items()))
             super().__init__(binary, log, ["--config", str(settings)])
@@ -69,9 +72,7 @@ class Secured(Millrace):
             raise
         millctl = str(self.binary.resolve().with_name("millctl"))
         _tell(self.secured, {"kafka": self.bootstrap, "quic": self.quic, "pid": self.process.pid, "millctl": millctl})
-        wire.create_rules(self.bootstrap, RULES)
-        # With the first user the broker is closed.
-        wire.create_users(self.bootstrap, dict([ADMIN]))
+        wire.create_rules(self.bootstrap, RULES, ADMIN)
         wire.create_users(self.bootstrap, dict(USERS), ADMIN)
 
     def stop(self) -> None:
