@@ -47,7 +47,8 @@ export function table({ label, columns, rows, key, href, sort = null, sorts = nu
         return h(index === 0 ? 'th' : 'td', { scope: index === 0 ? 'row' : null, class: [column.num && 'num', column.wide && 'wide', column.mono && 'mono', column.minor && 'minor', column.id && 'id'].filter(Boolean).join(' '), 'data-label': typeof column.label === 'string' ? column.label : '' }, inside)
       }))
   })
-  return h('div.table', h('table', { 'aria-label': label }, h('thead', h('tr', head)), h('tbody', body)))
+  // A wide table without links can be scrolled by keyboard only if it takes the focus itself.
+  return h('div.table', { tabindex: href ? null : 0 }, h('table', { 'aria-label': label }, h('thead', h('tr', head)), h('tbody', body)))
 }
 
 /** Renders a row of names and values, omitting null entries. */
