@@ -235,6 +235,11 @@ impl Core {
     /// Returns the command for a request, or the reason to reject it. Returns `None` if the result
     /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
+        let guard = self.identity().access_guard;
+        let plan = |cluster: &Cluster| {
+            let command = cluster.plan(request.clone())?;
+            guard.check(cluster, request).map(|()| command)
+        };
         let committed = self.cluster().clone();
         let PendingChanges {
             projection,
@@ -242,13 +247,13 @@ impl Core {
             ..
         } = &mut self.asks;
         let projected = projection.cluster(&committed, |id| proposed.contains_key(&id));
-        let mut refusal = match projected.plan(request.clone()) {
+        let mut refusal = match plan(&projected) {
             Ok(command) => return Some(Ok(command)),
             Err(refusal) => refusal,
         };
         let may_raise = request.has_limits() && self.are_members_registered();
         let raised = |cluster: &Cluster| cluster.with_large_limits().filter(|_| may_raise);
-        match raised(&projected).map(|raised| raised.plan(request.clone())) {
+        match raised(&projected).map(|raised| plan(&raised)) {
             Some(Ok(_)) => {
                 self.raise_limits();
                 return None;
@@ -261,7 +266,7 @@ impl Core {
         }
         // Only committed state may cause a client's request to be rejected.
         let committed = raised(&committed).unwrap_or(committed);
-        committed.plan(request.clone()).err().map(Err)
+        plan(&committed).err().map(Err)
     }
 
     /// Returns whether all quorum members are registered. An unregistered member applies the log

@@ -35,6 +35,7 @@
 //! broker restarts and rejects every change with `KAFKA_STORAGE_ERROR`. Existing partitions are
 //! served until the other brokers take them over.
 
+mod access_guard;
 mod asks;
 mod client;
 mod condition;
@@ -63,6 +64,7 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::{QuorumSettings, QuorumStatus, RecoveryError};
 use millrace_replication::{Override, Refusal};
 
+pub use access_guard::AccessGuard;
 pub use client::ControllerClient;
 pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
 pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER, endpoint_name, kafka_endpoint};
@@ -144,6 +146,8 @@ pub struct ControllerIdentity {
     pub heartbeat_interval_ms: u64,
     /// `broker.isolation.timeout.ms`; `None` if an isolated broker keeps serving.
     pub isolation_timeout_ms: Option<u64>,
+    /// The deletions that this broker rejects as the quorum leader.
+    pub access_guard: AccessGuard,
 }
 
 /// The parts of `ControllerIdentity` that can change at run time.
@@ -159,6 +163,8 @@ pub struct ControllerSettings {
     pub rebalance: Rebalance,
     /// See [`ControllerIdentity::isolation_timeout_ms`].
     pub isolation_timeout_ms: Option<u64>,
+    /// See [`ControllerIdentity::access_guard`].
+    pub access_guard: AccessGuard,
 }
 
 impl ControllerIdentity {
@@ -183,6 +189,7 @@ impl ControllerIdentity {
             leases: LeaseSettings::default(),
             heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
             isolation_timeout_ms: None,
+            access_guard: AccessGuard::default(),
         }
     }
 
@@ -195,6 +202,7 @@ impl ControllerIdentity {
             own_replicas: settings.own_replicas,
             rebalance: settings.rebalance,
             isolation_timeout_ms: settings.isolation_timeout_ms,
+            access_guard: settings.access_guard,
             ..self
         }
     }

@@ -236,6 +236,10 @@ impl World {
         });
         ControllerIdentity {
             isolation_timeout_ms: Some(1_000),
+            access_guard: crate::AccessGuard {
+                keeps_last_user: [true; 2],
+                keeps_last_acl: [true; 2],
+            },
             broker: id,
             cluster: CLUSTER,
             incarnation: IncarnationId(self.random.u128(..).to_le_bytes()),

@@ -59,16 +59,10 @@ pub async fn exchange(
         if remove.is_empty() || !has_any {
             return Ok(nothing);
         }
+        check_remaining(shard, &remove)?;
     } else {
         check_authorizer(shard)?;
         allow_access_control(shard).await?;
-    }
-    let _deleting = match remove.is_empty() {
-        true => None,
-        false => Some(shard.access().lock_deletions().await),
-    };
-    if add.is_empty() {
-        check_remaining(shard, &remove)?;
     }
     let was_overridden = overrides_allow_everyone(shard);
     let added: Vec<String> = add.iter().map(told).collect();

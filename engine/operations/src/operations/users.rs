@@ -202,28 +202,16 @@ async fn remove(
     name: &str,
     changes: Vec<CredentialChange>,
 ) -> Result<(), Refusal> {
-    let _deleting = shard.access().lock_deletions().await;
-    let must_stay = shard.access().setup().last_user();
-    let before: Vec<CredentialChange> = {
+    let is_last = {
         let cluster = shard.metadata().cluster();
         check_deletions(&cluster, name, &changes)?;
-        let known = cluster.credentials(name);
-        let is_last = cluster.users().len() == 1 && known.len() == changes.len();
-        if let Some(reason) = must_stay.filter(|_| is_last) {
-            return Err(last_user(name, reason));
-        }
-        let restoring = |known: &UserCredential| CredentialChange {
-            mechanism: known.mechanism,
-            credential: Some(known.credential.clone()),
-        };
-        known.iter().map(restoring).collect()
+        cluster.users().len() == 1 && cluster.credentials(name).len() == changes.len()
     };
-    store(shard, name, changes).await?;
-    if let Some(reason) = must_stay.filter(|_| !shard.access().setup().has_users) {
-        // Another broker deleted the other users at the same time.
-        store(shard, name, before).await?;
+    // The controller checks this again, because another deletion may be in progress.
+    if let Some(reason) = shard.access().setup().last_user().filter(|_| is_last) {
         return Err(last_user(name, reason));
     }
+    store(shard, name, changes).await?;
     let message = "user credential deleted";
     caller.audit_change(message, Operation::Delete, "user", name.escape_debug());
     Ok(())

@@ -8,23 +8,18 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use millrace_config::config::{Config, KafkaListener, ListenerProtocol, Security};
+use millrace_controller::AccessGuard;
 use millrace_net::tls::ClientAuth;
 use millrace_replication::cluster::{Changed, Cluster};
-use millrace_runtime::sleep;
 use millrace_security::enforcement::{AccessSetup, Enforcement, Listeners, Mode};
 use millrace_security::rules::{Policy, Rules};
 use millrace_security::sasl::JaasUsers;
 
 use super::Shard;
 use crate::notice::{Notice, Notified};
-
-/// How often a deletion checks whether the previous one has finished.
-const DELETION_RETRY: Duration = Duration::from_millis(5);
 
 /// A shard's cached login requirement and ACLs.
 pub struct Access {
@@ -39,26 +34,16 @@ pub struct Access {
     changed: Notice,
 }
 
-/// The ACL index and the deletion lock, which all shards of a broker share.
+/// The ACL index, which all shards of a broker share.
 #[derive(Default)]
 pub struct SharedRules {
     indexed: Mutex<Option<Indexed>>,
-    is_deleting: AtomicBool,
 }
 
 struct Indexed {
     acls_version: u64,
     policy: Policy,
     rules: Arc<Rules>,
-}
-
-/// The exclusive right on this broker to delete users or ACLs. It is released on drop.
-pub struct DeletionGuard<'a>(&'a AtomicBool);
-
-impl Drop for DeletionGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
-    }
 }
 
 impl Access {
@@ -136,15 +121,6 @@ impl Access {
         self.changed.notified()
     }
 
-    /// Waits until no other deletion is in progress on this broker. Otherwise two deletions could
-    /// each rely on the user or ACL that the other removes.
-    pub async fn lock_deletions(&self) -> DeletionGuard<'_> {
-        while self.index.is_deleting.swap(true, Ordering::Acquire) {
-            sleep(DELETION_RETRY).await;
-        }
-        DeletionGuard(&self.index.is_deleting)
-    }
-
     /// Recomputes the state from the current metadata and configuration.
     pub(super) fn learn(&self, cluster: &Cluster, config: &Config) {
         let listeners = config.kafka_listeners();
@@ -157,6 +133,20 @@ impl Access {
         self.setup.set(setup);
         self.enforcement.set(enforcement);
         self.changed.notify();
+    }
+}
+
+/// Returns the deletions that the controller must reject with this configuration.
+pub(super) fn guard(config: &Config) -> AccessGuard {
+    let configured = setup(&Cluster::default(), config, &config.kafka_listeners());
+    let storing = |has_users, has_acls| AccessSetup {
+        has_users,
+        has_acls,
+        ..configured
+    };
+    AccessGuard {
+        keeps_last_user: [false, true].map(|acls| storing(true, acls).last_user().is_some()),
+        keeps_last_acl: [false, true].map(|users| storing(users, true).needs_an_acl()),
     }
 }
 

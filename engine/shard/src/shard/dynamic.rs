@@ -123,6 +123,7 @@ pub fn controller_settings(config: &Config) -> ControllerSettings {
             leaders: config.auto_leader_rebalance,
             replicas: config.auto_replica_rebalance,
         },
+        access_guard: super::access::guard(config),
         isolation_timeout_ms: match config.broker_isolation_timeout {
             Unlimited::Unlimited => None,
             Unlimited::Limit(timeout) => u64::try_from(timeout.0.as_millis()).ok(),
