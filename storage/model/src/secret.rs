@@ -27,7 +27,7 @@ impl Secret {
     /// first colon. Neither part may be empty. A byte order mark and trailing blank lines are ignored.
     #[must_use]
     pub fn name_and_password(&self) -> Option<(String, Self)> {
-        let text = self.0.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.0);
+        let text = crate::text::without_bom(&self.0);
         let mut lines = text.split(|byte| *byte == b'\n');
         let line = lines.next()?;
         let line = line.strip_suffix(b"\r").unwrap_or(line);

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use hyper::header::HeaderName;
 use millrace_console::address::decoded;
+use millrace_model::text::to_utf8;
 
 /// Maximum size of the file. Servers reject much smaller request heads.
 const MAX_FILE_LEN: usize = 64 << 10;
@@ -44,13 +45,13 @@ fn text(path: &Path) -> Result<String, String> {
     if read.map_err(|error| error.to_string())? > MAX_FILE_LEN {
         return Err(format!("the file is longer than {MAX_FILE_LEN} bytes"));
     }
-    String::from_utf8(bytes)
+    String::from_utf8(to_utf8(bytes))
         .map_err(|_| "the file is not UTF-8; save it in that encoding".to_owned())
 }
 
 fn parse(text: &str) -> Result<Headers, String> {
     let mut headers = Headers::new();
-    for (number, line) in (1_u32..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1_u32..).zip(text.lines()) {
         let line = line.trim();
         if !line.is_empty() && !line.starts_with('#') {
             parse_line(line, &mut headers).map_err(|why| format!("line {number}: {why}"))?;
@@ -119,7 +120,9 @@ mod tests {
         let expected = [("authorization", "Basic YTpi=="), ("x-scope", "a:b")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         for form in FORMS {
-            assert_eq!(parse(form), Ok(expected.to_vec()), "{form}");
+            let file = tempfile::NamedTempFile::new().expect("a temporary file");
+            std::fs::write(&file, form).expect("a writable file");
+            assert_eq!(read(file.path()), Ok(expected.to_vec()), "{form}");
         }
     }
 

@@ -134,7 +134,7 @@ impl KeySet {
     /// # Errors
     /// The set is malformed, too large or has no usable key.
     pub fn from_json(json: &[u8]) -> Result<Self, KeySetError> {
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let json = millrace_model::text::without_bom(json);
         let set: Value = serde_json::from_slice(json).map_err(|_| KeySetError::Malformed)?;
         let keys = set.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or(KeySetError::Malformed)?;

@@ -41,7 +41,8 @@ pub(super) fn tls_config(
 
 fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    // A byte order mark would hide the certificate that follows it.
+    let bytes = millrace_model::text::to_utf8(bytes);
+    // Concatenated files have further byte order marks, which would hide the next certificate.
     let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
     let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
     let certificates: Vec<_> = certificates.filter_map(Result::ok).collect();
