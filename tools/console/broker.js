@@ -203,7 +203,7 @@ export const withBroker = [
   {
     name: 'every other screen is whole',
     async test({ page, base }) {
-      for (const [path, words] of [['', 'Healthy'], ['topics', 'orders'], ['topics/orders/partitions', 'partitions are healthy'], ['groups', 'audit'], ['latency', 'Latency by stage'], ['brokers', 'One broker'], ['topics?match=ordr', 'Similar']]) {
+      for (const [path, words] of [['', 'Healthy'], ['topics', 'orders'], ['topics/orders/partitions', 'partitions are healthy'], ['groups', 'audit'], ['latency', 'Latency by stage'], ['brokers', 'One broker'], ['doctor?seconds=1', 'Observed broker'], ['topics?match=ordr', 'Similar']]) {
         await page.goto(base + path)
         await says(page, words)
         await sound(page)

@@ -10,6 +10,7 @@ import { createTopic, topics } from './topics.js'
 import { topic } from './topic.js'
 import { group, groups } from './groups.js'
 import { latency } from './latency.js'
+import { doctor } from './doctor.js'
 import { access } from './access.js'
 import { brokers } from './brokers.js'
 import { login, session } from './session.js'
@@ -22,6 +23,7 @@ const SCREENS = [
   [/^groups$/, groups],
   [/^group$/, group],
   [/^latency$/, latency],
+  [/^doctor$/, doctor],
   [/^brokers$/, brokers],
   [/^access$/, access],
   [/^login$/, login],

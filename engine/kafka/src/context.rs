@@ -11,6 +11,7 @@ use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Rules};
 use millrace_shard::audit::Audit;
+use millrace_shard::lockstep::Lockstep;
 use millrace_shard::partition::ValidationSampler;
 
 use super::charge::Charge;
@@ -54,6 +55,8 @@ pub(crate) struct RequestContext {
     pub(crate) behind: LaterRequests,
     /// Decides which of the client's batches are fully validated.
     pub(crate) sampler: Rc<ValidationSampler>,
+    /// The pattern of the connection's Produce requests.
+    pub(crate) lockstep: Rc<Lockstep>,
 }
 
 impl RequestContext {

@@ -33,6 +33,7 @@ pub mod otlp;
 mod packed;
 pub mod page;
 mod replicas;
+pub mod sample;
 mod slow;
 mod stage;
 mod troubles;

@@ -15,6 +15,7 @@ use millrace_net::Stint;
 use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
 use millrace_shard::clock;
+use millrace_shard::metrics::{Counter, ShardMetrics};
 use millrace_shard::notice::Notice;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
@@ -53,6 +54,8 @@ pub(super) struct NativeConnection {
     member: RefCell<Option<(String, Option<String>)>>,
     /// The number of stream frames at the last sample, and when it last changed.
     moved: Cell<(u64, Instant)>,
+    /// The sent and lost packets that the metrics already include.
+    counted_packets: Cell<(u64, u64)>,
 }
 
 impl Service for NativeConnections {
@@ -83,6 +86,15 @@ impl Service for NativeConnections {
         Box::pin(self.look())
     }
 
+    fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
+        Box::pin(async move {
+            let open = self.alive().into_iter().filter_map(|it| it.upgrade());
+            let mut pace = shard.pace();
+            pace.for_each(open, |it| it.count_packets(shard.metrics()))
+                .await;
+        })
+    }
+
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         Box::pin(self.told(shard))
     }
@@ -109,6 +121,7 @@ impl NativeConnections {
             client_id: RefCell::default(),
             member: RefCell::default(),
             moved: Cell::new((0, now)),
+            counted_packets: Cell::default(),
         });
         let mut all = self.all.borrow_mut();
         if all.len() == all.capacity() {
@@ -245,6 +258,21 @@ impl NativeConnection {
         if frames != self.moved.get().0 {
             self.moved.set((frames, now));
         }
+    }
+
+    fn count_packets(&self, metrics: &ShardMetrics) {
+        let path = self.connection.stats().path;
+        let (sent, lost) = self
+            .counted_packets
+            .replace((path.sent_packets, path.lost_packets));
+        metrics.add(
+            Counter::QuicPacketsSent,
+            path.sent_packets.saturating_sub(sent),
+        );
+        metrics.add(
+            Counter::QuicPacketsLost,
+            path.lost_packets.saturating_sub(lost),
+        );
     }
 
     fn told(&self, shard: &Shard) -> Connected {

@@ -30,6 +30,7 @@ use millrace_replication::partition;
 use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::clock;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
+use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{
@@ -173,6 +174,7 @@ pub(super) async fn serve(
     let acker = Acker {
         stream: &stream,
         peer: caller.address,
+        lockstep: Lockstep::default(),
         log: open.log,
         acks: open.acks,
         metrics: shard.metrics(),
@@ -509,6 +511,7 @@ async fn ended(destination: &Destination) -> Result<(), AbortReason> {
 struct Acker<'a> {
     stream: &'a Stream,
     peer: IpAddr,
+    lockstep: Lockstep,
     log: LogId,
     acks: Acks,
     metrics: &'a ShardMetrics,
@@ -568,6 +571,9 @@ impl Acker<'_> {
             let ack_nanos = nanos(now - *due);
             self.metrics.record(Stage::Ack, self.log.topic, ack_nanos);
             let total = trace.total().saturating_add(ack_nanos);
+            if self.lockstep.record(now, total) {
+                self.metrics.count(Counter::LockstepAcks);
+            }
             self.metrics.offer_slow(now, total, || SlowBatch {
                 at: clock::timestamp(),
                 log: self.log,

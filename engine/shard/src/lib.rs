@@ -10,6 +10,7 @@ pub mod clock;
 pub mod faults;
 pub mod join;
 pub mod lane;
+pub mod lockstep;
 pub mod metrics;
 pub mod notice;
 pub mod pages;

@@ -209,6 +209,7 @@ async fn a_transaction_shows_only_the_topics_that_the_caller_may_describe() {
         format!("{:?}", native.list_transactions().await.unwrap()),
         native.observe("/held-back").await.unwrap(),
         native.observe("/replicas").await.unwrap(),
+        native.observe("/sample").await.unwrap(),
     ] {
         assert!(
             shown.contains("mine") && !shown.contains("theirs"),

@@ -53,6 +53,8 @@ logins waiting | engine/operations/src/operations/logins.rs | MAX_WAITING_CHECKS
 rules that map certificates | engine/security/src/certificate/mapping.rs | MAX_RULES
 keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
 wrong HTTP passwords | engine/http/src/http/sessions.rs | WRONG_A_MINUTE
+seconds that the doctor | engine/doctor/src/lib.rs | MAX_SECONDS
+partitions of a broker that the doctor | engine/shard/src/shard/sample.rs | MAX_PARTITIONS
 size of `otlp.headers.file` | engine/http/src/otlp/headers.rs | MAX_FILE_LEN
 rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD

@@ -43,6 +43,7 @@ use millrace_security::rules::Remembered;
 use millrace_security::sasl::Admission;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot};
+use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::Counter;
 use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::ValidationSampler;
@@ -99,6 +100,7 @@ pub(super) struct Connection {
     arrivals: Rc<Arrivals>,
     /// Decides which of the client's batches are fully validated.
     sampler: Rc<ValidationSampler>,
+    lockstep: Rc<Lockstep>,
     /// The client's cached topic permissions.
     rights: Rc<RefCell<Remembered>>,
     /// The client's quotas and throttle state.
@@ -156,6 +158,7 @@ impl Connection {
             unwritten_memory: RefCell::new(shard.responses().empty_permit()),
             arrivals: Rc::default(),
             sampler: Rc::default(),
+            lockstep: Rc::default(),
             rights: Rc::default(),
             throttle: Throttle::default(),
             handoff: RefCell::new(handoff),
@@ -426,6 +429,7 @@ impl Connection {
             is_patient,
             behind: self.arrivals.behind(),
             sampler: Rc::clone(&self.sampler),
+            lockstep: Rc::clone(&self.lockstep),
         };
         self.in_flight.set(self.in_flight.get() + 1);
         let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));

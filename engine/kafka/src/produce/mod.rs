@@ -328,6 +328,9 @@ impl Plan {
         metrics.count(Counter::Acks);
         metrics.record(Stage::Ack, log.topic, ack_nanos);
         let total = last.trace.total().saturating_add(ack_nanos);
+        if context.lockstep.record(now, total) {
+            metrics.count(Counter::LockstepAcks);
+        }
         metrics.offer_slow(now, total, || SlowBatch {
             at: clock::timestamp(),
             log,

@@ -14,6 +14,7 @@
 //! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
 //! | `/replicas` | `topic`, `partition` | a page of the replicas of all partitions, starting at the given one |
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
+//! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
 //! Metrics ([`metrics`]) and readiness ([`readiness`]) have their own requests and paths.
@@ -31,6 +32,7 @@ mod hist;
 mod partitions;
 mod query;
 mod replicas;
+mod sample;
 mod slow;
 mod traffic;
 
@@ -116,6 +118,7 @@ pub async fn answer_for(
             replicas::answer(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
         }
         "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
+        "/sample" => sample::answer(shard, query, may_describe).await,
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),
     }

@@ -61,6 +61,7 @@ table! {
         "Batches of new producers refused because producer state was at its limit." ProducersRefused = "new_producers_refused", Count;
         "Acknowledgements sent." Acks = "acks", Count;
         "Network writes that carried one or more acknowledgements." AckWrites = "ack_writes", Count;
+        "Acknowledgements to producers that are limited by having one request in flight." LockstepAcks = "lockstep_acks", Count;
         "Writes to the device." DeviceWrites = "device_writes", Count;
         "Bytes written to the device." DeviceWriteBytes = "device_write", Bytes;
         "Durable writes of logs to their own files, for batches that await acknowledgement." LogWrites = "log_writes", Count;
@@ -88,6 +89,8 @@ table! {
         "Datagrams that arrived." Datagrams = "datagrams", Count;
         "Datagrams passed on to the shard of their connection." DatagramsForwarded = "datagrams_forwarded", Count;
         "Datagrams dropped because they are not QUIC or the owning shard's queue was full." DatagramsIgnored = "datagrams_ignored", Count;
+        "Packets sent on accepted QUIC connections that were open when metrics were collected." QuicPacketsSent = "quic_packets_sent", Count;
+        "Packets lost on accepted QUIC connections that were open when metrics were collected." QuicPacketsLost = "quic_packets_lost", Count;
         "Messages sent to other shards." MeshMessages = "mesh_messages", Count;
         "Times a task blocked the shard for longer than shard.stall.ms." Stalls = "stalls", Count;
         "Times a listing or another large request paused to let other work run." ListingPauses = "listing_pauses", Count;

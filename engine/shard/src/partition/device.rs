@@ -4,7 +4,7 @@
 //! slow or the writes are large.
 
 use std::cell::Cell;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millrace_model::Offset;
 use millrace_net::{Spinner, WaitEstimate};
@@ -14,6 +14,7 @@ use millrace_net::{Spinner, WaitEstimate};
 pub struct DeviceWatch {
     spinner: Spinner,
     wait_estimate: WaitEstimate,
+    totals: Cell<(u64, Duration)>,
 }
 
 /// Measures the consecutive writes of one log.
@@ -29,7 +30,13 @@ impl DeviceWatch {
         Self {
             spinner,
             wait_estimate,
+            totals: Cell::default(),
         }
+    }
+
+    /// Returns the number of completed writes and their total duration.
+    pub(crate) fn totals(&self) -> (u64, Duration) {
+        self.totals.get()
     }
 
     /// Starts measuring a log that has written up to `end`.
@@ -48,6 +55,8 @@ impl Writes<'_> {
         if before != end {
             let now = millrace_runtime::now();
             self.device.wait_estimate.took(now - since);
+            let (count, time) = self.device.totals.get();
+            self.device.totals.set((count + 1, time + (now - since)));
             self.written.set((end, now));
         }
         before != end

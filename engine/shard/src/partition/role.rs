@@ -298,7 +298,8 @@ impl Partition {
         message: FollowerMessage,
     ) {
         let FollowerMessage::Subscribe { session, .. } = message else {
-            return self.hear(Input::FromFollower { from, message });
+            let hear = || self.hear(Input::FromFollower { from, message });
+            return self.context.follower_waits.attribute(from, hear);
         };
         {
             let mut followers = self.role.followers.borrow_mut();

@@ -93,6 +93,7 @@ impl Partition {
         if acks == Acks::All && !self.is_alone() {
             self.stats
                 .spent(&mut trace, Stage::Replicate, now - durable);
+            self.context.follower_waits.record(now - durable);
         }
         let (ack, due) = (frame.ack, now);
         let outcome = Outcome { ack, due, trace };

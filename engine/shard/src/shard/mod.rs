@@ -33,6 +33,7 @@ pub mod quotas;
 mod relay;
 mod replicated;
 mod rounds;
+mod sample;
 pub mod services;
 mod shutdown;
 mod snapshot;

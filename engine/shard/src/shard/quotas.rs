@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -28,6 +29,8 @@ const ANONYMOUS_USER: &str = "ANONYMOUS";
 pub struct Accounts {
     begun: OnceLock<Instant>,
     open: Mutex<Open>,
+    /// When the last delay by each kind of quota ends, or zero if there was none.
+    throttled_until_ms: [AtomicU64; Quota::ALL.len()],
 }
 
 type Key = (Quota, SharedBy);
@@ -49,6 +52,7 @@ pub struct SharedAccount {
 /// A shard's local allowance from an account, shared by its connections.
 #[derive(Debug)]
 pub struct Meter {
+    quota: Quota,
     account: SharedAccount,
     allowance: RefCell<Allowance>,
 }
@@ -149,6 +153,10 @@ impl Meter {
         };
         let grant = lock(&self.account.account).grant(now, renewal);
         allowance.renew(now, grant);
+        if grant.wait_ms > 0 {
+            let until = &self.account.all.throttled_until_ms[self.quota as usize];
+            until.fetch_max(now.saturating_add(grant.wait_ms), Ordering::Relaxed);
+        }
         Duration::from_millis(grant.wait_ms)
     }
 
@@ -179,6 +187,17 @@ impl ShardQuotas {
     /// Returns whether any quotas are configured.
     pub fn exist(&self) -> bool {
         self.all.borrow().is_some()
+    }
+
+    /// Returns the kinds of quota that have delayed a client of this broker since the quotas last
+    /// changed, each with the milliseconds since its last delay ended.
+    pub fn throttled_ms_ago(&self) -> BTreeMap<String, u64> {
+        let now = self.accounts.now_ms();
+        let throttled = Quota::ALL.into_iter().filter_map(|quota| {
+            let until = self.accounts.throttled_until_ms[quota as usize].load(Ordering::Relaxed);
+            (until > 0).then(|| (quota.name().to_owned(), now.saturating_sub(until)))
+        });
+        throttled.collect()
     }
 
     /// Resolves when the quotas change.
@@ -228,6 +247,7 @@ impl ShardQuotas {
             meters.retain(|_, meter| meter.strong_count() > 0);
         }
         let meter = Rc::new(Meter {
+            quota,
             account,
             allowance: RefCell::default(),
         });
@@ -236,6 +256,10 @@ impl ShardQuotas {
     }
 
     fn learn(&self, cluster: &Cluster) {
+        // A change ends all delays.
+        for until in &self.accounts.throttled_until_ms {
+            until.store(0, Ordering::Relaxed);
+        }
         let has_any = cluster.quotas().len() > 0;
         self.all
             .replace(has_any.then(|| Rc::new(Quotas::new(cluster))));

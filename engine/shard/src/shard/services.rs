@@ -46,6 +46,12 @@ pub trait Service: Any {
         Box::pin(async {})
     }
 
+    /// Updates the shard's metrics whose values the service keeps.
+    fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
+        let _ = shard;
+        Box::pin(async {})
+    }
+
     /// Lists the service's connections.
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         let _ = shard;

@@ -30,6 +30,7 @@ impl Shard {
     pub async fn gather(&self) {
         self.gather_logs().await;
         self.gather_held().await;
+        self.gather_services().await;
         self.gather_troubles();
         self.gather_memory();
         self.gather_journal();
@@ -37,6 +38,12 @@ impl Shard {
             .reach(Counter::Stalls, self.task_watch.stalls());
         gather_ring(&self.metrics);
         self.endpoints.gather(&self.metrics);
+    }
+
+    pub(super) async fn gather_services(&self) {
+        for service in self.services.iter() {
+            service.gather(self).await;
+        }
     }
 
     async fn gather_logs(&self) {
@@ -137,7 +144,7 @@ impl Shard {
 }
 
 impl Shard {
-    fn gather_journal(&self) {
+    pub(super) fn gather_journal(&self) {
         let Some(stats) = self.storage.journal_stats() else {
             return;
         };
@@ -163,7 +170,7 @@ impl Shard {
 }
 
 /// Adds the runtime's file I/O and CPU statistics. Reading them resets them.
-fn gather_ring(metrics: &ShardMetrics) {
+pub(super) fn gather_ring(metrics: &ShardMetrics) {
     let done = millrace_runtime::take_stats();
     metrics.add(Counter::DeviceReads, done.reads);
     metrics.add(Counter::DeviceReadBytes, done.read_bytes);

@@ -12,6 +12,7 @@ mod connect;
 mod connections;
 mod console_link;
 mod consume;
+mod doctor;
 pub mod encoding;
 pub mod exit;
 mod group;
@@ -92,6 +93,11 @@ enum Command {
     Consume(consume::Consume),
     /// Show the offsets, the shard and the size of each partition of a topic.
     Offsets(offsets::Offsets),
+    /// Observe the cluster and report its bottlenecks, with evidence and what to try.
+    ///
+    /// Run it while the cluster is under load. The exit code is 0 with or without findings, and 4
+    /// if a broker could not be observed.
+    Doctor(doctor::Doctor),
     /// Print the broker's counters and histograms as Prometheus text.
     Metrics,
     /// Show latency histograms for each stage of a batch in the broker.
@@ -228,6 +234,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Produce(produce) => produce::run(client, produce, output).await,
         Command::Consume(consume) => consume::run(client, consume, output).await,
         Command::Offsets(offsets) => offsets::run(client, &offsets, output).await,
+        Command::Doctor(doctor) => doctor::run(client, &doctor, output).await,
         Command::Metrics => metrics::run(client, output).await,
         Command::Hist(hist) => hist::hist(client, &hist, output).await,
         Command::Slow(slow) => hist::slow(client, &slow, output).await,

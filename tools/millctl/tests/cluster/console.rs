@@ -128,6 +128,27 @@ fn every_broker_shows_the_whole_cluster() {
 }
 
 #[test]
+fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
+    let cluster = Cluster::start();
+    let expect = |exit_code, observed: Value, missing: Value| {
+        eventually("both diagnoses cover the running brokers", || {
+            let (code, of_millctl) = cluster.doctor();
+            let both = [of_millctl, get(&cluster, 1, "doctor?seconds=1")];
+            let covers =
+                |it: &Value| it["brokers"] == observed && it["missing"][0]["broker"] == missing;
+            (code == Some(exit_code) && both.iter().all(covers)).then_some(())
+        });
+    };
+    expect(0, json!([1, 2, 3]), Value::Null);
+    for seconds in ["0", "61", "x"] {
+        let request = format!("GET doctor?seconds={seconds}");
+        assert_eq!(cluster.api(1, &request, &Value::Null).0, 400);
+    }
+    cluster.signal(3, "-KILL");
+    expect(4, json!([1, 2]), json!(3));
+}
+
+#[test]
 fn a_broker_that_says_nothing_is_named_and_holds_nobody_up() {
     let cluster = filled();
     cluster.signal(3, "-STOP");

@@ -284,6 +284,18 @@ impl Cluster {
             .unwrap()
     }
 
+    /// Runs `millctl doctor` against the first broker, and returns its exit code and diagnosis.
+    pub(crate) fn doctor(&self) -> (Option<i32>, Value) {
+        let output = millctl(&["doctor", "--seconds", "1", "--json"], self.dir.path())
+            .env("MILLRACE_BROKER", &self.broker(1).quic)
+            .output()
+            .unwrap();
+        (
+            output.status.code(),
+            serde_json::from_slice(&output.stdout).unwrap_or_default(),
+        )
+    }
+
     /// Starts `millctl consume` against the first broker.
     pub(crate) fn consume(&self, args: &[&str]) -> Consumer {
         let mut child = millctl(&[&["consume"], args].concat(), self.dir.path())

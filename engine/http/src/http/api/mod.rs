@@ -6,6 +6,7 @@
 //! | `guards` | rejects requests from foreign pages |
 //! | `session` | login and logout |
 //! | `cluster` | the cluster, its problems and recent changes |
+//! | `doctor` | the cluster's bottlenecks |
 //! | `access` | users and access rules |
 //! | `topics` | topics, their settings and partitions |
 //! | `records` | record listings and single records |
@@ -23,6 +24,7 @@
 mod access;
 mod changes;
 mod cluster;
+mod doctor;
 mod download;
 mod groups;
 mod guards;
@@ -140,6 +142,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::LogOut => Ok(session::end(request)),
         Endpoint::Query => Ok(json(&understood(request))),
         Endpoint::Cluster => cluster::answer(request).await,
+        Endpoint::Doctor => doctor::answer(request).await,
         Endpoint::Access => access::answer(request).await,
         Endpoint::Changes => cluster::changes(request).await,
         Endpoint::Topics => topics::list(request).await,

@@ -17,6 +17,7 @@ use millrace_replication::partition::{
 use millrace_runtime::sleep;
 
 use super::catch_up_rate::ProducerLoad;
+use super::follower_waits::FollowerWaits;
 use super::proposals::{Proposals, Propose};
 use super::pull::{Link, Pullers};
 use super::resignations::Resignations;
@@ -92,6 +93,7 @@ pub struct ReplicaContext {
     wake_times: WakeTimes,
     /// The shard's logs that are damaged, have failed or are out of space.
     pub troubles: Troubles,
+    pub(crate) follower_waits: FollowerWaits,
     begun: Instant,
 }
 
@@ -120,6 +122,7 @@ impl ReplicaContext {
             pullers: OnceCell::new(),
             wake_times: WakeTimes::default(),
             troubles: Troubles::new(parts.full_files),
+            follower_waits: FollowerWaits::default(),
             begun: millrace_runtime::now(),
         })
     }

@@ -27,6 +27,7 @@
 
 mod catch_up_rate;
 mod context;
+mod follower_waits;
 mod following;
 pub mod image;
 mod latest_messages;

@@ -1,0 +1,128 @@
+//! The result of a diagnosis. Its JSON form has the same fields.
+
+use std::fmt;
+
+use millrace_latency::words::{size, visible};
+use serde::Serialize;
+
+use crate::Cause;
+use crate::interval::Interval;
+
+/// Maximum characters of a line that contains text from a broker.
+const MAX_LINE: usize = 600;
+
+/// What limited a cluster during an observation.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Diagnosis {
+    /// The result in one sentence.
+    pub summary: String,
+    /// The length of the observation.
+    pub seconds: f64,
+    /// The brokers that were observed.
+    pub brokers: Vec<u32>,
+    /// The brokers that could not be observed.
+    pub missing: Vec<MissingBroker>,
+    /// The produce rate of the observed brokers.
+    pub produced_bytes_per_second: f64,
+    /// The consume rate of the observed brokers.
+    pub consumed_bytes_per_second: f64,
+    /// The bottlenecks, in the order of [`Cause`].
+    pub findings: Vec<Finding>,
+}
+
+/// A bottleneck on one or more brokers.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Finding {
+    /// The kind of bottleneck.
+    pub cause: Cause,
+    /// [`Cause::title`].
+    pub title: &'static str,
+    /// One entry for each affected broker.
+    pub evidence: Vec<Evidence>,
+    /// [`Cause::advice`].
+    pub advice: &'static [&'static str],
+}
+
+/// The measurements that support a finding.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Evidence {
+    /// The affected broker.
+    pub broker: u32,
+    /// The measurements, for people.
+    pub text: String,
+}
+
+/// A broker that a diagnosis does not cover.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct MissingBroker {
+    /// The broker ID.
+    pub broker: u32,
+    /// The reason.
+    pub why: String,
+}
+
+impl Diagnosis {
+    pub(crate) fn new(
+        cluster: &[Interval],
+        findings: Vec<Finding>,
+        missing: Vec<MissingBroker>,
+    ) -> Self {
+        let (mut produced, mut consumed) = (0.0, 0.0);
+        for broker in cluster {
+            produced += broker.rate(broker.total.bytes_in);
+            consumed += broker.rate(broker.total.bytes_out);
+        }
+        let summary = match findings.len() {
+            0 if cluster.is_empty() => "No broker could be observed.",
+            0 if !missing.is_empty() => {
+                "The result is incomplete: the brokers that answered show no bottleneck."
+            }
+            0 if produced + consumed == 0.0 => {
+                "Nothing limits the cluster, but it is idle: repeat this under load."
+            }
+            0 => "Nothing limits the cluster at this load.",
+            1 => "Found 1 bottleneck.",
+            count => &format!("Found {count} bottlenecks; an earlier one may cause a later one."),
+        };
+        Self {
+            summary: summary.to_owned(),
+            seconds: cluster.iter().map(|it| it.seconds).fold(0.0, f64::max),
+            brokers: cluster.iter().map(|it| it.broker).collect(),
+            missing,
+            produced_bytes_per_second: produced,
+            consumed_bytes_per_second: consumed,
+            findings,
+        }
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.summary)?;
+        if !self.brokers.is_empty() {
+            let ids: Vec<String> = self.brokers.iter().map(u32::to_string).collect();
+            writeln!(
+                f,
+                "Observed broker{} {} for {:.0} s: {}/s produced, {}/s consumed.",
+                if ids.len() == 1 { "" } else { "s" },
+                ids.join(", "),
+                self.seconds,
+                size(self.produced_bytes_per_second),
+                size(self.consumed_bytes_per_second),
+            )?;
+        }
+        for MissingBroker { broker, why } in &self.missing {
+            writeln!(f, "Broker {broker} is missing: {}", visible(why, MAX_LINE))?;
+        }
+        for finding in &self.findings {
+            writeln!(f, "\n{}", finding.title)?;
+            for Evidence { broker, text } in &finding.evidence {
+                writeln!(f, "  Broker {broker}: {}.", visible(text, MAX_LINE))?;
+            }
+            for advice in finding.advice {
+                writeln!(f, "  - {advice}")?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! The rules. Each returns its evidence if it applies to a broker.
+//!
+//! A rule reports a cost that clients pay, not a mere pattern: small batches or an uneven load are
+//! no finding while the shards have capacity left.
+
+mod clients;
+mod cpu;
+mod network;
+mod storage;
+
+use crate::interval::Interval;
+use crate::{Cause, Evidence, Finding};
+
+/// Fewer events than this do not support a finding.
+const MIN_EVENTS: u64 = 10;
+
+pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
+    let find = |cause: Cause, rule: &dyn Fn(&Interval) -> Option<String>| {
+        let evidence = cluster.iter().filter_map(|it| {
+            let (broker, text) = (it.broker, rule(it)?);
+            Some(Evidence { broker, text })
+        });
+        let evidence: Vec<Evidence> = evidence.collect();
+        (!evidence.is_empty()).then_some(Finding {
+            cause,
+            title: cause.title(),
+            evidence,
+            advice: cause.advice(),
+        })
+    };
+    let median_busy = cpu::median_busy(cluster);
+    let saturation = |cause| find(cause, &|it| cpu::saturation(it, median_busy, cause));
+    let followers = network::Followers::of(cluster);
+    let findings = [
+        find(Cause::StolenCpu, &cpu::stolen),
+        find(Cause::PacketLoss, &network::packet_loss),
+        find(Cause::ExhaustedIops, &storage::exhausted_iops),
+        find(Cause::SlowDevice, &storage::slow_device),
+        find(Cause::SlowFollower, &|it| followers.slow(it)),
+        find(Cause::Quota, &clients::quota),
+        find(Cause::TinyBatches, &clients::tiny_batches),
+        saturation(Cause::HotPartition),
+        saturation(Cause::HotShard),
+        saturation(Cause::SaturatedCpu),
+        find(Cause::MemoryPressure, &storage::memory_pressure),
+        find(Cause::ColdReaders, &storage::cold_readers),
+        find(Cause::OneInFlight, &clients::one_in_flight),
+    ];
+    let mut findings: Vec<Finding> = findings.into_iter().flatten().collect();
+    if findings.is_empty() {
+        findings.extend(find(Cause::UnexplainedLatency, &clients::high_latency));
+    }
+    findings
+}
+
+/// Divides two counters. The result is zero if the divisor is.
+fn ratio(part: u64, whole: u64) -> f64 {
+    match whole {
+        0 => 0.0,
+        _ => part as f64 / whole as f64,
+    }
+}
+
+/// Returns the lower median, or zero if there are no values.
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    let middle = values.len().saturating_sub(1) / 2;
+    values.get(middle).copied().unwrap_or(0.0)
+}
+
+fn percent(fraction: f64) -> String {
+    format!("{:.0}%", fraction.min(1.0) * 100.0)
+}
+
+/// Joins the evidence of the conditions that hold.
+fn any_of<const N: usize>(evidence: [Option<String>; N]) -> Option<String> {
+    evidence
+        .into_iter()
+        .flatten()
+        .reduce(|all, next| format!("{all}; {next}"))
+}

@@ -1,0 +1,189 @@
+//! Tests the rules on three brokers with 64 shards each, observed for one second.
+
+use millrace_latency::sample::{FollowerWait, PartitionSample, ShardCounters, ShardSample};
+
+use super::Cause::*;
+use super::*;
+
+/// A healthy broker with small batches after `seconds` of uptime.
+fn healthy(seconds: u64) -> BrokerSample {
+    let count = 2000 * seconds;
+    let wait = FollowerWait {
+        batches: count,
+        wait_us: count * 2000,
+    };
+    let shard = ShardSample {
+        counters: ShardCounters {
+            cpu_us: count * 100,
+            task_us: count * 100,
+            batches: count,
+            bytes_in: count * 500,
+            acks: count,
+            ack_us: count * 3000,
+            log_writes: count,
+            log_write_us: count * 1000,
+            device_writes: count,
+            device_write_bytes: count * 4096,
+            quic_sent: count,
+            quic_lost: seconds,
+            ..ShardCounters::default()
+        },
+        follower_waits: (1..=3).map(|id| (id, wait)).collect(),
+        partitions: vec![PartitionSample {
+            topic: "orders".to_owned(),
+            partition: 7,
+            bytes: count,
+        }],
+        ..ShardSample::default()
+    };
+    BrokerSample {
+        uptime_us: seconds * 1_000_000,
+        shards: vec![shard; 64],
+        ..BrokerSample::default()
+    }
+}
+
+fn cluster(seconds: u64) -> Samples {
+    (1..=3).map(|id| (id, Ok(healthy(seconds)))).collect()
+}
+
+/// Changes the second sample of broker 2, and checks that the findings name only that broker.
+#[track_caller]
+fn check(expected: &[Cause], change: impl FnOnce(&mut BrokerSample)) -> Diagnosis {
+    let mut after = cluster(101);
+    change(after.get_mut(&2).unwrap().as_mut().unwrap());
+    let diagnosis = diagnose(&cluster(100), &after);
+    let causes: Vec<Cause> = diagnosis.findings.iter().map(|it| it.cause).collect();
+    assert_eq!(causes, expected, "{diagnosis}");
+    let mut evidence = diagnosis.findings.iter().flat_map(|it| &it.evidence);
+    assert!(evidence.all(|it| it.broker == 2), "{diagnosis}");
+    diagnosis
+}
+
+#[track_caller]
+fn check_all_shards(expected: &[Cause], change: fn(&mut ShardCounters)) {
+    check(expected, |it| {
+        it.shards
+            .iter_mut()
+            .for_each(|shard| change(&mut shard.counters))
+    });
+}
+
+fn saturate(counters: &mut ShardCounters) {
+    counters.cpu_us += 700_000;
+    counters.task_us += 700_000;
+}
+
+#[test]
+fn a_healthy_cluster_has_no_finding_even_if_it_spins() {
+    assert!(check(&[], |_| ()).summary.starts_with("Nothing"));
+    check_all_shards(&[], |it| it.cpu_us += 800_000);
+}
+
+#[test]
+fn one_shard_of_many_is_not_averaged_away() {
+    check(&[StolenCpu], |it| {
+        it.shards[9].counters.run_queue_us = 400_000
+    });
+    check(&[TinyBatches, HotShard], |it| {
+        saturate(&mut it.shards[9].counters)
+    });
+    let hot = check(&[HotPartition], |it| {
+        saturate(&mut it.shards[9].counters);
+        it.shards[9].counters.bytes_in += 1 << 28;
+        it.shards[9].partitions[0].bytes += 1 << 28;
+    });
+    assert!(hot.to_string().contains("orders-7"), "{hot}");
+}
+
+#[test]
+fn slow_writes_are_attributed_to_iops_bandwidth_or_the_cpu() {
+    check_all_shards(&[ExhaustedIops], |it| it.log_write_us += 40_000_000);
+    check_all_shards(&[SlowDevice], |it| {
+        it.log_write_us += 40_000_000;
+        it.device_write_bytes += 1 << 28;
+    });
+    check_all_shards(&[StolenCpu], |it| {
+        it.log_write_us += 40_000_000;
+        it.run_queue_us = 800_000;
+    });
+    check(&[SlowDevice], |it| it.is_disk_slow = true);
+}
+
+#[test]
+fn a_follower_is_slow_only_in_comparison() {
+    let blamed = |slow_pairs: &[(u32, u32)]| {
+        let mut after = cluster(101);
+        for (leader, follower) in slow_pairs {
+            let shard = &mut after.get_mut(leader).unwrap().as_mut().unwrap().shards[0];
+            shard.follower_waits.get_mut(follower).unwrap().wait_us += 1 << 34;
+        }
+        let findings = diagnose(&cluster(100), &after).findings.into_iter();
+        findings
+            .flat_map(|it| it.evidence)
+            .map(|it| it.broker)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(blamed(&[(1, 2), (3, 2)]), [2]);
+    assert_eq!(
+        blamed(&[(1, 2), (3, 2), (2, 1), (2, 3)]),
+        [2],
+        "a slow link"
+    );
+    assert!(blamed(&[(1, 2), (3, 2), (2, 1), (2, 3), (1, 3), (3, 1)]).is_empty());
+}
+
+#[test]
+fn the_counters_of_the_host_are_evaluated() {
+    check(&[StolenCpu], |it| {
+        (it.host.steal_ticks, it.host.demand_ticks) = (300, 1000)
+    });
+    check(&[], |it| {
+        (it.host.steal_ticks, it.host.demand_ticks) = (1, 2)
+    });
+    check(&[MemoryPressure], |it| it.host.memory_stall_us = 500_000);
+    check(&[PacketLoss], |it| it.host.udp_dropped = 100);
+}
+
+#[test]
+fn only_throttling_during_the_observation_is_reported() {
+    let throttled = |ago| [("producer_byte_rate".to_owned(), ago)].into();
+    check(&[Quota], |it| it.throttled_ms_ago = throttled(500));
+    check(&[], |it| it.throttled_ms_ago = throttled(1500));
+}
+
+#[test]
+fn reads_of_compaction_are_not_cold_readers() {
+    check_all_shards(&[], |it| it.device_read_bytes = 1 << 20);
+    check_all_shards(&[ColdReaders], |it| {
+        (it.device_read_bytes, it.cache_misses) = (1 << 20, 5)
+    });
+}
+
+#[test]
+fn a_slow_cluster_is_not_called_healthy() {
+    check_all_shards(&[UnexplainedLatency], |it| it.ack_us += 1 << 28);
+}
+
+#[test]
+fn silent_and_restarted_brokers_are_named() {
+    let mut after = cluster(101);
+    after.insert(1, Err("no \u{1b}answer".to_owned()));
+    after.insert(
+        2,
+        Ok(BrokerSample {
+            epoch: 9,
+            ..healthy(101)
+        }),
+    );
+    let diagnosis = diagnose(&cluster(100), &after);
+    assert_eq!(diagnosis.brokers, [3]);
+    let text = diagnosis.to_string();
+    for part in [
+        "incomplete",
+        "1 is missing: no \\u{1b}answer",
+        "2 is missing: it restarted",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}

@@ -1,0 +1,75 @@
+//! `GET doctor`: samples all brokers twice and reports the cluster's bottlenecks.
+
+use std::time::Duration;
+
+use millrace_doctor::{MAX_SECONDS, Samples, diagnose};
+use millrace_latency::sample::{BrokerSample, PATH};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_operations::observe;
+use millrace_replication::cluster::Operation;
+use millrace_runtime::sleep;
+use millrace_security::rules::Resource;
+use millrace_shard::join;
+use millrace_shard::shard::pace::beside;
+
+use super::problem::Problem;
+use super::{ApiResult, Request, json};
+
+const DEFAULT_SECONDS: u64 = 2;
+
+/// Maximum number of brokers queried concurrently.
+const AT_A_TIME: usize = 32;
+
+pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+    request
+        .caller()
+        .may(Operation::Describe, Resource::CLUSTER)?;
+    let seconds = request.query.number("seconds").map_err(Problem::query)?;
+    let seconds = seconds.unwrap_or(DEFAULT_SECONDS);
+    if !(1..=MAX_SECONDS).contains(&seconds) {
+        return Err(Problem::query(format!(
+            "seconds must be from 1 to {MAX_SECONDS}"
+        )));
+    }
+    let before = sample_all(request).await;
+    sleep(Duration::from_secs(seconds)).await;
+    let after = sample_all(request).await;
+    Ok(json(
+        &beside(usize::MAX, move || diagnose(&before, &after)).await,
+    ))
+}
+
+async fn sample_all(request: &Request<'_>) -> Samples {
+    let mut brokers = request.console.cluster_queries.others();
+    brokers.push(request.shard.broker());
+    let samples = brokers
+        .into_iter()
+        .map(|id| async move { (id.0, sample(request, id).await) });
+    join::all(samples, AT_A_TIME).await.into_iter().collect()
+}
+
+/// Returns a broker's sample without the topics that the caller may not describe.
+async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample, String> {
+    let text = if broker == request.shard.broker() {
+        let page = observe::answer(request.shard, PATH).await;
+        page.map_err(|error| error.to_string())?.text
+    } else {
+        let text = request.console.cluster_queries.observed(broker, PATH).await;
+        text.map_err(|refusal| match refusal.code {
+            ErrorCode::InvalidRequest => "it runs an older release".to_owned(),
+            _ => refusal.message,
+        })?
+    };
+    let parsed = beside(text.len(), move || serde_json::from_str(&text)).await;
+    let mut sample: BrokerSample = parsed.map_err(|error| format!("invalid sample: {error}"))?;
+    let (caller, mut pace) = (request.caller(), request.shard.pace());
+    for shard in &mut sample.shards {
+        let visible = pace.filter_map(std::mem::take(&mut shard.partitions), |it| {
+            caller
+                .can(Operation::Describe, Resource::topic(&it.topic))
+                .then_some(it)
+        });
+        shard.partitions = visible.await;
+    }
+    Ok(sample)
+}

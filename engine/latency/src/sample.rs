@@ -1,0 +1,160 @@
+//! A sample of a broker's counters. `millrace-doctor` compares two samples to find bottlenecks.
+//!
+//! Counters are cumulative. Absent fields are read as zero, so that releases can add fields.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The diagnostic page that returns a [`BrokerSample`] as JSON.
+pub const PATH: &str = "/sample";
+
+/// The state of a broker at one time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokerSample {
+    /// The broker epoch, which changes with each restart.
+    pub epoch: u64,
+    /// The time since the broker started, in microseconds.
+    pub uptime_us: u64,
+    /// Whether the disk probe has found the disk slow or hung.
+    pub is_disk_slow: bool,
+    /// For each kind of quota that has delayed a client, the milliseconds since the last delay ended.
+    pub throttled_ms_ago: BTreeMap<String, u64>,
+    /// The kernel's counters.
+    pub host: HostCounters,
+    /// The shards, in order.
+    pub shards: Vec<ShardSample>,
+}
+
+/// The state of a shard at one time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShardSample {
+    /// The shard's counters.
+    pub counters: ShardCounters,
+    /// The streams that are waiting for memory.
+    pub memory_waiters: u64,
+    /// How long the shard's partitions have waited for each follower, by broker ID.
+    pub follower_waits: BTreeMap<u32, FollowerWait>,
+    /// The replicas of the partitions that the shard leads that are not in sync, by broker ID.
+    pub out_of_sync: BTreeMap<u32, u64>,
+    /// The most recently written partitions that the shard leads.
+    pub partitions: Vec<PartitionSample>,
+}
+
+/// The traffic of a partition since it was opened.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartitionSample {
+    /// The topic name.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// Bytes produced.
+    pub bytes: u64,
+}
+
+macro_rules! counters {
+    ($(#[$doc:meta])* $name:ident { $($(#[$help:meta])* $field:ident,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(default)]
+        pub struct $name {
+            $($(#[$help])* pub $field: u64,)*
+        }
+
+        impl $name {
+            /// Returns the increase since an earlier sample.
+            #[must_use]
+            pub fn since(self, before: Self) -> Self {
+                Self { $($field: self.$field.saturating_sub(before.$field),)* }
+            }
+
+            /// Adds the counters of another sample.
+            pub fn merge(&mut self, other: Self) {
+                $(self.$field = self.$field.saturating_add(other.$field);)*
+            }
+        }
+    };
+}
+
+counters! {
+    /// The counters of a shard. Times are in microseconds.
+    ShardCounters {
+        /// CPU time of the thread, including spinning.
+        cpu_us,
+        /// Elapsed time in tasks, including preemption.
+        task_us,
+        /// Time for which the thread was runnable but had no CPU.
+        run_queue_us,
+        /// Batches produced.
+        batches,
+        /// Bytes produced.
+        bytes_in,
+        /// Bytes consumed.
+        bytes_out,
+        /// Produce requests acknowledged.
+        acks,
+        /// Total latency of those requests.
+        ack_us,
+        /// Those of the requests whose producer keeps one request in flight.
+        lockstep_acks,
+        /// Batches that have passed the `device` stage.
+        durable_batches,
+        /// Total time in that stage.
+        durable_us,
+        /// Writes of leaders and followers to their own files.
+        log_writes,
+        /// Total duration of those writes.
+        log_write_us,
+        /// Writes to the journal.
+        journal_writes,
+        /// Writes of logs that the journal has combined.
+        journal_runs,
+        /// Writes of all kinds.
+        device_writes,
+        /// Bytes written.
+        device_write_bytes,
+        /// Bytes read.
+        device_read_bytes,
+        /// Reads of consumers that waited for the device.
+        cache_misses,
+        /// Times that a producer waited for memory.
+        memory_waits,
+        /// Packets sent on accepted QUIC connections.
+        quic_sent,
+        /// Those of the packets that were lost.
+        quic_lost,
+    }
+}
+
+counters! {
+    /// The counters of a broker's host or network namespace. Those that the kernel lacks are zero.
+    HostCounters {
+        /// Clock ticks for which the CPUs were running or stolen.
+        demand_ticks,
+        /// Clock ticks that the hypervisor gave to other machines.
+        steal_ticks,
+        /// Microseconds for which tasks stalled on memory, on the host plus in the control group.
+        memory_stall_us,
+        /// TCP segments sent.
+        tcp_sent,
+        /// TCP segments retransmitted.
+        tcp_retransmitted,
+        /// UDP datagrams received.
+        udp_received,
+        /// UDP datagrams dropped because a receive buffer was full.
+        udp_dropped,
+    }
+}
+
+counters! {
+    /// The batches for which a follower was the last replica to respond.
+    FollowerWait {
+        /// The number of batches.
+        batches,
+        /// Their total time in the `replicate` stage, in microseconds.
+        wait_us,
+    }
+}

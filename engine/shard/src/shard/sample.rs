@@ -1,0 +1,100 @@
+//! A shard's part of the sample that `millctl doctor` evaluates.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use millrace_latency::sample::{PartitionSample, ShardCounters, ShardSample};
+
+use super::Shard;
+use super::snapshot::gather_ring;
+use crate::metrics::{Counter, Stage};
+
+/// Maximum partitions in a broker's sample, which then fits a native response even with the longest
+/// topic names.
+const MAX_PARTITIONS: usize = 8192;
+
+impl Shard {
+    /// Returns the shard's counters and the state of the partitions that it leads.
+    pub async fn sample(&self) -> ShardSample {
+        self.gather_services().await;
+        let replicas = self.replicas.get();
+        let mut sample = ShardSample {
+            counters: self.counters(),
+            memory_waiters: self.budget().waiters() as u64,
+            follower_waits: replicas
+                .map(|it| it.follower_waits.totals())
+                .unwrap_or_default(),
+            ..ShardSample::default()
+        };
+        self.sample_partitions(&mut sample).await;
+        sample
+    }
+
+    fn counters(&self) -> ShardCounters {
+        gather_ring(&self.metrics);
+        self.gather_journal();
+        let counter = |counter| self.metrics.counter(counter);
+        let acks = self.metrics.acknowledged();
+        let durable = self.metrics.counts(Stage::Device);
+        let writes = self.replicas.get().map(|it| it.device.totals());
+        let (log_writes, log_write_time) = writes.unwrap_or_default();
+        ShardCounters {
+            cpu_us: counter(Counter::CpuMicros),
+            task_us: counter(Counter::TaskMicros),
+            run_queue_us: run_queue_nanos().unwrap_or(0) / 1000,
+            batches: counter(Counter::BatchesIn),
+            bytes_in: counter(Counter::BytesIn),
+            bytes_out: counter(Counter::BytesOut),
+            acks: acks.count(),
+            ack_us: acks.sum_ns / 1000,
+            lockstep_acks: counter(Counter::LockstepAcks),
+            durable_batches: durable.count(),
+            durable_us: durable.sum_ns / 1000,
+            log_writes,
+            log_write_us: log_write_time.as_micros() as u64,
+            journal_writes: counter(Counter::JournalWrites),
+            journal_runs: counter(Counter::JournalRuns),
+            device_writes: counter(Counter::DeviceWrites),
+            device_write_bytes: counter(Counter::DeviceWriteBytes),
+            device_read_bytes: counter(Counter::DeviceReadBytes),
+            cache_misses: counter(Counter::CacheMisses),
+            memory_waits: counter(Counter::BudgetWaits),
+            quic_sent: counter(Counter::QuicPacketsSent),
+            quic_lost: counter(Counter::QuicPacketsLost),
+        }
+    }
+
+    async fn sample_partitions(&self, sample: &mut ShardSample) {
+        let limit = MAX_PARTITIONS / usize::from(self.shards().get());
+        let (mut recent, mut pace) = (BinaryHeap::new(), self.pace());
+        for partition in self.partitions.all_open() {
+            pace.step().await;
+            let (log, bytes) = (partition.id(), partition.taken().bytes);
+            let state = self.metadata.partition(log).ok();
+            let Some(state) = state.filter(|it| it.leader == Some(self.broker())) else {
+                continue;
+            };
+            for replica in &state.replicas {
+                if !state.in_sync.contains(replica) && !state.adding.contains(replica) {
+                    *sample.out_of_sync.entry(replica.0).or_default() += 1;
+                }
+            }
+            recent.push((Reverse(partition.readable_since()), log, bytes));
+            if recent.len() > limit {
+                recent.pop();
+            }
+        }
+        let named = pace.map(recent, |(_, log, bytes)| PartitionSample {
+            topic: self.metadata.name(log.topic).to_string(),
+            partition: log.partition.0,
+            bytes,
+        });
+        sample.partitions = named.await;
+    }
+}
+
+/// Returns the time for which the calling thread has waited for a CPU.
+fn run_queue_nanos() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    text.split_whitespace().nth(1)?.parse().ok()
+}
