@@ -102,6 +102,12 @@ fn slow_writes_are_attributed_to_iops_bandwidth_or_the_cpu() {
     check_all_shards(&[SlowDevice], |it| {
         it.log_write_us += 40_000_000;
         it.device_write_bytes += 1 << 28;
+        it.bytes_in += 1 << 27;
+    });
+    // New files are zeroed with large writes.
+    check_all_shards(&[ExhaustedIops], |it| {
+        it.log_write_us += 40_000_000;
+        it.device_write_bytes += 1 << 28;
     });
     check_all_shards(&[StolenCpu], |it| {
         it.log_write_us += 40_000_000;
@@ -156,7 +162,19 @@ fn only_throttling_during_the_observation_is_reported() {
 fn reads_of_compaction_are_not_cold_readers() {
     check_all_shards(&[], |it| it.device_read_bytes = 1 << 20);
     check_all_shards(&[ColdReaders], |it| {
+        (it.device_read_bytes, it.bytes_out) = (1 << 25, 1 << 25)
+    });
+    check_all_shards(&[ColdReaders], |it| {
         (it.device_read_bytes, it.cache_misses) = (1 << 20, 5)
+    });
+}
+
+#[test]
+fn requests_that_never_wait_are_not_in_lockstep() {
+    check_all_shards(&[OneInFlight], |it| it.lockstep_acks = 2000);
+    check_all_shards(&[], |it| {
+        it.lockstep_acks = 2000;
+        it.ack_us -= 5_900_000;
     });
 }
 

@@ -36,7 +36,12 @@ pub(super) fn tiny_batches(broker: &Interval) -> Option<String> {
 }
 
 pub(super) fn one_in_flight(broker: &Interval) -> Option<String> {
-    let (lockstep, acks) = (broker.total.lockstep_acks, broker.total.acks);
+    // A shard that answers without waiting, as with `write.caching`, finishes each pipelined request
+    // before it reads the next, which only resembles lockstep.
+    let shards = broker.shards.iter().map(|it| it.counters);
+    let waiting = shards.filter(|it| it.ack_us > it.task_us);
+    let lockstep: u64 = waiting.map(|it| it.lockstep_acks).sum();
+    let acks = broker.total.acks;
     (lockstep >= MIN_EVENTS && ratio(lockstep, acks) >= LOCKSTEP).then(|| {
         format!("{lockstep} of {acks} produce requests arrived just after the response to the previous one")
     })

@@ -17,12 +17,19 @@ const DEEP_QUEUE: f64 = 8.0;
 /// Larger writes exhaust a volume's bandwidth before its IOPS.
 const SMALL_WRITE_BYTES: f64 = 65_536.0;
 
+/// Writes are also small if producers send less than this for each. It allows for replication, and
+/// is not inflated by the zeroing of new files.
+const SMALL_PAYLOAD_BYTES: f64 = 16_384.0;
+
 /// The fraction of the time that tasks may stall on memory.
 const MEMORY_STALL: f64 = 0.2;
 
 /// Reads from the disk are reported from this rate, and from this fraction of the consumed bytes.
 const COLD_BYTES_PER_SECOND: f64 = 1e6;
 const COLD_FRACTION: f64 = 0.25;
+
+/// Consumers that read this many times the produced bytes are probably replaying old data.
+const REPLAY_FACTOR: f64 = 10.0;
 
 pub(super) fn exhausted_iops(broker: &Interval) -> Option<String> {
     slow_writes(broker).filter(|_| has_many_small_writes(broker))
@@ -74,8 +81,11 @@ fn queue_depth(broker: &Interval) -> f64 {
 }
 
 fn has_many_small_writes(broker: &Interval) -> bool {
-    let bytes = ratio(broker.total.device_write_bytes, broker.total.device_writes);
-    queue_depth(broker) >= DEEP_QUEUE && bytes < SMALL_WRITE_BYTES
+    let total = &broker.total;
+    let written = ratio(total.device_write_bytes, total.device_writes);
+    let payload = ratio(total.bytes_in, total.device_writes);
+    let has_small_payload = total.batches >= MIN_EVENTS && payload < SMALL_PAYLOAD_BYTES;
+    queue_depth(broker) >= DEEP_QUEUE && (written < SMALL_WRITE_BYTES || has_small_payload)
 }
 
 pub(super) fn memory_pressure(broker: &Interval) -> Option<String> {
@@ -102,8 +112,10 @@ pub(super) fn cold_readers(broker: &Interval) -> Option<String> {
         broker.rate(total.bytes_out),
     );
     let is_cold = read >= COLD_BYTES_PER_SECOND.max(COLD_FRACTION * consumed);
-    (is_cold && total.cache_misses >= MIN_EVENTS).then(|| {
+    // Compaction and followers also read. A replay causes no misses if read-ahead keeps up with it.
+    let is_replay = consumed >= (read / 2.0).max(REPLAY_FACTOR * broker.rate(total.bytes_in));
+    (is_cold && (total.cache_misses >= MIN_EVENTS || is_replay)).then(|| {
         let (misses, read, consumed) = (total.cache_misses, size(read), size(consumed));
-        format!("{misses} reads of consumers waited for the disk, which read {read}/s for {consumed}/s consumed")
+        format!("the disk read {read}/s for {consumed}/s consumed, and consumers waited for it {misses} times")
     })
 }
