@@ -1,7 +1,7 @@
 //! Duties of the quorum leader: founding the cluster, handling heartbeats, fencing brokers, and
 //! balancing leaders and replicas.
 
-use millrace_model::{BrokerId, ErrorCode, Timestamp};
+use millrace_model::{BrokerId, ErrorCode, LogId, Timestamp, TopicId};
 use millrace_replication::cluster::{
     Ask, Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING,
     Heartbeat, LeaseEffect, LeaseInput, PeerAnswer,
@@ -16,6 +16,9 @@ use super::voters::VOTERS_INTERVAL_MS;
 /// Interval between leader balance checks. The first check runs one interval after an election, so
 /// that the cluster can settle.
 const BALANCE_INTERVAL_MS: u64 = 5_000;
+
+/// Pause before each search of all topics for shards that lead too many partitions.
+const REORDER_INTERVAL_MS: u64 = 120_000;
 
 /// Interval between checks while replicas are moving. Further moves start as others finish.
 const MOVING_INTERVAL_MS: u64 = 500;
@@ -57,6 +60,7 @@ impl Core {
         leading.ready = true;
         leading.balance_at = later(now, BALANCE_INTERVAL_MS);
         leading.move_at = leading.balance_at;
+        leading.reorder_at = later(now, REORDER_INTERVAL_MS);
         leading.voters_at = later(now, VOTERS_INTERVAL_MS);
         leading.looked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
@@ -109,6 +113,9 @@ impl Core {
         }
         if now >= leading.balance_at {
             self.balance_leaders(now);
+            if now >= leading.reorder_at {
+                self.balance_shards(now, leading.reorder_from);
+            }
         }
         if now >= leading.move_at {
             self.balance_replicas(now);
@@ -266,13 +273,45 @@ impl Core {
                 count = moves.len(),
                 "moving leaders back to their preferred replicas"
             );
-            let partitions = moves.iter().map(|it| it.log).collect();
-            let kind = ElectionKind::Preferred;
-            self.ask_myself(
-                now,
-                Ask::Command(Command::ElectLeaders { kind, partitions }),
-            );
+            self.elect_preferred(now, moves.iter().map(|it| it.log).collect());
         }
+    }
+
+    /// Gives a few partitions another preferred leader, so that all shards lead their share.
+    fn balance_shards(&mut self, now: Timestamp, from: TopicId) {
+        let rebalance = &self.identity().rebalance;
+        // An uncommitted reassignment would be overwritten.
+        if !rebalance.leaders || !rebalance.replicas || self.has_own_proposals() {
+            return;
+        }
+        let found = self.cluster().reorderings(from, MOVES_AT_A_TIME);
+        if let Some(leading) = self.leading.as_mut() {
+            leading.reorder_from = found.next.unwrap_or_default();
+            if found.next.is_none() {
+                leading.reorder_at = later(now, REORDER_INTERVAL_MS);
+            }
+        }
+        if found.targets.is_empty() {
+            return;
+        }
+        let partitions: Vec<LogId> = found.targets.iter().map(|(log, _)| *log).collect();
+        tracing::info!(
+            count = partitions.len(),
+            "changing preferred leaders to balance the shards"
+        );
+        for (partition, target) in found.targets {
+            let target = Some(target);
+            self.ask_myself(now, Ask::Command(Command::Reassign { partition, target }));
+        }
+        self.elect_preferred(now, partitions);
+    }
+
+    fn elect_preferred(&mut self, now: Timestamp, partitions: Vec<LogId>) {
+        let kind = ElectionKind::Preferred;
+        self.ask_myself(
+            now,
+            Ask::Command(Command::ElectLeaders { kind, partitions }),
+        );
     }
 
     /// Starts a few reassignments. In order of priority, they drain cordoned brokers, add replicas

@@ -73,7 +73,7 @@ impl Cluster {
             let mut held = target.iter().copied();
             let leaving = held.find(|broker| cordoned.contains(broker))?;
             let staying = without(&target, &[leaving]);
-            let Some(instead) = replacement(&mut loads, &staying) else {
+            let Some(instead) = replacement(&mut loads, log, &staying) else {
                 // Internal topics shrink to the number of remaining brokers, including offline
                 // ones, but only once the remaining replicas are all in sync.
                 let are_all = loads.iter().all(|it| staying.contains(&it.broker));
@@ -124,7 +124,7 @@ impl Cluster {
             if partition.replicas.len() >= wanted || partition.is_reassigning() {
                 return None;
             }
-            let another = replacement(&mut loads, &partition.replicas)?;
+            let another = replacement(&mut loads, log, &partition.replicas)?;
             let mut replicas = partition.replicas.clone();
             let leads = leads_less(&loads, another, *replicas.first()?);
             replicas.insert(if leads { 0 } else { replicas.len() }, another);

@@ -58,6 +58,7 @@ mod peer;
 mod place;
 mod plan;
 mod reassign;
+mod shard_balance;
 mod snapshot;
 mod tally;
 mod topics;
@@ -85,6 +86,7 @@ pub use peer::{
     PeerRequest,
 };
 pub use plan::ClusterRequest;
+pub use shard_balance::Reorderings;
 pub use snapshot::ClusterSnapshotError;
 pub use voters::{UNREGISTERED_MS, VOTER_ALIVE_MS, VoterChange, VoterSettings, VoterStep, Voters};
 

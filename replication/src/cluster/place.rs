@@ -1,15 +1,18 @@
 //! Replica placement for new partitions.
 //!
-//! Partitions are placed one at a time. The preferred leader is the broker that leads the fewest
-//! partitions of this topic per core, and then the fewest overall. The other replicas go to the
-//! brokers with the fewest replicas by the same measure, in racks that the partition does not use
-//! yet, if there are any. Ties rotate from a starting point that depends on the topic.
+//! Partitions are placed one at a time. A partition's shard on each broker is fixed
+//! ([`LogId::shard`]), so brokers are compared by the topic's partitions on that shard, then by the
+//! topic's partitions per core, and then by all partitions per core. The preferred leader is the
+//! broker that leads the fewest. The other replicas go to the brokers with the fewest replicas, in
+//! racks that the partition does not use yet, if there are any. Ties rotate from a starting point
+//! that depends on the topic.
 //!
 //! An offline broker gets replicas if too few brokers are running, so that a topic can be created
 //! during a restart. It is also made the preferred leader of its share, for when it returns.
 
-use millrace_model::{BrokerId, ErrorCode, TopicId};
+use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
 
+use super::shard_balance::ShardCounts;
 use super::{Cluster, MAX_REPLICAS, refuse};
 use crate::metadata::Refusal;
 
@@ -23,15 +26,33 @@ pub(super) struct Load {
     pub(super) leaders: u64,
     pub(super) replicas: u64,
     /// The counts for the topic being placed.
-    own_leaders: u64,
-    own_replicas: u64,
+    own_leaders: ShardCounts,
+    own_replicas: ShardCounts,
+}
+
+impl Load {
+    /// Returns the key by which the preferred leader of `log` is chosen.
+    fn leader_rank(&self, log: LogId) -> ((u64, u64), u64) {
+        (
+            self.own_leaders.rank(log),
+            self.leaders * SCALE / self.shards,
+        )
+    }
+
+    /// Returns the key by which the replicas of `log` are chosen.
+    fn replica_rank(&self, log: LogId) -> ((u64, u64), u64) {
+        (
+            self.own_replicas.rank(log),
+            self.replicas * SCALE / self.shards,
+        )
+    }
 }
 
 /// Fixed-point scale for comparing loads per core, fine enough for any number of cores.
 pub(super) const SCALE: u64 = 1 << 16;
 
 impl Cluster {
-    /// Chooses the replicas of `count` new partitions, preferred leader first.
+    /// Chooses the replicas of `count` further partitions of a topic, preferred leader first.
     ///
     /// # Errors
     /// `INVALID_REPLICATION_FACTOR` if there are too few brokers or the factor is out of range.
@@ -54,10 +75,16 @@ impl Cluster {
         }
         let start = topic.0.iter().map(|byte| usize::from(*byte)).sum::<usize>() % loads.len();
         loads.rotate_left(start);
-        let place = |_| {
+        let mut present = 0;
+        for (log, partition) in self.topic(topic).into_iter().flat_map(|it| it.logs()) {
+            count_present(&mut loads, log, &partition.target());
+            present += 1;
+        }
+        let place = |index| {
+            let partition = PartitionId(present + index);
             // Rotate, so that equally loaded brokers take turns.
             loads.rotate_left(1);
-            place_one(&mut loads, replication, &[])
+            place_one(&mut loads, LogId { topic, partition }, replication, &[])
         };
         Ok((0..count).map(place).collect())
     }
@@ -74,8 +101,8 @@ impl Cluster {
                 rack: broker.rack.clone(),
                 shards: u64::from(broker.shards.max(1)),
                 is_active: is_well(broker.id) || !any_is_well && self.is_active(broker.id),
-                own_leaders: 0,
-                own_replicas: 0,
+                own_leaders: ShardCounts::new(broker),
+                own_replicas: ShardCounts::new(broker),
                 leaders: self.tally.share(broker.id).leaders,
                 replicas: self.tally.share(broker.id).replicas,
             })
@@ -83,18 +110,35 @@ impl Cluster {
     }
 }
 
+/// Counts an existing partition of the topic being placed.
+fn count_present(loads: &mut [Load], log: LogId, replicas: &[BrokerId]) {
+    for load in loads.iter_mut().filter(|it| replicas.contains(&it.broker)) {
+        load.own_replicas.add(log);
+        if replicas[0] == load.broker {
+            load.own_leaders.add(log);
+        }
+    }
+}
+
 /// Chooses an active broker to hold a replica in addition to `staying`, and counts that replica in
 /// `loads`.
-pub(super) fn replacement(loads: &mut [Load], staying: &[BrokerId]) -> Option<BrokerId> {
+pub(super) fn replacement(
+    loads: &mut [Load],
+    log: LogId,
+    staying: &[BrokerId],
+) -> Option<BrokerId> {
     let is_free = |load: &Load| load.is_active && !staying.contains(&load.broker);
     if !loads.iter().any(is_free) {
         return None;
     }
     for load in loads.iter_mut() {
         // This partition is placed on its own, not as part of a new topic.
-        (load.own_leaders, load.own_replicas) = (0, 0);
+        load.own_leaders.clear();
+        load.own_replicas.clear();
     }
-    place_one(loads, staying.len() + 1, staying).last().copied()
+    place_one(loads, log, staying.len() + 1, staying)
+        .last()
+        .copied()
 }
 
 /// Returns whether `one`, given one more partition, would still be the preferred leader of fewer
@@ -108,7 +152,12 @@ pub(super) fn leads_less(loads: &[Load], one: BrokerId, other: BrokerId) -> bool
 }
 
 /// Extends `present` to `replication` replicas for one partition.
-fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Vec<BrokerId> {
+fn place_one(
+    loads: &mut [Load],
+    log: LogId,
+    replication: usize,
+    present: &[BrokerId],
+) -> Vec<BrokerId> {
     let mut chosen = present.to_vec();
     while chosen.len() < replication {
         let racks: Vec<Option<String>> = loads
@@ -122,13 +171,13 @@ fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Ve
             let shared = racks
                 .iter()
                 .filter(|rack| rack.is_some() && **rack == load.rack);
-            let a_core = |count: u64| count * SCALE / load.shards;
-            let leaders = match is_first {
-                true => (a_core(load.own_leaders), a_core(load.leaders)),
-                false => (0, 0),
-            };
-            let replicas = (a_core(load.own_replicas), a_core(load.replicas));
-            (!load.is_active, shared.count(), leaders, replicas)
+            let leaders = is_first.then(|| load.leader_rank(log));
+            (
+                !load.is_active,
+                shared.count(),
+                leaders,
+                load.replica_rank(log),
+            )
         };
         let free = loads
             .iter_mut()
@@ -137,22 +186,21 @@ fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Ve
             break;
         };
         best.replicas += 1;
-        best.own_replicas += 1;
+        best.own_replicas.add(log);
         chosen.push(best.broker);
     }
     if present.is_empty() {
-        put_leader_first(loads, &mut chosen);
+        put_leader_first(loads, log, &mut chosen);
     }
     chosen
 }
 
 /// Moves the broker that leads the least to the front. If all are active, that is the one chosen
 /// first.
-fn put_leader_first(loads: &mut [Load], chosen: &mut [BrokerId]) {
+fn put_leader_first(loads: &mut [Load], log: LogId, chosen: &mut [BrokerId]) {
     let burden = |broker: BrokerId| {
         let load = loads.iter().find(|load| load.broker == broker)?;
-        let a_core = |count: u64| count * SCALE / load.shards;
-        Some((a_core(load.own_leaders), a_core(load.leaders)))
+        Some(load.leader_rank(log))
     };
     let places = 0..chosen.len();
     let Some(first) = places.min_by_key(|place| burden(chosen[*place])) else {
@@ -161,6 +209,6 @@ fn put_leader_first(loads: &mut [Load], chosen: &mut [BrokerId]) {
     chosen[..=first].rotate_right(1);
     if let Some(load) = loads.iter_mut().find(|load| load.broker == chosen[0]) {
         load.leaders += 1;
-        load.own_leaders += 1;
+        load.own_leaders.add(log);
     }
 }

@@ -1,0 +1,153 @@
+//! Leaders and replicas are spread over all shards of all brokers.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+
+use millrace_model::{
+    BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId, PartitionId, ShardCount, TopicId,
+};
+use millrace_replication::cluster::{
+    Cluster, ClusterRequest, Command, FeatureRange, LARGE_METADATA, Registration,
+};
+
+const TOPIC: TopicId = TopicId([9; 16]);
+
+/// The replicas of each partition.
+type Assignment = Vec<Vec<BrokerId>>;
+
+fn apply(state: &mut Cluster, command: &Command) {
+    state.apply(state.applied().next(), command).unwrap();
+}
+
+/// Returns a cluster with one broker for each core count.
+fn cluster(cores: &[u8]) -> Cluster {
+    let (mut state, cluster, level) = (Cluster::default(), ClusterId([7; 16]), LARGE_METADATA);
+    apply(&mut state, &Command::Found { cluster, level });
+    for (broker, &shards) in (0..).map(BrokerId).zip(cores) {
+        let registration = Registration {
+            shards,
+            id: broker,
+            cluster,
+            features: FeatureRange {
+                least: 1,
+                most: level,
+            },
+            incarnation: IncarnationId([1; 16]),
+            clean_from: None,
+            rack: None,
+            endpoints: Vec::new(),
+        };
+        apply(&mut state, &Command::Register(registration));
+        let epoch = BrokerEpoch(state.applied().0);
+        apply(&mut state, &Command::Unfence { broker, epoch });
+    }
+    state
+}
+
+fn create(state: &mut Cluster, chosen: Assignment) {
+    let request = ClusterRequest::CreateTopic {
+        name: "t".to_owned(),
+        id: TOPIC,
+        partitions: 1,
+        replication: 1,
+        overrides: Vec::new(),
+        internal: false,
+    };
+    let mut command = state.plan(request).unwrap();
+    let Command::CreateTopic(topic) = &mut command else {
+        panic!("{command:?}");
+    };
+    topic.assignments = chosen;
+    apply(state, &command);
+}
+
+/// Returns by how much the busiest shard exceeds the mean, counting each partition's first
+/// `replicas` replicas.
+fn excess(cores: &[u8], assignment: &Assignment, replicas: usize) -> f64 {
+    let mut counts = BTreeMap::<_, u32>::new();
+    for (partition, brokers) in (0..).map(PartitionId).zip(assignment) {
+        for broker in &brokers[..replicas] {
+            let shards = ShardCount::new(cores[broker.0 as usize]).unwrap();
+            let shard = LogId {
+                topic: TOPIC,
+                partition,
+            }
+            .shard(shards);
+            *counts.entry((*broker, shard)).or_default() += 1;
+        }
+    }
+    let shards: f64 = cores.iter().copied().map(f64::from).sum();
+    f64::from(*counts.values().max().unwrap()) - f64::from(counts.values().sum::<u32>()) / shards
+}
+
+#[test]
+fn the_busiest_shard_leads_at_most_one_partition_above_the_mean() {
+    for brokers in 2..=12 {
+        for shards in 1..=96 {
+            let (cores, replicas) = (vec![shards; brokers], brokers.min(3));
+            let all = u32::from(shards) * u32::try_from(brokers).unwrap();
+            for partitions in [72, all + all / 2] {
+                let placed = cluster(&cores).place(TOPIC, partitions, replicas).unwrap();
+                let case = format!("{partitions} partitions on {brokers} x {shards}");
+                assert!(excess(&cores, &placed, 1) < 1.0, "{case}");
+                assert!(excess(&cores, &placed, replicas) < 2.0, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn brokers_with_more_cores_lead_more() {
+    for cores in [&[5, 6, 7][..], &[8, 8, 64], &[4, 16, 16, 32, 48]] {
+        for partitions in [72, 1000] {
+            let placed = cluster(cores).place(TOPIC, partitions, 3).unwrap();
+            let excess = excess(cores, &placed, 1);
+            assert!(excess <= 1.0, "{partitions} on {cores:?}: {excess}");
+        }
+    }
+}
+
+#[test]
+fn added_partitions_fill_the_shards_that_lead_least() {
+    let cores = [6; 3];
+    let mut state = cluster(&cores);
+    let mut placed = state.place(TOPIC, 7, 3).unwrap();
+    create(&mut state, placed.clone());
+    placed.extend(state.place(TOPIC, 11, 3).unwrap());
+    assert_eq!(excess(&cores, &placed, 1), 0.0);
+}
+
+/// Assigns 72 partitions to three brokers, of which the first `leaders` take turns to lead.
+fn round_robin(leaders: u32) -> Assignment {
+    let replicas = |partition| (0..3).map(move |at| BrokerId((partition % leaders + at) % 3));
+    (0..72).map(|it| replicas(it).collect()).collect()
+}
+
+#[test]
+fn a_topic_that_was_placed_round_robin_is_rebalanced_in_steps() {
+    let cores = [6; 3];
+    let mut state = cluster(&cores);
+    assert_eq!(excess(&cores, &round_robin(3), 1), 8.0);
+    create(&mut state, round_robin(3));
+    let (mut next, mut moved) = (Some(TopicId::default()), 0);
+    while let Some(from) = next {
+        let found = state.reorderings(from, 10);
+        (next, moved) = (found.next, moved + found.targets.len());
+        for (partition, target) in found.targets {
+            let target = Some(target);
+            apply(&mut state, &Command::Reassign { partition, target });
+        }
+        assert_eq!(state.moving(), 0, "no data is copied");
+    }
+    let logs = state.topic(TOPIC).unwrap().logs();
+    let placed = logs.map(|(_, it)| it.replicas.clone()).collect();
+    assert_eq!((excess(&cores, &placed, 1), moved), (0.0, 48));
+}
+
+#[test]
+fn a_broker_that_an_operator_keeps_from_leading_gets_no_leaders() {
+    let mut state = cluster(&[6; 3]);
+    create(&mut state, round_robin(2));
+    assert_eq!(state.reorderings(TopicId::default(), 10).targets, []);
+}
