@@ -1,27 +1,30 @@
 //! Wakes a sleeping shard from other threads. glommio's own wake-ups do not interrupt a nap on the
-//! shard's ring.
+//! shard's ring, and cost both threads several system calls.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Wake, Waker};
 
-use crate::home::{Backend, existing};
-use crate::sync::{AtomicBool, File};
+use crate::home::waking;
+use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
 ///
 /// The notifier sets `rung` and then checks `naps`; the shard sets `naps` and then checks `rung`.
-/// At least one of them therefore sees the other's store.
+/// At least one of them therefore sees the other's store. Only the first notifier of a nap makes a
+/// system call.
 #[derive(Debug)]
 pub(crate) struct Bell {
     rung: AtomicBool,
     naps: AtomicBool,
     event: File,
+    /// Wakers that the shard must call on its own thread.
+    posted: Mutex<Vec<Waker>>,
 }
 
 impl Bell {
@@ -30,6 +33,7 @@ impl Bell {
             rung: AtomicBool::new(false),
             naps: AtomicBool::new(false),
             event: event(libc::EFD_NONBLOCK)?,
+            posted: Mutex::default(),
         })
     }
 
@@ -41,7 +45,7 @@ impl Bell {
     /// Signals the shard that it has work.
     pub(crate) fn ring(&self) {
         self.rung.store(true, Ordering::SeqCst);
-        if self.naps.load(Ordering::SeqCst) {
+        if self.naps.load(Ordering::SeqCst) && self.naps.swap(false, Ordering::SeqCst) {
             // If the counter is full, the descriptor is already readable.
             let _ = (&self.event).write(&1u64.to_ne_bytes());
         }
@@ -59,16 +63,42 @@ impl Bell {
 
     /// Calls `nap` unless the bell was rung.
     pub(crate) fn heed(&self, nap: impl FnOnce()) {
-        self.naps.store(true, Ordering::SeqCst);
-        if !self.rung.load(Ordering::SeqCst) {
+        if self.begin_nap() {
             nap();
         }
+        self.end_nap();
+    }
+
+    /// Makes the next ring signal the descriptor. Returns whether the shard may sleep.
+    pub(crate) fn begin_nap(&self) -> bool {
+        self.naps.store(true, Ordering::SeqCst);
+        !self.rung.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn end_nap(&self) {
         self.naps.store(false, Ordering::Relaxed);
+    }
+
+    /// Calls the wakers that other threads have posted. `buffer` is empty before and after.
+    pub(crate) fn wake_posted(&self, buffer: &mut Vec<Waker>) {
+        std::mem::swap(&mut *self.posted(), buffer);
+        buffer.drain(..).for_each(Waker::wake);
+    }
+
+    fn posted(&self) -> MutexGuard<'_, Vec<Waker>> {
+        self.posted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drains [`Bell::descriptor`] so that it is no longer readable.
     pub(crate) fn silence(&self) {
         let _ = (&self.event).read(&mut [0; 8]);
+    }
+}
+
+impl Drop for Bell {
+    fn drop(&mut self) {
+        // The executor of these wakers has ended.
+        self.posted().drain(..).for_each(std::mem::forget);
     }
 }
 
@@ -90,13 +120,13 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     let mut loud: Option<(Waker, Waker)> = None;
     poll_fn(|cx| {
         if !matches!(&loud, Some((of, _)) if of.will_wake(cx.waker())) {
-            let home = existing().filter(|home| matches!(home.backend, Backend::Uring(_)));
-            let Some(home) = home else {
+            let Some((bell, waking)) = waking() else {
                 return future.as_mut().poll(cx);
             };
             let of = cx.waker().clone();
             let waker = Arc::new(RingingWaker {
-                bell: Arc::clone(&home.bell),
+                bell,
+                waking,
                 home: this_thread(),
                 of: of.clone(),
             });
@@ -108,22 +138,32 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// A waker that also rings the bell when called from another thread.
+/// How another thread wakes a task on io_uring.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waking {
+    /// The shard's driver calls the task's waker.
+    ByDriver,
+    /// The other thread calls it too, because the executor is not ours and may have no driver.
+    AlsoDirectly,
+}
+
+/// A waker that, when called from another thread, posts itself to its shard and rings the bell.
 struct RingingWaker {
-    bell: Arc<Bell>,
+    bell: Weak<Bell>,
+    waking: Waking,
     home: usize,
     of: Waker,
 }
 
 impl Wake for RingingWaker {
     fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.of.wake_by_ref();
-        if this_thread() != self.home {
-            self.bell.ring();
+        let is_home = this_thread() == self.home;
+        if is_home || self.waking == Waking::AlsoDirectly {
+            self.of.wake_by_ref();
+        }
+        if !is_home && let Some(bell) = self.bell.upgrade() {
+            bell.posted().push(Waker::from(self));
+            bell.ring();
         }
     }
 }

@@ -4,11 +4,11 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::io;
 use std::os::fd::{OwnedFd, RawFd};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Instant;
 
-use crate::bell::Bell;
+use crate::bell::{Bell, Waking};
 use crate::operation::{Operations, Request};
 use crate::pool::{Job, Pool};
 use crate::portable::Epoll;
@@ -88,6 +88,15 @@ pub(crate) fn existing() -> Option<Rc<Home>> {
         current.as_ref().map(|Current(home)| Rc::clone(home))
     });
     existing.ok().flatten()
+}
+
+/// Returns how other threads must wake this thread's tasks, or `None` if their wakers suffice.
+pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
+    let (home, waking) = match uring::is_own_executor() {
+        true => (current(), Waking::ByDriver),
+        false => (existing()?, Waking::AlsoDirectly),
+    };
+    matches!(home.backend, Backend::Uring(_)).then(|| (Arc::downgrade(&home.bell), waking))
 }
 
 /// Installs `home` as this thread's runtime state until the guard is dropped.

@@ -3,34 +3,29 @@
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use loom::sync::atomic::AtomicBool;
 
-use crate::bell::Bell;
+use crate::bell::{Bell, Waking};
 use crate::pool::{Job, Pool};
 use crate::sync::wait_readable;
 
 pub(crate) struct Home {
-    pub(crate) backend: Backend,
     pub(crate) bell: Arc<Bell>,
     pool: Pool,
 }
 
-pub(crate) enum Backend {
-    Uring(()),
-}
-
 loom::thread_local!(static CURRENT: RefCell<Option<Rc<Home>>> = RefCell::default());
 
-pub(crate) fn existing() -> Option<Rc<Home>> {
-    CURRENT.with(|current| current.borrow().clone())
+pub(crate) fn current() -> Rc<Home> {
+    CURRENT.with(|current| current.borrow().clone()).unwrap()
 }
 
-pub(crate) fn current() -> Rc<Home> {
-    existing().unwrap()
+pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
+    Some((Arc::downgrade(&current().bell), Waking::ByDriver))
 }
 
 impl Home {
@@ -53,10 +48,11 @@ pub(crate) fn await_ring(bell: &Bell) {
     }
 }
 
-struct IsWoken(AtomicBool);
+struct IsWoken(AtomicBool, crate::ExecutorId);
 
 impl Wake for IsWoken {
     fn wake(self: Arc<Self>) {
+        assert_eq!(self.1, crate::place(), "only its own shard wakes a task");
         self.0.swap(true, Ordering::Release);
     }
 }
@@ -65,12 +61,11 @@ impl Wake for IsWoken {
 pub(crate) fn run<F: Future>(future: F) -> F::Output {
     let bell = Arc::new(Bell::new().unwrap());
     let home = Home {
-        backend: Backend::Uring(()),
         bell: Arc::clone(&bell),
         pool: Pool::new(1),
     };
     CURRENT.with(|current| current.replace(Some(Rc::new(home))));
-    let is_woken = Arc::new(IsWoken(AtomicBool::new(false)));
+    let is_woken = Arc::new(IsWoken(AtomicBool::new(false), crate::place()));
     let waker = Waker::from(Arc::clone(&is_woken));
     let mut future = pin!(future);
     loop {
@@ -78,9 +73,9 @@ pub(crate) fn run<F: Future>(future: F) -> F::Output {
             drop(CURRENT.with(RefCell::take));
             return output;
         }
-        await_ring(&bell);
         while !is_woken.0.swap(false, Ordering::Acquire) {
             await_ring(&bell);
+            bell.wake_posted(&mut Vec::new());
         }
     }
 }

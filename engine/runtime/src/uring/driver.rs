@@ -4,7 +4,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use glommio::timer::Timer;
@@ -51,6 +51,8 @@ struct Driver {
     /// The time of the last event.
     busy: Instant,
     spinning: Spinning,
+    /// A reusable buffer for the wakers that other threads post.
+    posted: Vec<Waker>,
 }
 
 async fn drive(home: Rc<Home>) {
@@ -62,9 +64,11 @@ async fn drive(home: Rc<Home>) {
         looked: now,
         busy: now,
         spinning: Spinning::default(),
+        posted: Vec::new(),
     };
     loop {
         let (next, now) = driver.step(&home, ring);
+        ring.submit();
         ring.backstop.set(now);
         match next {
             Next::Yield => give_way().await,
@@ -74,7 +78,10 @@ async fn drive(home: Rc<Home>) {
             }
             Next::Park => {
                 let next = home.timers().next();
-                ring.park(next).await;
+                if home.bell.begin_nap() {
+                    ring.park(next).await;
+                }
+                home.bell.end_nap();
                 give_way().await;
                 driver.looked = Instant::now();
             }
@@ -113,13 +120,21 @@ async fn round(mut time: Duration) {
 impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
     fn step(&mut self, home: &Home, ring: &Ring) -> (Next, Instant) {
+        if home.is_turn_awaited() {
+            // No nap will submit the entries, and their events must precede the task that yielded.
+            ring.submit();
+        }
         loop {
             let now = Instant::now();
-            let woke = ring.collect(home, now);
+            let was_rung = home.bell.take_rung();
+            if was_rung {
+                home.bell.wake_posted(&mut self.posted);
+            }
+            let woke = ring.collect(home, now) || was_rung;
             if woke {
                 self.busy = now;
             }
-            if home.bell.take_rung() || now - self.looked >= LOOK {
+            if now - self.looked >= LOOK {
                 return (Next::Look, now);
             }
             if woke {
@@ -132,6 +147,7 @@ impl Driver {
             let until = home.timers().next().map_or(look, |next| next.min(look));
             match home.awake_until(now) {
                 Some(awake) if self.spinning.may_begin(now) => {
+                    ring.submit();
                     let has_news = || ring.has_news() || home.bell.is_rung();
                     self.spinning.spin(now, awake.min(until), has_news);
                 }

@@ -101,3 +101,8 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
 pub(super) fn queue(class: Class) -> Option<TaskQueueHandle> {
     QUEUES.get().map(|queues| queues[class.index()])
 }
+
+/// Returns whether the caller runs on an executor that this module created.
+pub(crate) fn is_own_executor() -> bool {
+    QUEUES.get().is_some()
+}

@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 use futures_lite::AsyncReadExt as _;
 use futures_lite::future::or;
 use glommio::net::TcpStream;
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
 use crate::bell::Bell;
 use crate::home::{Backend, Home, current};
@@ -43,7 +43,7 @@ use crate::operation::{Operations, Request};
 use backstop::Backstop;
 
 pub(crate) use driver::start as start_driver;
-pub(crate) use executor::{run, start};
+pub(crate) use executor::{is_own_executor, run, start};
 pub(crate) use task::{Task, spawn};
 
 /// An executor's preemption timer and the latency of its task queues. It is long enough that the
@@ -70,6 +70,9 @@ const COMPLETIONS: u32 = 4096;
 /// default of four per core makes many new logs wait for each other.
 const WORKERS: u32 = 64;
 
+/// Writes below this length share a system call with the other entries of their round.
+const SMALL_WRITE: u32 = 32 << 10;
+
 /// The user data of entries whose completion is ignored.
 const IGNORED: u64 = u64::MAX;
 
@@ -93,6 +96,10 @@ pub(crate) struct Ring {
     /// The parked driver's timeout. The kernel reads it from this field.
     deadline: Cell<types::Timespec>,
     backstop: Backstop,
+    /// Whether a file operation was submitted since the driver's last pass.
+    has_submitted: Cell<bool>,
+    /// Whether one poll can report every ring of the bell, which requires Linux 5.13.
+    has_multishot: Cell<bool>,
 }
 
 impl Ring {
@@ -105,6 +112,8 @@ impl Ring {
             parked: RefCell::default(),
             deadline: Cell::default(),
             backstop: Backstop::default(),
+            has_submitted: Cell::new(false),
+            has_multishot: Cell::new(true),
         };
         ring.await_bell(bell);
         Ok(ring)
@@ -117,8 +126,14 @@ impl Ring {
     pub(crate) fn begin(&self, key: usize, request: Request) {
         let entry = entry_of(request);
         self.push(&entry.user_data(key as u64));
-        if !matches!(request, Request::Poll { .. }) {
+        let can_wait = match request {
+            Request::Poll { .. } => true,
+            Request::Write { len, .. } => len < SMALL_WRITE && self.has_submitted.get(),
+            _ => false,
+        };
+        if !can_wait {
             // Submit immediately, so that the device works while the shard continues.
+            self.has_submitted.set(true);
             self.submit();
         }
     }
@@ -149,31 +164,42 @@ impl Ring {
 
     /// Submits the queued entries immediately.
     fn submit(&self) {
-        self.uring.borrow_mut().as_mut().map(submit);
+        if let Some(uring) = &mut *self.uring.borrow_mut()
+            && !uring.submission().is_empty()
+        {
+            submit(uring);
+        }
     }
 
     /// Collects completions and wakes their tasks. Returns whether any task was woken.
     fn collect(&self, home: &Home, now: Instant) -> bool {
         let mut done = self.done.take();
+        self.has_submitted.set(false);
         if let Some(uring) = &mut *self.uring.borrow_mut() {
-            if !uring.submission().is_empty() || uring.submission().taskrun() {
+            if uring.submission().taskrun() {
                 submit(uring);
             }
-            let completions = uring.completion();
+            // The bell's poll needs attention only when it ends.
+            let completions = uring
+                .completion()
+                .filter(|done| !cqueue::more(done.flags()));
             done.extend(completions.map(|done| (done.user_data(), done.result())));
         }
-        let mut bell_rang = false;
+        let mut bell_poll_ended = false;
         let operations = done.drain(..).filter_map(|(mark, result)| match mark {
             IGNORED | DEADLINE => None,
             BELL => {
-                bell_rang = true;
+                bell_poll_ended = true;
+                if result == -libc::EINVAL {
+                    self.has_multishot.set(false);
+                }
                 None
             }
             mark => Some((key_of(mark), result)),
         });
         let woke = home.wake(now, true, operations);
         self.done.replace(done);
-        if bell_rang {
+        if bell_poll_ended {
             home.bell.silence();
             self.await_bell(&home.bell);
         }
@@ -182,6 +208,7 @@ impl Ring {
 
     fn await_bell(&self, bell: &Bell) {
         let poll = opcode::PollAdd::new(types::Fd(bell.descriptor()), libc::POLLIN as u32);
+        let poll = poll.multi(self.has_multishot.get());
         self.push(&poll.build().user_data(BELL));
     }
 
