@@ -125,10 +125,10 @@ class Cluster:
     def ask(self, broker, *arguments, **options):
         return self.millctl("--broker", self.listen[broker]["quic"], *arguments, **options)
 
-    def start(self, broker):
+    def start(self, broker, binaries=None):
         inside = [] if self.network is None else self.network.inside(broker)
         grouped = [] if self.throttles is None else self.throttles.inside(broker)
-        command = [*grouped, *inside, str(self.binaries / "millrace"), "serve", "--config", str(self.place(broker) / "millrace.toml")]
+        command = [*grouped, *inside, str((binaries or self.binaries) / "millrace"), "serve", "--config", str(self.place(broker) / "millrace.toml")]
         with open(self.place(broker) / "broker.log", "a", encoding="utf-8") as log:
             self.logs_from[broker] = log.tell()
             self.children[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log, env=self.environment)
