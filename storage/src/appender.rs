@@ -35,6 +35,8 @@ struct Buffer<B> {
     len: usize,
     base: Offset,
     next: Offset,
+    /// The offset and the position in `bytes` after the frames that the journal took last.
+    given: (Offset, usize),
 }
 
 impl<B> Buffer<B> {
@@ -338,17 +340,22 @@ impl<D: Disk> Appender<D> {
     /// end. These frames can no longer be rolled back. Returns the offset after them.
     pub(crate) fn give(&mut self, room: usize, out: &mut Vec<u8>) -> Offset {
         let (mut next, limit) = (self.durable, out.len() + room);
-        let waiting = self.closed.iter().chain(&self.open);
+        let waiting = self.closed.iter_mut().chain(&mut self.open);
         for buffer in waiting.filter(|buffer| buffer.next > self.durable) {
+            let (base, start) = match buffer.given {
+                (offset, at) if offset <= next => (offset, at),
+                _ => (buffer.base, buffer.header_at + FRAME_HEADER_LEN),
+            };
             let whole = Run {
-                range: buffer.header_at + FRAME_HEADER_LEN..buffer.len,
-                base: buffer.base,
+                range: start..buffer.len,
+                base,
                 next: buffer.next,
             };
             let (bytes, room) = (buffer.bytes.as_ref(), limit - out.len());
             let Some(part) = whole.part(bytes, next, Offset(u64::MAX), room, false) else {
                 break;
             };
+            buffer.given = (part.next, part.range.end);
             self.given_bytes += part.range.len();
             out.extend_from_slice(&bytes[part.range]);
             next = part.next;
@@ -510,6 +517,7 @@ impl<D: Disk> Appender<D> {
             len: filled,
             base: offset,
             next: offset,
+            given: (offset, filled),
         }
     }
 

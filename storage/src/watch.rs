@@ -1,6 +1,6 @@
 //! Single-threaded synchronization primitives: change notification and mutual exclusion.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -51,14 +51,26 @@ pub(crate) struct Watch {
     waiting: RefCell<Vec<(u64, Waker)>>,
     /// The task that is waiting for a waiter to appear.
     host: RefCell<Option<Waker>>,
+    observer: OnceCell<Box<dyn Fn()>>,
 }
 
 impl Watch {
     /// Wakes all waiting tasks.
     pub(crate) fn notify(&self) {
         self.version.set(self.version.get() + 1);
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        waiting.into_iter().for_each(|(_, waker)| waker.wake());
+        let mut waiting = self.waiting.take();
+        waiting.drain(..).for_each(|(_, waker)| waker.wake());
+        // Keep the allocation for the next waiter.
+        waiting.append(&mut self.waiting.borrow_mut());
+        self.waiting.replace(waiting);
+        if let Some(observer) = self.observer.get() {
+            observer();
+        }
+    }
+
+    /// Sets the function that every [`Watch::notify`] calls.
+    pub(crate) fn observe(&self, observer: Box<dyn Fn()>) {
+        assert!(self.observer.set(observer).is_ok(), "there is one observer");
     }
 
     /// Resolves when a task is waiting for a change. Only one caller may use this at a time.

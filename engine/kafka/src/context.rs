@@ -15,6 +15,7 @@ use millrace_shard::partition::ValidationSampler;
 
 use super::charge::Charge;
 use super::connection::LaterRequests;
+use super::fetch::LastFetch;
 use super::listener::ServedListener;
 
 /// The information that a handler needs besides the request itself.
@@ -54,6 +55,7 @@ pub(crate) struct RequestContext {
     pub(crate) behind: LaterRequests,
     /// Decides which of the client's batches are fully validated.
     pub(crate) sampler: Rc<ValidationSampler>,
+    pub(crate) last_fetch: Rc<LastFetch>,
 }
 
 impl RequestContext {

@@ -63,13 +63,18 @@ pub fn left() -> Vec<Fault> {
     faults().clone()
 }
 
+/// Returns whether any fault is active.
+pub fn any() -> bool {
+    ANY.load(Ordering::Relaxed)
+}
+
 /// Triggers the active fault for this request type and topic, if there is one.
 ///
 /// # Errors
 /// The injected error.
 #[inline]
 pub fn strike(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
-    match ANY.load(Ordering::Relaxed) {
+    match any() {
         false => Ok(()),
         true => strike_one(request, topic),
     }

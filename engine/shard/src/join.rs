@@ -1,9 +1,8 @@
 //! Combinators that run futures concurrently within one task.
 
 use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
 
 /// Polls futures in order until all have completed. The first poll polls every future.
 pub struct Together<'a> {
@@ -39,58 +38,11 @@ impl Future for Together<'_> {
     }
 }
 
-/// Polls futures in order until one completes, and drops the others. Never completes if there are
-/// none.
-pub struct First<'a, T> {
-    futures: Vec<Pin<Box<dyn Future<Output = T> + 'a>>>,
-}
-
-impl<'a, T> First<'a, T> {
-    pub fn new<F: Future<Output = T> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
-        let boxed = |future| Box::pin(future) as Pin<Box<dyn Future<Output = T> + 'a>>;
-        Self {
-            futures: futures.into_iter().map(boxed).collect(),
-        }
-    }
-}
-
-impl<T> Future for First<'_, T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        for future in &mut self.futures {
-            if let Poll::Ready(ended) = future.as_mut().poll(cx) {
-                return Poll::Ready(ended);
-            }
-        }
-        Poll::Pending
-    }
-}
-
-/// A proxy for a task's waker that can be cloned without limit. glommio counts a task's wakers in
-/// 15 bits and aborts the process on overflow.
-#[derive(Default)]
-pub struct Relay {
-    kept: Option<(Waker, Waker)>,
-}
-
-struct Relayed(Waker);
-
-impl Wake for Relayed {
-    fn wake(self: Arc<Self>) {
-        self.0.wake_by_ref();
-    }
-}
-
-impl Relay {
-    /// Returns the waker to use in place of `task`.
-    pub fn of(&mut self, task: &Waker) -> &Waker {
-        let kept = self.kept.take().filter(|(of, _)| of.will_wake(task));
-        let relayed = || Waker::from(Arc::new(Relayed(task.clone())));
-        let (_, relay) = self
-            .kept
-            .insert(kept.unwrap_or_else(|| (task.clone(), relayed())));
-        relay
+/// Polls a future once, on the stack, and drops it unless it has completed.
+pub fn immediately<F: Future>(future: F) -> Option<F::Output> {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
     }
 }
 
@@ -115,7 +67,6 @@ pub async fn all<T, F: Future<Output = T>>(
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_lite::future::{block_on, yield_now};
 
@@ -139,29 +90,5 @@ mod tests {
         let results = block_on(all((0..7).map(work), 3));
         assert_eq!(results, [0, 1, 2, 3, 4, 5, 6]);
         assert_eq!(most.get(), 3);
-    }
-
-    #[derive(Default)]
-    struct Woken(AtomicUsize);
-
-    impl Wake for Woken {
-        fn wake(self: Arc<Self>) {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    #[test]
-    fn a_relay_keeps_two_of_a_tasks_wakers_whoever_waits() {
-        let woken = Arc::<Woken>::default();
-        let task = Waker::from(Arc::clone(&woken));
-        let before = Arc::strong_count(&woken);
-        let mut relay = Relay::default();
-        let kept: Vec<Waker> = (0..100_000).map(|_| relay.of(&task).clone()).collect();
-        assert_eq!(Arc::strong_count(&woken), before + 2);
-        kept[99_999].wake_by_ref();
-        assert_eq!(woken.0.load(Ordering::Relaxed), 1);
-        let other = Waker::from(Arc::<Woken>::default());
-        relay.of(&other).wake_by_ref();
-        assert_eq!(woken.0.load(Ordering::Relaxed), 1, "another task polls now");
     }
 }

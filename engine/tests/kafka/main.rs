@@ -32,6 +32,7 @@ mod rights;
 mod seccomp;
 mod sessions;
 mod stored;
+mod subscriptions;
 mod telemetry;
 mod tls;
 mod tokens;

@@ -35,6 +35,8 @@ macro_rules! thread_local {
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../runtime/src/bell.rs"]
 mod bell;
+#[path = "../../kafka/src/fetch/change_list.rs"]
+mod change_list;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
@@ -57,6 +59,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bell::across;
 use channels::{Receiver, Sender, bounded, oneshot, unbounded};
+use sync::{Mutex, MutexGuard};
 
 struct Shard;
 struct Published;

@@ -12,6 +12,7 @@ use loom::sync::mpsc;
 use millrace_model::ShardId;
 
 use crate::bell::Bell;
+use crate::change_list::{ChangeList, Inspected};
 use crate::home::{await_ring, run};
 use crate::home_bytes::share;
 use crate::lent::Lender;
@@ -35,6 +36,7 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     pool_wakes_the_shard_after_a_cancelled_job,
     mesh_answers_after_a_cancelled_question,
     mesh_reports_a_shard_that_ends,
+    change_list_loses_no_change_to_a_cancelled_wait,
     lent_page_is_dropped_at_home_after_the_last_read,
     lent_page_is_never_dropped_abroad_when_its_shard_ends,
 ];
@@ -141,6 +143,36 @@ fn mesh_reports_a_shard_that_ends() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
     assert!(run(mesh.ask(ShardId(0), Message::Ping)).is_err());
+}
+
+/// One partition changes twice. The consumer learns of each change once, from an answer or the list.
+fn change_list_loses_no_change_to_a_cancelled_wait() {
+    let list = Arc::new(ChangeList::<u8, (), (Inspected, usize)>::new());
+    let owner = Arc::clone(&list);
+    spawn(move || {
+        for _ in 0..2 {
+            if let Some(waiter) = owner.add(7) {
+                let ((), mut count) = (waiter.request, 0);
+                let inspected = owner.inspect(|_| count += 1);
+                let _ = waiter.reply.send((inspected, count));
+            }
+        }
+    });
+    run(async {
+        cancel(list.wait(())).await;
+        let mut seen = 0;
+        while seen < 2 {
+            match list.wait(()).await {
+                Some((inspected, count)) => {
+                    list.remove_answered(inspected, |_| true);
+                    seen += count;
+                }
+                None => list.drain(|_| seen += 1),
+            }
+        }
+        list.drain(|_| seen += 1);
+        assert_eq!(seen, 2);
+    });
 }
 
 /// Long enough to be lent instead of copied.

@@ -32,6 +32,7 @@ elements of an array | net/kafka/src/reader.rs | MAX_ARRAY_LEN
 requests in flight | engine/kafka/src/connection/mod.rs | MAX_IN_FLIGHT
 fetch sessions of a shard | engine/kafka/src/fetch/session.rs | MAX_SESSIONS
 partitions in the fetch sessions | engine/kafka/src/fetch/session.rs | MAX_PARTITIONS
+partitions that a shard remembers | engine/kafka/src/fetch/session.rs | MAX_WITHOUT_SESSION
 size of a client's metrics | engine/kafka/src/telemetry/mod.rs | MAX_MESSAGE
 size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
 streams of a native connection | engine/native/src/allowance.rs | MAX_STREAMS
@@ -59,9 +60,9 @@ committed offsets in the metrics | engine/operations/src/coordinator/groups/repo
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
 topics whose sizes | engine/operations/src/cluster_queries/answer.rs | MAX_TOPICS
 connections in one list | engine/operations/src/observe/connections.rs | MAX_LIMIT
-size of a Fetch response | engine/kafka/src/fetch/mod.rs | MAX_RESPONSE
+size of a Fetch response | engine/kafka/src/fetch/collect.rs | MAX_RESPONSE
 idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG
-time that a Fetch waits | engine/kafka/src/fetch/mod.rs | MAX_WAIT
+time that a Fetch waits | engine/kafka/src/fetch/collect.rs | MAX_WAIT
 time that requests of a throttled | engine/kafka/src/connection/backlog.rs | MAX_AGE";
 
 /// Settings whose default is the limit. Their rows name them.

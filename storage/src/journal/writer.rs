@@ -50,6 +50,8 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) ring: RefCell<Ring>,
     pub(super) held: RefCell<PendingRuns>,
     waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
+    /// The buffer in which a write is assembled.
+    scratch: RefCell<Vec<u8>>,
     gate: Rc<Gate>,
     /// The logs that have runs in the write in flight.
     pub(super) flying: RefCell<Vec<LogId>>,
@@ -103,6 +105,7 @@ impl<D: Disk> Journal<D> {
             ring: RefCell::new(Ring::new(label.shape, &found)),
             held: RefCell::new(PendingRuns::new(found.writes)),
             waiting: RefCell::default(),
+            scratch: RefCell::default(),
             gate: Rc::default(),
             flying: RefCell::default(),
             landed: Rc::default(),
@@ -239,7 +242,7 @@ impl<D: Disk> Journal<D> {
                 write.arrived();
             }
             let logs = write.runs.iter().map(|flying| flying.run.log);
-            self.flying.replace(logs.collect());
+            self.flying.borrow_mut().splice(.., logs);
             let written = self.file.write_at(&write.page, position(write.block));
             if let Err(error) = written.await {
                 // The logs must write these frames unchanged, because the failed write may be
@@ -253,13 +256,14 @@ impl<D: Disk> Journal<D> {
             self.land();
         }
         self.land();
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        waiting.iter().for_each(leave_line);
+        if !self.waiting.borrow().is_empty() {
+            self.waiting.take().iter().for_each(leave_line);
+        }
     }
 
     /// Records that no write is in flight, and wakes the waiters.
     pub(super) fn land(&self) {
-        self.flying.take();
+        self.flying.borrow_mut().clear();
         self.landed.notify();
     }
 
@@ -351,7 +355,9 @@ impl<D: Disk> Journal<D> {
         };
         let serial = self.ring.borrow().serial();
         let tail = oldest.unwrap_or((serial, block));
-        let mut bytes = vec![0; HEADER_LEN];
+        let mut bytes = self.scratch.borrow_mut();
+        bytes.clear();
+        bytes.resize(HEADER_LEN, 0);
         let runs = self.fill(&mut bytes, room as usize * BLOCK_LEN);
         let run_at: Vec<usize> = runs
             .iter()

@@ -391,6 +391,14 @@ impl<D: Disk> Log<D> {
         self.shared.watch.changed()
     }
 
+    /// Calls `observer` whenever [`Log::changed`] resolves. It must not use the log.
+    ///
+    /// # Panics
+    /// If the log already has an observer.
+    pub fn observe(&self, observer: impl Fn() + 'static) {
+        self.shared.watch.observe(Box::new(observer));
+    }
+
     /// Resolves when a task waits for [`Log::changed`].
     pub fn awaited(&self) -> impl Future<Output = ()> + use<D> {
         self.shared.watch.awaited()

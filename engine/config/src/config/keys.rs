@@ -313,7 +313,7 @@ settings! {
     /// development on file systems without O_DIRECT).
     disk_mode: DiskMode = "disk.mode", "direct", Restart;
     /// Whether small batches of many partitions are made durable by one write to a shared journal
-    /// and written to their logs later: auto (when the device is short of IOPS), on, or off. Each
+    /// and written to their logs later: auto (when small writes overlap or IOPS run out), on, or off. Each
     /// shard allocates 64 MiB of disk for its journal on first use.
     journal: JournalUse = "journal", "auto", Restart;
 

@@ -349,7 +349,9 @@ impl<'a> Frames<'a> {
         ahead: usize,
     ) -> Result<usize, ReadEnd> {
         loop {
-            self.pending.reserve(ahead);
+            if !self.is_drained {
+                self.pending.reserve(ahead);
+            }
             let pending = Room {
                 of: &mut self.pending,
                 len: ahead,

@@ -99,6 +99,7 @@ pub(super) struct Connection {
     arrivals: Rc<Arrivals>,
     /// Decides which of the client's batches are fully validated.
     sampler: Rc<ValidationSampler>,
+    last_fetch: Rc<fetch::LastFetch>,
     /// The client's cached topic permissions.
     rights: Rc<RefCell<Remembered>>,
     /// The client's quotas and throttle state.
@@ -156,6 +157,7 @@ impl Connection {
             unwritten_memory: RefCell::new(shard.responses().empty_permit()),
             arrivals: Rc::default(),
             sampler: Rc::default(),
+            last_fetch: Rc::default(),
             rights: Rc::default(),
             throttle: Throttle::default(),
             handoff: RefCell::new(handoff),
@@ -426,6 +428,7 @@ impl Connection {
             is_patient,
             behind: self.arrivals.behind(),
             sampler: Rc::clone(&self.sampler),
+            last_fetch: Rc::clone(&self.last_fetch),
         };
         self.in_flight.set(self.in_flight.get() + 1);
         let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));

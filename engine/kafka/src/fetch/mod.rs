@@ -1,80 +1,46 @@
 //! Fetch: collects records from partitions on any shard into one response, waiting for them if
 //! necessary.
 //!
-//! Each shard involved reads its own partitions. If the total is below `min_bytes`, each shard
-//! waits for an append, and the new records of the first one to wake are added; there is no
-//! polling. Records are sent by reference to the log's pages; pages of other shards are on loan.
+//! A consumer's partitions form a `subscription` that outlasts the request. Their shards report
+//! changes to it, and a Fetch reads only what has changed. If that is less than `min_bytes`, it waits
+//! for further reports. Records are sent by reference to the log's pages; pages of other shards are
+//! on loan.
 //!
 //! An in-sync follower also serves clients that can be redirected to it (version 11 and later), up
 //! to its own high watermark (KIP-392).
 
+mod change_list;
+mod collect;
 mod read;
 mod records;
 mod revoked;
 mod session;
+mod subscription;
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use millrace_config::config::ReplicaSelector;
-use millrace_operations::operations::Caller;
-use millrace_operations::operations::fetch::ConsumerLocation;
-use millrace_operations::operations::names::{self, Operation};
-use millrace_operations::operations::readers::{Isolation, ReadSource};
-use millrace_runtime::collections::HashSet;
-use millrace_shard::budget::Permit;
-use millrace_shard::faults;
-use millrace_shard::join::{First, Together};
-use millrace_shard::metrics::Counter;
-use millrace_shard::partition::reader_id;
-use millrace_shard::shard::Shard;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use futures_lite::future::or;
 use millrace_kafka::{
     AbortedTransaction, FetchEpochEndOffset, FetchLeaderIdAndEpoch, FetchNodeEndpoint,
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use millrace_model::{ErrorCode, ShardId};
-use millrace_runtime::sleep;
+use millrace_model::ErrorCode;
+use millrace_operations::operations::fetch::ConsumerLocation;
+use millrace_operations::operations::readers::{Isolation, ReadSource};
+use millrace_shard::partition::reader_id;
+use millrace_shard::shard::Shard;
 
 use super::cluster::signed_id;
-use super::connection::LaterRequests;
 use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::KafkaShard;
+use collect::FetchState;
 pub(super) use read::signed;
-use read::{PartitionRead, PartitionResult, ReadOptions, read_changed, read_changed_for};
-use session::{FetchPlan, Item, TopicKey};
-pub(crate) use session::{Sessions, is_in_session, names_all};
-
-/// Maximum bytes of records per response, whatever the client requests, unless the first batch is
-/// larger. This bounds the log pages that a connection can hold.
-const MAX_RESPONSE: usize = 8 << 20;
-
-/// One response may use at most the shard's response budget divided by this.
-const RESPONSES_AT_A_TIME: usize = 4;
-
-/// The minimum that a Fetch reserves, because its first batch is read regardless of limits: the
-/// default of `max.message.bytes`.
-const MIN_RESERVED: usize = 1 << 20;
-
-/// How long a Fetch waits for that memory before it is answered without records: well below the timeouts of clients.
-const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
-
-/// Bytes that a Fetch may return without a reservation: the smallest socket buffer.
-const SMALL_READ: usize = 32 << 10;
-
-/// How often a Fetch that waits for memory tries such a read.
-const SMALL_READ_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How often a waiting Fetch that holds records checks whether others need their memory.
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Upper limit on the client's `max_wait_ms`.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+use read::{ConsumerView, PartitionResult};
+use session::FetchPlan;
+pub(crate) use session::{LastFetch, Sessions, is_in_session, names_all};
+use subscription::{Subscription, TopicKey};
 
 /// The first version with topic ids.
 const FIRST_WITH_IDS: i16 = 13;
@@ -98,11 +64,8 @@ pub(super) async fn fetch(
     mut request: FetchRequest,
 ) -> FetchResponse {
     let by_id = context.version >= FIRST_WITH_IDS;
-    let asked = match shard
-        .service::<KafkaShard>()
-        .fetch_sessions()
-        .open(&request, by_id)
-    {
+    let sessions = shard.service::<KafkaShard>().fetch_sessions();
+    let mut asked = match sessions.open(shard.id(), &context.last_fetch, &request, by_id) {
         Ok(asked) => asked,
         Err(code) => {
             return FetchResponse {
@@ -111,32 +74,47 @@ pub(super) async fn fetch(
             };
         }
     };
-    if let Some(charge) = &context.charge
-        && charge.withholds_records()
-    {
-        return sessions_kept(shard, &request, &asked);
-    }
     // Free these now: they are not charged to any budget while the Fetch waits.
     request.topics = Vec::new();
     request.forgotten_topics_data = Vec::new();
-    let mut found = FetchState::new(shard, context, &request, &asked)
+    let response = match &context.charge {
+        Some(charge) if charge.withholds_records() => withheld(sessions, &asked),
+        _ => serve(shard, context, &request, &mut asked).await,
+    };
+    sessions.keep(&context.last_fetch, asked);
+    response
+}
+
+async fn serve(
+    shard: &Rc<Shard>,
+    context: &RequestContext,
+    request: &FetchRequest,
+    asked: &mut FetchPlan,
+) -> FetchResponse {
+    let (subscription, isolation) = (&mut asked.subscription, isolation(request.isolation_level));
+    let view = ConsumerView {
+        reader: reader_id(context.peer.ip(), context.client_id.as_deref()),
+        reads: match context.version >= FIRST_WITH_RACK {
+            true => ReadSource::InSync,
+            false => ReadSource::Leader,
+        },
+        isolation,
+        location: location(shard, context, &request.rack_id),
+    };
+    let mut found = FetchState::new(shard, context, request, subscription, view)
         .run()
         .await;
-    revoked::withhold(shard, context, &asked, &mut found);
-    for one in &mut found {
-        one.code = known_code(one.code, context.version);
+    if !asked.is_incremental {
+        subscription.add_idle_results(&mut found);
+        found.sort_unstable_by_key(|it| subscription.slot(it.at).order);
     }
-    shard
-        .service::<KafkaShard>()
-        .fetch_sessions()
-        .told(&asked, &mut found);
+    revoked::withhold(shard, context, subscription, &mut found);
+    found.retain_mut(|one| {
+        one.code = known_code(one.code, context.version);
+        subscription.report(one) || !asked.is_incremental
+    });
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
-    let responses = by_topic(
-        &asked,
-        found,
-        isolation(request.isolation_level),
-        &mut leaders,
-    );
+    let responses = by_topic(subscription, found, isolation, &mut leaders);
     let brokers = leaders.brokers().into_iter();
     let endpoints = brokers.map(|broker| FetchNodeEndpoint {
         node_id: broker.id,
@@ -154,12 +132,9 @@ pub(super) async fn fetch(
 
 /// Returns the empty response for a client that is over its fetch quota (KIP-219). If the request
 /// was to create a session, the client creates it with its next request.
-fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &FetchPlan) -> FetchResponse {
-    if names_all(request) {
-        shard
-            .service::<KafkaShard>()
-            .fetch_sessions()
-            .close(asked.session);
+fn withheld(sessions: &Sessions, asked: &FetchPlan) -> FetchResponse {
+    if !asked.is_incremental {
+        sessions.close(asked.session);
         return FetchResponse::default();
     }
     FetchResponse {
@@ -176,293 +151,6 @@ fn known_code(code: ErrorCode, version: i16) -> ErrorCode {
             ErrorCode::NotLeaderOrFollower
         }
         code => code,
-    }
-}
-
-/// The state of a Fetch while it collects records.
-struct FetchState<'a> {
-    shard: &'a Rc<Shard>,
-    wanted: BTreeMap<ShardId, Vec<PartitionRead>>,
-    found: Vec<Option<PartitionResult>>,
-    reads: ReadSource,
-    isolation: Isolation,
-    location: Option<ConsumerLocation>,
-    max_bytes: usize,
-    min_bytes: usize,
-    until: Instant,
-    behind: LaterRequests,
-}
-
-impl<'a> FetchState<'a> {
-    fn new(
-        shard: &'a Rc<Shard>,
-        context: &RequestContext,
-        request: &FetchRequest,
-        asked: &FetchPlan,
-    ) -> Self {
-        let mut wanted: BTreeMap<ShardId, Vec<PartitionRead>> = BTreeMap::new();
-        let mut found = Vec::with_capacity(asked.items.len());
-        let mut named = HashSet::with_capacity_and_hasher(asked.items.len(), Default::default());
-        for (at, item) in asked.items.iter().enumerate() {
-            let located = locate(shard, &context.caller(), item, at).and_then(|one| {
-                match named.insert(one.log) {
-                    true => Ok(one),
-                    false => Err(ErrorCode::InvalidRequest),
-                }
-            });
-            match located {
-                Ok(mut one) => {
-                    one.reader = reader_id(context.peer.ip(), context.client_id.as_deref());
-                    let owner = shard.owner(one.log);
-                    shard.metrics().count(match owner == shard.id() {
-                        true => Counter::KafkaPartitionsOwned,
-                        false => Counter::KafkaPartitionsForeign,
-                    });
-                    wanted.entry(owner).or_default().push(one);
-                    found.push(None);
-                }
-                Err(code) => found.push(Some(PartitionResult::refused(at, code))),
-            }
-        }
-        let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let quota = context.charge.as_ref();
-        let most = quota.and_then(|charge| charge.most_to_fetch());
-        let most = most.unwrap_or(MAX_RESPONSE).min(MAX_RESPONSE);
-        let most = most.min(shard.responses().limit() / RESPONSES_AT_A_TIME);
-        Self {
-            shard,
-            wanted,
-            found,
-            reads: match context.version >= FIRST_WITH_RACK {
-                true => ReadSource::InSync,
-                false => ReadSource::Leader,
-            },
-            isolation: isolation(request.isolation_level),
-            location: location(shard, context, &request.rack_id),
-            max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
-            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
-            until: context.whole + Duration::from_millis(wait).min(MAX_WAIT),
-            behind: context.behind.clone(),
-        }
-    }
-
-    async fn run(mut self) -> Vec<PartitionResult> {
-        let reserved = async { Ok(self.reserve().await) };
-        let small = async { Err(self.small_read().await) };
-        let mut memory = match or(reserved, small).await {
-            Ok(Some(memory)) => memory,
-            Ok(None) => return self.without_records().await,
-            Err(results) => {
-                self.take(results);
-                return self.trim();
-            }
-        };
-        // Responses shrink as the budget fills, so that slow readers leave room for a reservation.
-        let budget = self.shard.responses();
-        let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
-        self.max_bytes = self.max_bytes.min(share.max(SMALL_READ));
-        let news = self.look(self.terms(false)).await;
-        self.take(news);
-        while !self.is_enough() {
-            memory.resize(self.bytes());
-            let left = self
-                .until
-                .saturating_duration_since(millrace_runtime::now());
-            if left.is_zero() {
-                break;
-            }
-            let news = async { Some(self.wait().await) };
-            let ended = async {
-                let draining = self.shard.draining().wait();
-                let timeout = async {
-                    sleep(left).await;
-                };
-                // Do not delay a later request. librdkafka looks up its new group coordinator
-                // behind a Fetch, and fails every due offset commit while that takes longer than
-                // its retry backoff.
-                let behind = self.behind.clone().other_than_fetch_came();
-                or(or(draining, self.memory_wanted()), or(timeout, behind)).await;
-                None
-            };
-            match or(news, ended).await {
-                Some(news) => self.take(news),
-                None => break,
-            }
-        }
-        self.trim()
-    }
-
-    /// Resolves when this Fetch holds records and another one waits for memory. Waiting for
-    /// `min_bytes` must not starve other consumers.
-    async fn memory_wanted(&self) {
-        if self.bytes() == 0 {
-            return std::future::pending().await;
-        }
-        while self.shard.responses().waiters() == 0 {
-            sleep(MEMORY_CHECK_INTERVAL).await;
-        }
-    }
-
-    /// Waits for memory for the records that the first read may return. Gives up when another request follows, because its response
-    /// cannot be written before this one and may hold that memory.
-    async fn reserve(&self) -> Option<Permit> {
-        let budget = self.shard.responses();
-        let wanted = self.wanted.values().flatten().map(|it| it.max_bytes);
-        let bytes = wanted.fold(0, usize::saturating_add).min(self.max_bytes);
-        let bytes = bytes.max(MIN_RESERVED).min(budget.limit());
-        let reserved = async { budget.acquire(bytes).await.ok() };
-        let given_up = async {
-            let behind = self.behind.clone().other_than_fetch_came();
-            or(behind, sleep(MAX_MEMORY_WAIT)).await;
-            None
-        };
-        or(reserved, given_up).await
-    }
-
-    /// Resolves with a few records that need no reservation, so that slow readers who hold the
-    /// budget do not stall consumers of small batches.
-    async fn small_read(&self) -> Vec<PartitionResult> {
-        loop {
-            sleep(SMALL_READ_INTERVAL).await;
-            let terms = ReadOptions {
-                max_bytes: self.max_bytes.min(SMALL_READ),
-                at_least_one: false,
-                ..self.terms(false)
-            };
-            let results = Box::pin(self.look(terms)).await;
-            if results.iter().any(|it| !it.records.is_empty()) {
-                return results;
-            }
-        }
-    }
-
-    /// Returns only the partitions' offsets and errors, so the client has to fetch again.
-    async fn without_records(mut self) -> Vec<PartitionResult> {
-        let terms = ReadOptions {
-            max_bytes: 0,
-            at_least_one: false,
-            ..self.terms(false)
-        };
-        let news = self.look(terms).await;
-        self.take(news);
-        self.trim()
-    }
-
-    fn terms(&self, waits: bool) -> ReadOptions {
-        let held = self.bytes();
-        ReadOptions {
-            max_bytes: self.max_bytes.saturating_sub(held),
-            min_bytes: self.min_bytes.saturating_sub(held),
-            at_least_one: held == 0,
-            waits,
-            reads: self.reads,
-            isolation: self.isolation,
-            location: self.location.clone(),
-        }
-    }
-
-    /// Reads the available records from all shards.
-    async fn look(&self, terms: ReadOptions) -> Vec<PartitionResult> {
-        let news = RefCell::new(Vec::new());
-        let looks = self.wanted.iter().map(|(owner, wanted)| {
-            let look = self.ask(*owner, wanted.clone(), terms.clone());
-            let news = &news;
-            async move {
-                let found = look.await;
-                news.borrow_mut().extend(found);
-            }
-        });
-        Together::new(looks).await;
-        news.into_inner()
-    }
-
-    /// Waits until one of the shards has new data, and returns it.
-    async fn wait(&self) -> Vec<PartitionResult> {
-        let terms = self.terms(true);
-        let waits = self.wanted.iter().map(|(owner, wanted)| {
-            let seen = wanted.iter().map(|wanted| {
-                let found = self.found[wanted.at].as_ref();
-                PartitionRead {
-                    seen: found.map(|found| found.seen),
-                    held: found.map_or(0, |found| found.records.len()),
-                    ..*wanted
-                }
-            });
-            self.ask(*owner, seen.collect(), terms.clone())
-        });
-        First::new(waits).await
-    }
-
-    async fn ask(
-        &self,
-        owner: ShardId,
-        wanted: Vec<PartitionRead>,
-        terms: ReadOptions,
-    ) -> Vec<PartitionResult> {
-        if owner == self.shard.id() {
-            return read_changed(Rc::clone(self.shard), wanted, terms).await;
-        }
-        // The sender is dropped with this future, which cancels the read on the owning shard.
-        let (_alive, asker) = flume::bounded::<Infallible>(1);
-        let places: Vec<usize> = wanted.iter().map(|wanted| wanted.at).collect();
-        let found = self.shard.on(owner, move |shard| {
-            read_changed_for(shard, wanted, terms, asker)
-        });
-        found.await.unwrap_or_else(|refusal| {
-            let refused = |at| PartitionResult::refused(at, refusal.code);
-            places.into_iter().map(refused).collect()
-        })
-    }
-
-    fn take(&mut self, news: Vec<PartitionResult>) {
-        for found in news {
-            let before = &mut self.found[found.at];
-            match before {
-                // The second read had less space left and returned less: keep the first.
-                Some(before)
-                    if before.records.len() > found.records.len() && !found.is_urgent() =>
-                {
-                    let available = found.records.len().saturating_add(found.unread);
-                    before.unread = available.saturating_sub(before.records.len());
-                    before.seen = found.seen;
-                }
-                _ => *before = Some(found),
-            }
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        let found = self.found.iter().flatten();
-        found.map(|found| found.records.len()).sum()
-    }
-
-    /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.
-    fn is_enough(&self) -> bool {
-        let found = || self.found.iter().flatten();
-        let available = match self.bytes() {
-            // An empty response would only make the client ask again at once.
-            0 => 0,
-            held => found().fold(held, |sum, it| sum.saturating_add(it.unread)),
-        };
-        found().any(PartitionResult::is_urgent) || available >= self.min_bytes
-    }
-
-    /// Applies `max_bytes` in request order. It is enforced here because each shard knows only its
-    /// own records.
-    fn trim(self) -> Vec<PartitionResult> {
-        let mut left = self.max_bytes;
-        let mut is_first = true;
-        let found = self.found.into_iter().flatten();
-        found
-            .map(|mut found| {
-                if found.records.len() > left && !is_first {
-                    found.records = records::cut(&found.records, left);
-                }
-                is_first &= found.records.is_empty();
-                left = left.saturating_sub(found.records.len());
-                found
-            })
-            .collect()
     }
 }
 
@@ -483,51 +171,34 @@ fn location(shard: &Shard, context: &RequestContext, rack: &str) -> Option<Consu
     })
 }
 
-fn locate(
-    shard: &Shard,
-    caller: &Caller<'_>,
-    item: &Item,
-    at: usize,
-) -> Result<PartitionRead, ErrorCode> {
-    let wanted = &item.wanted;
-    let named =
-        names::find_for(shard, caller, Operation::Read, item.topic.asked()).and_then(|named| {
-            faults::strike(faults::FaultTarget::Fetch, &named.name)?;
-            named.partition(wanted.partition)
-        });
-    Ok(PartitionRead {
-        at,
-        log: named.map_err(|refusal| refusal.code)?,
-        offset: wanted.fetch_offset,
-        max_bytes: usize::try_from(wanted.partition_max_bytes).unwrap_or(0),
-        leader_epoch: wanted.current_leader_epoch,
-        last_fetched_epoch: wanted.last_fetched_epoch,
-        reader: 0,
-        seen: None,
-        held: 0,
-    })
-}
-
 /// Groups consecutive partitions of the same topic into one response element.
 fn by_topic(
-    asked: &FetchPlan,
+    asked: &Subscription,
     found: Vec<PartitionResult>,
     isolation: Isolation,
     leaders: &mut Leaders<'_>,
 ) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut last: Option<&TopicKey> = None;
-    for found in found {
-        let item = &asked.items[found.at];
+    let mut rest = found.into_iter();
+    while let Some(found) = rest.next() {
+        let item = asked.slot(found.at);
         if last != Some(&item.topic) {
             last = Some(&item.topic);
+            let same = rest
+                .as_slice()
+                .iter()
+                .take_while(|it| asked.slot(it.at).topic == item.topic);
+            let partitions = Vec::with_capacity(1 + same.count());
             topics.push(match &item.topic {
                 TopicKey::Name(name) => FetchableTopicResponse {
                     topic: name.to_string(),
+                    partitions,
                     ..Default::default()
                 },
                 TopicKey::Id(id) => FetchableTopicResponse {
                     topic_id: *id,
+                    partitions,
                     ..Default::default()
                 },
             });

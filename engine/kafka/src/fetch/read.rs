@@ -1,31 +1,28 @@
-//! The part of a Fetch that runs on the shard that owns the partitions: reads new data or waits for
-//! it.
+//! The part of a Fetch that runs on the shard that owns the partitions: reads them and watches them
+//! for the next change.
 
-use std::convert::Infallible;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::rc::{self, Rc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use futures_lite::future::{or, poll_fn};
 use millrace_kafka::RecordSet;
-use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
+use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
 use millrace_operations::operations::fetch::{
     ConsumerLocation, Fetch, Fetched, Portion, fetch, record_delivery, unread_len,
 };
 use millrace_operations::operations::readers::{Isolation, ReadSource};
-use millrace_runtime::across;
-use millrace_shard::join::Relay;
-use millrace_shard::partition::Partition;
+use millrace_runtime::collections::HashMap;
+use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
+use super::change_list::{ChangeList, Inspected};
 use super::records;
 use crate::cluster::{epoch, signed_epoch};
 
 /// The read request for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PartitionRead {
-    /// The partition's index in the request.
+    /// The partition's slot in the subscription.
     pub(super) at: usize,
     pub(super) log: LogId,
     pub(super) offset: i64,
@@ -34,10 +31,6 @@ pub(super) struct PartitionRead {
     pub(super) leader_epoch: i32,
     /// The epoch of the client's last fetched record, or -1.
     pub(super) last_fetched_epoch: i32,
-    /// Identifies the client.
-    pub(super) reader: u64,
-    /// The readable end at the previous read. The partition is not read again until it changes.
-    pub(super) seen: Option<Offset>,
     /// Bytes that the request already has of this partition. A new read replaces them.
     pub(super) held: usize,
 }
@@ -60,8 +53,8 @@ pub(super) struct PartitionResult {
     /// Estimated readable bytes after `records` that did not fit. Zero if `min_bytes` is reached
     /// without them.
     pub(super) unread: usize,
-    /// The readable end at the time of the read.
-    pub(super) seen: Offset,
+    /// The offset at which a read finds nothing until the partition reports a change.
+    pub(super) idle_at: Option<i64>,
 }
 
 impl PartitionResult {
@@ -70,7 +63,6 @@ impl PartitionResult {
             high_watermark: signed(fetched.high_watermark),
             last_stable_offset: signed(fetched.last_stable_offset),
             log_start: signed(fetched.log_start),
-            seen: fetched.end,
             ..Self::refused(at, ErrorCode::None)
         };
         match fetched.portion {
@@ -99,7 +91,7 @@ impl PartitionResult {
             nearer: None,
             records: RecordSet::default(),
             unread: 0,
-            seen: Offset::ZERO,
+            idle_at: None,
         }
     }
 
@@ -118,133 +110,170 @@ pub(super) struct ReadOptions {
     pub(super) min_bytes: usize,
     /// Whether the first batch is returned even if it exceeds the limits.
     pub(super) at_least_one: bool,
-    /// Whether to wait for new data.
-    pub(super) waits: bool,
+    /// Whether the request has been waiting for these records.
+    pub(super) has_waited: bool,
+    pub(super) view: ConsumerView,
+}
+
+/// The properties of a consumer that affect what it reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ConsumerView {
+    /// Identifies the client.
+    pub(super) reader: u64,
     pub(super) reads: ReadSource,
     pub(super) isolation: Isolation,
     /// The leader redirects the client to a replica at this location.
     pub(super) location: Option<ConsumerLocation>,
 }
 
-/// Reads the partitions that changed since the previous read. Runs on the shard that owns them.
-pub(super) async fn read_changed(
-    shard: Rc<Shard>,
-    wanted: Vec<PartitionRead>,
-    terms: ReadOptions,
-) -> Vec<PartitionResult> {
-    let mut partitions = Vec::with_capacity(wanted.len());
-    let mut found = Vec::new();
-    for wanted in wanted {
-        match terms.reads.replica(&shard, wanted.log).await {
-            Ok(partition) => partitions.push((wanted, partition)),
-            Err(refusal) => found.push(PartitionResult::refused(wanted.at, refusal.code)),
-        }
+/// The part of a subscription that the shards share.
+pub(super) struct Interest {
+    /// The shard that serves the consumer.
+    home: ShardId,
+    /// The next read of each partition that the consumer may read. Lock it before `changes`.
+    reads: Mutex<HashMap<LogId, PartitionRead>>,
+    /// A waiting Fetch leaves its options here if another shard may read on its behalf.
+    pub(super) changes: ChangeList<LogId, Option<ReadOptions>, Delivery>,
+}
+
+/// The changed partitions of one shard, which it has read for a waiting Fetch.
+pub(super) struct Delivery {
+    pub(super) from: ShardId,
+    pub(super) inspected: Inspected,
+    pub(super) results: Vec<PartitionResult>,
+}
+
+impl Interest {
+    pub(super) fn new(home: ShardId) -> Arc<Self> {
+        Arc::new(Self {
+            home,
+            reads: Mutex::default(),
+            changes: ChangeList::new(),
+        })
     }
-    let mut waited = false;
-    loop {
-        // Subscribe before reading, so that no change is missed.
-        let mut changes: Vec<_> = match terms.waits {
-            true => partitions.iter().map(|(_, p)| change(p)).collect(),
-            false => Vec::new(),
-        };
-        let (mut left, mut missing) = (terms.max_bytes, terms.min_bytes);
-        let mut at_least_one = terms.at_least_one;
-        for (wanted, partition) in &partitions {
-            // Leadership may have moved, or this replica may have fallen out of sync.
-            if let Err(refusal) = terms.reads.check(&shard, wanted.log) {
-                found.push(PartitionResult::refused(wanted.at, refusal.code));
-                continue;
-            }
-            let end = terms.isolation.end(partition);
-            if wanted.seen == Some(end) && partition.ended_with().is_none() {
-                continue;
-            }
-            (left, missing) = (left + wanted.held, missing + wanted.held);
-            let offset = u64::try_from(wanted.offset).ok().map(Offset);
-            let one = Fetch {
-                offset,
-                isolation: terms.isolation,
-                max_bytes: left.min(wanted.max_bytes),
-                min_bytes: missing,
-                at_least_one,
-                leader_epoch: epoch(wanted.leader_epoch),
-                last_fetched_epoch: epoch(wanted.last_fetched_epoch),
-                location: terms.location.as_ref(),
-                reader: wanted.reader,
-            };
-            let (mut one, next) = match fetch(&shard, partition, one).await {
-                Ok(fetched) => {
-                    let next = fetched.portion.end().or(offset);
-                    (PartitionResult::of(wanted.at, fetched), next)
-                }
-                Err(code) => (PartitionResult::refused(wanted.at, code), None),
-            };
-            left = left.saturating_sub(one.records.len());
-            missing = missing.saturating_sub(one.records.len());
-            if let Some(next) = next.filter(|_| missing > 0) {
-                one.unread = unread_len(partition, next..end);
-            }
-            at_least_one &= one.records.is_empty();
-            if waited && !one.records.is_empty() {
-                record_delivery(&shard, partition, partition.readable_since());
-            }
-            found.push(one);
-        }
-        if !found.is_empty() || !terms.waits {
-            return found;
-        }
-        any(&mut changes).await;
-        waited = true;
+
+    pub(super) fn reads(&self) -> MutexGuard<'_, HashMap<LogId, PartitionRead>> {
+        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Like [`read_changed`], but lends the records to another shard. Returns nothing if the requesting
-/// shard stops waiting.
-pub(super) async fn read_changed_for(
-    shard: Rc<Shard>,
-    wanted: Vec<PartitionRead>,
-    terms: ReadOptions,
-    asker: flume::Receiver<Infallible>,
-) -> Vec<PartitionResult> {
-    let gone = async {
-        // Nothing is ever sent: this resolves when the sender is dropped.
-        let _ = across(asker.recv_async()).await;
-        Vec::new()
+/// Reports the changes of one shard's partitions to a subscription.
+struct Reporter {
+    shard: rc::Weak<Shard>,
+    interest: Weak<Interest>,
+}
+
+impl Watcher for Reporter {
+    fn id(&self) -> Option<usize> {
+        (self.interest.strong_count() > 0).then(|| self.interest.as_ptr().addr())
+    }
+
+    fn changed(&self, log: LogId) {
+        // Reading here saves the waiting Fetch a round trip to this shard.
+        if let Some(interest) = self.interest.upgrade()
+            && let Some(waiter) = interest.changes.add(log)
+            && let Some(terms) = waiter.request
+            && let Some(shard) = self.shard.upgrade().filter(|it| it.id() != interest.home)
+            && !waiter.reply.is_canceled()
+        {
+            let owner = Rc::clone(&shard);
+            shard.spawn(async move {
+                // If the Fetch has ended, the changes are still listed for the next one.
+                let _ = waiter.reply.send(deliver(&owner, &interest, &terms).await);
+            });
+        }
+    }
+}
+
+async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOptions) -> Delivery {
+    let mut wanted: Vec<PartitionRead> = Vec::new();
+    let inspected = {
+        let reads = interest.reads();
+        let own = |log| wanted.extend(reads.get(&log).filter(|_| shard.owns(log)));
+        interest.changes.inspect(own)
     };
-    let mut found = or(read_changed(Rc::clone(&shard), wanted, terms), gone).await;
-    for one in &mut found {
-        let records = std::mem::take(&mut one.records);
-        let lent = shard.lender().lend(records.into_chunks());
-        one.records = lent.into_iter().collect();
+    let results = read_all(shard, interest, &wanted, terms).await;
+    Delivery {
+        from: shard.id(),
+        inspected,
+        results,
+    }
+}
+
+/// Reads partitions of this shard. If the consumer is on another shard, the records are lent to it.
+pub(super) async fn read_all(
+    shard: &Rc<Shard>,
+    interest: &Arc<Interest>,
+    wanted: &[PartitionRead],
+    terms: &ReadOptions,
+) -> Vec<PartitionResult> {
+    let reporter: Rc<dyn Watcher> = Rc::new(Reporter {
+        shard: Rc::downgrade(shard),
+        interest: Arc::downgrade(interest),
+    });
+    let (mut found, mut left) = (Vec::with_capacity(wanted.len()), terms.clone());
+    for wanted in wanted {
+        left.max_bytes += wanted.held;
+        left.min_bytes += wanted.held;
+        let one = match terms.view.reads.replica(shard, wanted.log).await {
+            Ok(partition) => {
+                partition.watch(&reporter);
+                read_one(shard, &partition, wanted, &left).await
+            }
+            Err(refusal) => Err(refusal.code),
+        };
+        let mut one = one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code));
+        left.max_bytes = left.max_bytes.saturating_sub(one.records.len());
+        left.min_bytes = left.min_bytes.saturating_sub(one.records.len());
+        left.at_least_one &= one.records.is_empty();
+        if shard.id() != interest.home {
+            let lent = shard.lender().lend(one.records.into_chunks());
+            one.records = lent.into_iter().collect();
+        }
+        found.push(one);
     }
     found
 }
 
-type Change<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-
-/// Resolves when the partition may have new data or has ended.
-fn change(partition: &Rc<Partition>) -> Change<'_> {
-    let changed = partition.changed();
-    Box::pin(async move {
-        let ended = async {
-            partition.ended().await;
-        };
-        or(changed, ended).await;
-    })
-}
-
-/// Resolves when any of the changes resolves; never if there are none.
-async fn any(changes: &mut [Change<'_>]) {
-    let mut relay = Relay::default();
-    poll_fn(|cx| {
-        let mut cx = Context::from_waker(relay.of(cx.waker()));
-        let is_ready = |change: &mut Change<'_>| change.as_mut().poll(&mut cx).is_ready();
-        match changes.iter_mut().any(is_ready) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }
-    })
-    .await;
+async fn read_one(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    wanted: &PartitionRead,
+    terms: &ReadOptions,
+) -> Result<PartitionResult, ErrorCode> {
+    let view = &terms.view;
+    // Leadership may have moved while the partition was being opened.
+    view.reads.check(shard, wanted.log).map_err(|it| it.code)?;
+    let (offset, location) = (
+        u64::try_from(wanted.offset).ok().map(Offset),
+        view.location.as_ref(),
+    );
+    let one = Fetch {
+        offset,
+        isolation: view.isolation,
+        max_bytes: terms.max_bytes.min(wanted.max_bytes),
+        min_bytes: terms.min_bytes,
+        at_least_one: terms.at_least_one,
+        leader_epoch: epoch(wanted.leader_epoch),
+        last_fetched_epoch: epoch(wanted.last_fetched_epoch),
+        location,
+        reader: view.reader,
+    };
+    let fetched = fetch(shard, partition, one).await?;
+    let (next, end) = (fetched.portion.end().or(offset), fetched.end);
+    let mut one = PartitionResult::of(wanted.at, fetched);
+    if let Some(next) = next.filter(|_| one.records.len() < terms.min_bytes) {
+        one.unread = unread_len(partition, next..end);
+    }
+    // A redirection depends on the followers' progress, which watchers are not told.
+    let may_redirect = location.is_some_and(|it| it.may_be_redirected(shard, partition));
+    if next == Some(end) && !one.is_urgent() && !partition.is_damaged() && !may_redirect {
+        one.idle_at = Some(signed(end));
+    }
+    if terms.has_waited && !one.records.is_empty() {
+        record_delivery(shard, partition, partition.readable_since());
+    }
+    Ok(one)
 }
 
 pub(crate) fn signed(offset: Offset) -> i64 {

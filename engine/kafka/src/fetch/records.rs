@@ -34,21 +34,23 @@ pub(super) fn of(runs: Vec<Run>) -> RecordSet {
 /// Adds the non-empty batches of a run.
 fn add(records: &mut RecordSet, run: Run) {
     let bytes = run.as_bytes();
-    let batches = run.batches();
-    let batches = batches.filter(|batch| records_in(&bytes[batch.clone()]) > 0);
-    let batches: Vec<_> = batches.collect();
-    if batches.is_empty() {
+    let batches = || {
+        run.batches()
+            .filter(|batch| records_in(&bytes[batch.clone()]) > 0)
+    };
+    let count = batches().count();
+    if count == 0 {
         return;
     }
-    if bytes.len() < batches.len() * COPY_BELOW {
-        let mut copied = BytesMut::with_capacity(bytes.len());
-        for batch in batches {
+    if bytes.len() < count * COPY_BELOW {
+        let mut copied = BytesMut::with_capacity(batches().map(|it| it.len()).sum());
+        for batch in batches() {
             copied.extend_from_slice(&bytes[batch]);
         }
         records.push(copied.freeze());
     } else {
-        let page = share(Frames(run));
-        for batch in batches {
+        let page = share(Frames(run.clone()));
+        for batch in batches() {
             records.push(page.slice(batch));
         }
     }

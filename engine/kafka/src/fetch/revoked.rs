@@ -5,7 +5,7 @@ use millrace_operations::operations::{Caller, Rights};
 use millrace_shard::shard::Shard;
 
 use super::read::PartitionResult;
-use super::session::FetchPlan;
+use super::subscription::Subscription;
 use crate::context::RequestContext;
 
 /// Replaces the results that the client may no longer read with errors. Costs one comparison if the
@@ -13,7 +13,7 @@ use crate::context::RequestContext;
 pub(super) fn withhold(
     shard: &Shard,
     context: &RequestContext,
-    asked: &FetchPlan,
+    asked: &Subscription,
     found: &mut [PartitionResult],
 ) {
     if shard.access().has_rules(context.rules.as_ref()) {
@@ -25,7 +25,7 @@ pub(super) fn withhold(
         ..context.caller()
     };
     for result in found {
-        let topic = asked.items[result.at].topic.asked();
+        let topic = asked.slot(result.at).topic.asked();
         if let Err(refusal) = names::find_for(shard, &caller, Operation::Read, topic) {
             *result = PartitionResult::refused(result.at, refusal.code);
         }

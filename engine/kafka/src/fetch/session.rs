@@ -2,26 +2,29 @@
 //! responses carry only changes.
 //!
 //! A session belongs to the shard whose connection created it. A consumer that reconnects to
-//! another shard finds no session and creates a new one, as the protocol allows.
+//! another shard finds no session and creates a new one, as the protocol allows. For a consumer
+//! without a session, the connection keeps the partitions of its last request.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_kafka::{FetchPartition, FetchRequest};
-use millrace_model::{ErrorCode, TopicId};
+use millrace_kafka::FetchRequest;
+use millrace_model::{ErrorCode, ShardId};
+use millrace_shard::budget::{MemoryBudget, Permit};
 
-use super::names;
-use super::read::PartitionResult;
+use super::subscription::Subscription;
 
 /// Maximum sessions per shard; Kafka's `max.incremental.fetch.session.cache.slots` is per broker.
 /// Further consumers are served without a session.
 const MAX_SESSIONS: usize = 1_000;
 
-/// Maximum partitions in all sessions of a shard, at about 150 bytes each.
+/// Maximum partitions in all sessions of a shard, at about 300 bytes each.
 const MAX_PARTITIONS: usize = 200_000;
+
+/// Maximum partitions that the connections of a shard keep without a session. Further consumers have
+/// all their partitions read in every request.
+const MAX_WITHOUT_SESSION: usize = 50_000;
 
 /// A session that has been idle this long may be evicted: Kafka's
 /// `min.incremental.fetch.session.eviction.ms`.
@@ -34,202 +37,147 @@ const FINAL_EPOCH: i32 = -1;
 /// The session id that means "no session".
 const NO_SESSION: i32 = 0;
 
-/// A topic's name or id, as given in the request.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum TopicKey {
-    Name(Rc<str>),
-    Id(TopicId),
-}
-
-impl TopicKey {
-    pub(super) fn asked(&self) -> names::TopicRef<'_> {
-        match self {
-            Self::Name(name) => names::TopicRef::Name(name),
-            Self::Id(id) => names::TopicRef::Id(*id),
-        }
-    }
-}
-
-/// A partition of a request.
-#[derive(Clone, Debug)]
-pub(super) struct Item {
-    pub(super) topic: TopicKey,
-    pub(super) wanted: FetchPartition,
-    /// The high watermark and log start offset last reported in this session.
-    told: Option<(i64, i64)>,
-}
-
-impl Item {
-    /// Returns whether an incremental response must include this partition.
-    fn is_news(&self, found: &PartitionResult) -> bool {
-        let tells = Some((found.high_watermark, found.log_start));
-        !found.records.is_empty() || found.is_urgent() || self.told != tells
-    }
-}
-
 /// The cached state of one session.
 struct Session {
     /// Epoch of the next request.
     epoch: i32,
-    /// Whether its topics are named by id.
-    by_id: bool,
-    /// The partitions in serving order. A partition that returned records moves to the end.
-    items: BTreeMap<u64, Item>,
-    places: HashMap<(TopicKey, i32), u64>,
-    next_place: u64,
+    partitions: usize,
+    /// `None` while a request uses it, and after such a request was cancelled.
+    subscription: Option<Subscription>,
     used: Instant,
 }
 
-impl Session {
-    fn update(&mut self, item: Item) {
-        let key = (item.topic.clone(), item.wanted.partition);
-        match self.places.get(&key) {
-            Some(place) => {
-                let known = self
-                    .items
-                    .get_mut(place)
-                    .expect("every indexed position has an item");
-                known.wanted = item.wanted;
-            }
-            None => self.append(key, item),
-        }
-    }
-
-    fn append(&mut self, key: (TopicKey, i32), item: Item) {
-        self.places.insert(key, self.next_place);
-        self.items.insert(self.next_place, item);
-        self.next_place += 1;
-    }
-
-    fn forget(&mut self, key: &(TopicKey, i32)) {
-        if let Some(place) = self.places.remove(key) {
-            self.items.remove(&place);
-        }
-    }
-}
-
 /// All sessions of a shard.
-#[derive(Default)]
 pub(crate) struct Sessions {
     sessions: RefCell<HashMap<i32, Session>>,
     partitions: Cell<usize>,
+    /// One byte for each partition in a [`LastFetch`].
+    without_session: MemoryBudget,
 }
+
+/// The partitions of a connection's last Fetch, if that had no session.
+#[derive(Default)]
+pub(crate) struct LastFetch(Cell<Option<(Subscription, Permit)>>);
 
 /// The partitions to fetch: the request merged with its session.
 pub(super) struct FetchPlan {
-    /// Partitions, in the order in which they are served.
-    pub(super) items: Vec<Item>,
+    pub(super) subscription: Subscription,
     /// The session id for the response; 0 for none.
     pub(super) session: i32,
     /// Whether unchanged partitions are omitted from the response.
-    is_incremental: bool,
+    pub(super) is_incremental: bool,
+}
+
+impl std::fmt::Debug for LastFetch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LastFetch").finish_non_exhaustive()
+    }
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            sessions: RefCell::default(),
+            partitions: Cell::default(),
+            without_session: MemoryBudget::new(MAX_WITHOUT_SESSION, usize::MAX),
+        }
+    }
 }
 
 impl Sessions {
-    /// Applies `request` to its session and returns the partitions to fetch.
-    pub(super) fn open(&self, request: &FetchRequest, by_id: bool) -> Result<FetchPlan, ErrorCode> {
-        let (session, epoch) = (request.session_id, request.session_epoch);
-        if names_all(request) {
-            self.close(session);
-            let items: Vec<Item> = items(request, by_id).collect();
-            let session = match epoch {
-                INITIAL_EPOCH if !items.is_empty() => self.begin(&items, by_id),
-                _ => NO_SESSION,
-            };
+    /// Applies `request` to its session and returns the partitions to fetch, until [`Self::keep`].
+    pub(super) fn open(
+        &self,
+        home: ShardId,
+        last: &LastFetch,
+        request: &FetchRequest,
+        by_id: bool,
+    ) -> Result<FetchPlan, ErrorCode> {
+        if !names_all(request) {
             return Ok(FetchPlan {
-                items,
-                session,
-                is_incremental: false,
+                subscription: self.resume(request, by_id)?,
+                session: request.session_id,
+                is_incremental: true,
             });
         }
-        let mut sessions = self.sessions.borrow_mut();
-        let Some(known) = sessions.get_mut(&session) else {
-            return Err(ErrorCode::FetchSessionIdNotFound);
-        };
-        if epoch != known.epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
-        if known.by_id != by_id {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        let before = known.items.len();
-        for forgotten in &request.forgotten_topics_data {
-            let topic = key(&forgotten.topic, forgotten.topic_id, by_id);
-            for partition in &forgotten.partitions {
-                known.forget(&(topic.clone(), *partition));
+        self.close(request.session_id);
+        let kept = last
+            .0
+            .take()
+            .map(|(kept, _)| kept)
+            .filter(|it| it.by_id == by_id);
+        let mut subscription = kept.unwrap_or_else(|| Subscription::new(home, by_id));
+        subscription.replace(request);
+        let session = match (request.session_epoch, subscription.len()) {
+            (INITIAL_EPOCH, partitions @ 1..) => {
+                self.begin(partitions.max(subscription.capacity() / 2))
             }
-        }
-        self.partitions
-            .set(self.partitions.get() + known.items.len() - before);
-        let before = known.items.len();
-        let room = MAX_PARTITIONS.saturating_sub(self.partitions.get());
-        if known.items.len() + items(request, by_id).count() > before + room {
-            // The client then sends a full request, which is served without a session.
-            drop(sessions);
-            self.close(session);
-            return Err(ErrorCode::FetchSessionIdNotFound);
-        }
-        items(request, by_id).for_each(|item| known.update(item));
-        known.epoch = next_epoch(epoch);
-        known.used = millrace_runtime::now();
-        let after = known.items.len();
-        self.partitions.set(self.partitions.get() + after - before);
+            _ => NO_SESSION,
+        };
         Ok(FetchPlan {
-            items: known.items.values().cloned().collect(),
+            subscription,
             session,
-            is_incremental: true,
+            is_incremental: false,
         })
     }
 
-    /// Removes unchanged partitions from `found` and records the rest as reported.
-    pub(super) fn told(&self, asked: &FetchPlan, found: &mut Vec<PartitionResult>) {
-        if asked.is_incremental {
-            found.retain(|found| asked.items[found.at].is_news(found));
-        }
-        let mut sessions = self.sessions.borrow_mut();
-        let Some(session) = sessions.get_mut(&asked.session) else {
-            return;
-        };
-        for found in found {
-            let item = &asked.items[found.at];
-            let key = (item.topic.clone(), item.wanted.partition);
-            let Some(place) = session.places.get(&key).copied() else {
-                continue;
-            };
-            let known = session
-                .items
-                .get_mut(&place)
-                .expect("every indexed position has an item");
-            known.told = match found.code {
-                ErrorCode::None => Some((found.high_watermark, found.log_start)),
-                _ => None,
-            };
-            if !found.records.is_empty() {
-                let item = session
-                    .items
-                    .remove(&place)
-                    .expect("the entry was just found");
-                session.append(key, item);
-            }
+    /// Keeps the partitions of a finished request for the next one.
+    pub(super) fn keep(&self, last: &LastFetch, plan: FetchPlan) {
+        let mut subscription = plan.subscription;
+        subscription.end_request();
+        if let Some(session) = self.sessions.borrow_mut().get_mut(&plan.session) {
+            session.subscription = Some(subscription);
+        } else if let Ok(Some(permit)) = self.without_session.try_acquire(subscription.capacity()) {
+            subscription.remove_unresolved();
+            last.0.set(Some((subscription, permit)));
         }
     }
 
+    fn resume(&self, request: &FetchRequest, by_id: bool) -> Result<Subscription, ErrorCode> {
+        let mut sessions = self.sessions.borrow_mut();
+        let Some(known) = sessions.get_mut(&request.session_id) else {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        };
+        if request.session_epoch != known.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if known
+            .subscription
+            .as_ref()
+            .is_some_and(|it| it.by_id != by_id)
+        {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        if let Some(mut subscription) = known.subscription.take() {
+            subscription.update(request);
+            // Forgotten partitions leave their memory behind, so the largest size counts.
+            let added = subscription.len().saturating_sub(known.partitions);
+            if self.partitions.get() + added <= MAX_PARTITIONS {
+                self.partitions.set(self.partitions.get() + added);
+                known.partitions += added;
+                known.epoch = next_epoch(known.epoch);
+                known.used = millrace_runtime::now();
+                return Ok(subscription);
+            }
+        }
+        // The client then sends a full request.
+        drop(sessions);
+        self.close(request.session_id);
+        Err(ErrorCode::FetchSessionIdNotFound)
+    }
+
     /// Creates a session and returns its id, or `NO_SESSION` if the cache is full.
-    fn begin(&self, items: &[Item], by_id: bool) -> i32 {
-        if !self.has_room(items.len()) {
+    fn begin(&self, partitions: usize) -> i32 {
+        if !self.has_room(partitions) {
             return NO_SESSION;
         }
-        let mut session = Session {
+        let session = Session {
             epoch: next_epoch(INITIAL_EPOCH),
-            by_id,
-            items: BTreeMap::new(),
-            places: HashMap::default(),
-            next_place: 0,
+            partitions,
+            subscription: None,
             used: millrace_runtime::now(),
         };
-        items.iter().cloned().for_each(|item| session.update(item));
-        self.partitions
-            .set(self.partitions.get() + session.items.len());
+        self.partitions.set(self.partitions.get() + partitions);
         let mut sessions = self.sessions.borrow_mut();
         loop {
             // Random, so that an id from another shard or from before a restart does not match.
@@ -266,7 +214,7 @@ impl Sessions {
     pub(crate) fn close(&self, session: i32) {
         if let Some(closed) = self.sessions.borrow_mut().remove(&session) {
             self.partitions
-                .set(self.partitions.get() - closed.items.len());
+                .set(self.partitions.get() - closed.partitions);
         }
     }
 }
@@ -286,31 +234,12 @@ fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn key(name: &str, id: TopicId, by_id: bool) -> TopicKey {
-    match by_id {
-        true => TopicKey::Id(id),
-        false => TopicKey::Name(name.into()),
-    }
-}
-
-/// Returns the partitions listed in a request.
-fn items(request: &FetchRequest, by_id: bool) -> impl Iterator<Item = Item> {
-    request.topics.iter().flat_map(move |topic| {
-        let key = key(&topic.topic, topic.topic_id, by_id);
-        topic.partitions.iter().map(move |wanted| Item {
-            topic: key.clone(),
-            wanted: wanted.clone(),
-            told: None,
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use millrace_kafka::{FetchTopic, ForgottenTopic, RecordSet};
-    use millrace_model::Offset;
+    use crate::fetch::read::PartitionResult;
+    use millrace_kafka::{FetchPartition, FetchTopic, ForgottenTopic, RecordSet};
 
     fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
         let partition = |&(partition, fetch_offset)| FetchPartition {
@@ -338,77 +267,90 @@ mod tests {
             aborted: Vec::new(),
             log_start: 0,
             records: RecordSet::from(bytes::Bytes::from(records)),
-            seen: Offset::ZERO,
             ..PartitionResult::refused(at, ErrorCode::None)
         }
     }
 
-    fn order(asked: &FetchPlan) -> Vec<(i32, i64)> {
-        let wanted = asked.items.iter().map(|item| &item.wanted);
+    fn open(sessions: &Sessions, request: &FetchRequest) -> Result<FetchPlan, ErrorCode> {
+        sessions.open(ShardId(0), &LastFetch::default(), request, false)
+    }
+
+    /// Finishes a request and returns its session id.
+    fn keep(sessions: &Sessions, plan: FetchPlan) -> i32 {
+        let id = plan.session;
+        sessions.keep(&LastFetch::default(), plan);
+        id
+    }
+
+    fn order(asked: &mut FetchPlan) -> Vec<(i32, i64)> {
+        let mut due = Vec::new();
+        asked.subscription.take_due(&mut due);
+        let wanted = due.iter().map(|at| &asked.subscription.slot(*at).wanted);
         wanted.map(|w| (w.partition, w.fetch_offset)).collect()
     }
 
     #[test]
     fn a_session_remembers_updates_forgets_and_puts_last_whose_records_were_sent() {
         let sessions = Sessions::default();
-        let first = sessions
-            .open(&request(0, 0, &[(0, 5), (1, 5), (2, 5)]), false)
-            .unwrap();
-        assert_ne!(first.session, 0);
-        let mut all = vec![found(0, 9, "x"), found(1, 9, ""), found(2, 9, "")];
-        sessions.told(&first, &mut all);
-        assert_eq!(all.len(), 3, "a full response tells everything");
-        let second = sessions
-            .open(&request(first.session, 1, &[(0, 6)]), false)
-            .unwrap();
-        assert_eq!(order(&second), [(1, 5), (2, 5), (0, 6)]);
-        let mut news = vec![found(0, 9, ""), found(1, 10, ""), found(2, 9, "y")];
-        sessions.told(&second, &mut news);
-        let told: Vec<usize> = news.iter().map(|found| found.at).collect();
-        assert_eq!(told, [1, 2], "a high watermark that stands is no news");
-        let mut third = request(first.session, 2, &[]);
+        let mut first = open(&sessions, &request(0, 0, &[(0, 5), (1, 5), (2, 5)])).unwrap();
+        let all = [found(0, 9, "x"), found(1, 9, ""), found(2, 9, "")];
+        assert_eq!(all.map(|it| first.subscription.report(&it)), [true; 3]);
+        let id = keep(&sessions, first);
+        assert_ne!(id, 0);
+        let mut second = open(&sessions, &request(id, 1, &[(0, 6)])).unwrap();
+        assert_eq!(order(&mut second), [(1, 5), (2, 5), (0, 6)]);
+        let news = [found(1, 9, ""), found(2, 10, ""), found(0, 9, "y")];
+        assert_eq!(
+            news.map(|it| second.subscription.report(&it)),
+            [false, true, true]
+        );
+        keep(&sessions, second);
+        let mut third = request(id, 2, &[]);
         third.forgotten_topics_data = vec![ForgottenTopic {
             topic: "t".to_owned(),
             partitions: vec![1, 7],
             ..Default::default()
         }];
-        let third = sessions.open(&third, false).unwrap();
-        assert_eq!(order(&third), [(2, 5), (0, 6)]);
-        assert_eq!(sessions.partitions.get(), 2);
+        let mut third = open(&sessions, &third).unwrap();
+        assert_eq!(order(&mut third), [(2, 5), (0, 6)]);
+        assert_eq!(third.subscription.len(), 2);
     }
 
     #[test]
     fn epochs_are_held_to_their_order_and_sessions_end() {
         let sessions = Sessions::default();
-        let open = |id, epoch| sessions.open(&request(id, epoch, &[(0, 0)]), false);
-        let id = open(0, 0).unwrap().session;
-        assert_eq!(open(id, 2).err(), Some(ErrorCode::InvalidFetchSessionEpoch));
-        assert_eq!(
-            open(id + 1, 1).err(),
-            Some(ErrorCode::FetchSessionIdNotFound)
-        );
-        let by_id = sessions.open(&request(id, 1, &[]), true);
+        let fetch = |id, epoch| {
+            open(&sessions, &request(id, epoch, &[(0, 0)])).map(|it| keep(&sessions, it))
+        };
+        let id = fetch(0, 0).unwrap();
+        assert_eq!(fetch(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(fetch(id + 1, 1), Err(ErrorCode::FetchSessionIdNotFound));
+        let by_id = sessions.resume(&request(id, 1, &[]), true);
         assert_eq!(by_id.err(), Some(ErrorCode::FetchSessionTopicIdError));
-        assert_eq!(open(id, 1).unwrap().session, id);
-        assert_eq!(open(id, -1).unwrap().session, 0, "served without a session");
-        assert_eq!(open(id, 2).err(), Some(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(fetch(id, 1), Ok(id));
+        assert_eq!(fetch(id, -1), Ok(0), "served without a session");
+        assert_eq!(fetch(id, 2), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(sessions.partitions.get(), 0);
+    }
+
+    #[test]
+    fn a_cancelled_request_ends_its_session() {
+        let sessions = Sessions::default();
+        let id = open(&sessions, &request(0, 0, &[(0, 0)])).unwrap().session;
+        let next = open(&sessions, &request(id, 1, &[]));
+        assert_eq!(next.err(), Some(ErrorCode::FetchSessionIdNotFound));
         assert_eq!(sessions.partitions.get(), 0);
     }
 
     #[test]
     fn beyond_the_limit_consumers_are_served_without_a_session() {
         let sessions = Sessions::default();
+        let begin = || open(&sessions, &request(0, 0, &[(0, 0)])).unwrap();
         for _ in 0..MAX_SESSIONS {
-            assert_ne!(
-                sessions
-                    .open(&request(0, 0, &[(0, 0)]), false)
-                    .unwrap()
-                    .session,
-                0
-            );
+            assert_ne!(begin().session, 0);
         }
-        let beyond = sessions.open(&request(0, 0, &[(0, 0)]), false).unwrap();
-        assert_eq!((beyond.session, beyond.items.len()), (0, 1));
+        let beyond = begin();
+        assert_eq!((beyond.session, beyond.subscription.len()), (0, 1));
     }
 
     #[test]

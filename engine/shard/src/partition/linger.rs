@@ -45,6 +45,11 @@ impl WriteLinger {
         self.is_held.set(false);
     }
 
+    /// Ends the delay, if there is one.
+    pub(super) fn stop(&self) {
+        self.enough.notify();
+    }
+
     /// Ends the delay if an append has brought enough data.
     pub(super) fn appended(&self, log: &PartitionLog) {
         if self.is_held.get() && log.pending_bytes() >= ENOUGH_BYTES {

@@ -15,6 +15,7 @@ mod confirmation;
 mod damage;
 mod deletion;
 mod device;
+mod dirty;
 mod frame_memory;
 mod held_back;
 mod journaling;
@@ -30,8 +31,10 @@ mod settlement;
 mod stats;
 pub mod troubles;
 mod waiting;
+mod watchers;
 mod writer;
 
+use std::cell::Cell;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -71,6 +74,8 @@ pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use waiting::{Unsettled, Waiting};
+pub use watchers::Watcher;
+use watchers::Watchers;
 use writer::WriterState;
 
 /// The log of a partition on the shard's disk.
@@ -91,6 +96,9 @@ pub struct Partition {
     repair: RepairState,
     reports: ReportFilter,
     member: Member,
+    watchers: Watchers,
+    /// Whether the partition is on the dirty list.
+    is_dirty: Cell<bool>,
     confirmation: Rc<Confirmation>,
     ended: Signal<ErrorCode>,
     stats: PartitionStats,
@@ -178,7 +186,7 @@ impl Partition {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
-        Rc::new_cyclic(|me| Self {
+        let partition = Rc::new_cyclic(|me| Self {
             id,
             name,
             me: Weak::clone(me),
@@ -190,11 +198,21 @@ impl Partition {
             repair: RepairState::new(),
             reports: ReportFilter::default(),
             member: Member::default(),
+            watchers: Watchers::default(),
+            is_dirty: Cell::new(false),
             confirmation: Rc::default(),
             ended: Signal::default(),
             stats: PartitionStats::new(id.topic, context.metrics.clone(), readable),
             context: Rc::clone(context),
-        })
+        });
+        let observed = Rc::downgrade(&partition);
+        partition.log.observe(move || {
+            if let Some(partition) = observed.upgrade() {
+                partition.log_changed();
+            }
+        });
+        context.dirty.start();
+        partition
     }
 
     pub fn id(&self) -> LogId {

@@ -149,6 +149,7 @@ impl Partition {
             self.log.notify();
         }
         self.see_to_damage();
+        self.watchers.notify_all(self.id);
     }
 
     /// Applies changed broker states.
@@ -318,6 +319,7 @@ impl Partition {
 
     /// Ends all replication sessions of a closed partition, as leader and as follower.
     pub(super) fn leave(&self) {
+        self.watchers.notify_all(self.id);
         self.role.followers.borrow_mut().clear();
         if let Some(replica) = self.role.replica.borrow().as_ref() {
             self.context.forget(self.id, replica.session());
@@ -687,10 +689,12 @@ impl Partition {
             let replica = self.role.replica.borrow();
             replica.as_ref().and_then(Replica::next_deadline)
         };
-        let Some(at) = deadline else { return };
+        let set = self.role.tick_at.get();
+        let Some(at) = deadline.filter(|at| set.is_none_or(|set| *at < set)) else {
+            return;
+        };
         // Wait at least 1 ms, so that other tasks can run.
         let at = at.max(Timestamp(self.context.now().0 + 1));
-        let set = self.role.tick_at.get();
         if set.is_none_or(|set| at < set) {
             self.role.tick_at.set(Some(at));
             self.context.wake_at(at, &self.me);

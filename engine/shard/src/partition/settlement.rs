@@ -18,6 +18,7 @@ use crate::planted::{Planted, is_planted};
 impl Partition {
     /// Reports the result of every frame whose outcome is known.
     pub fn settle(&self) {
+        self.notify_watchers();
         let high_watermark = self.high_watermark();
         let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
         if high_watermark < own_end {

@@ -1,4 +1,5 @@
-//! The writer task of a partition, which makes appended frames durable in the log or the journal.
+//! The writer task of a partition, which makes appended frames durable in the log's own files.
+//! Frames that go through the journal need no task.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,14 +21,21 @@ pub(super) struct WriterState {
     linger: WriteLinger,
 }
 
+impl WriterState {
+    /// Starts a delayed write now, because a consumer waits for its records.
+    pub(super) fn stop_lingering(&self) {
+        self.linger.stop();
+    }
+}
+
 impl Partition {
-    /// Starts the writer task if there is data to write and the task is not running.
+    /// Hands unwritten data to the journal or the writer task, unless one of them is at work.
     pub fn write(&self) {
         if self.writer.is_running.get() {
             self.writer.linger.appended(&self.log);
             return;
         }
-        if !self.wants_writer() {
+        if self.member.is_waiting() || !self.wants_writer() || self.join_journal() {
             return;
         }
         let Some(partition) = self.me.upgrade() else {
@@ -40,13 +48,9 @@ impl Partition {
     }
 
     async fn run_writer(self: Rc<Self>) {
-        while self.wants_writer() {
-            if self.join_journal() {
-                self.journaled().await;
-                continue;
-            }
+        while self.wants_writer() && !self.join_journal() {
             let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
-            if is_acknowledged && self.is_alone() {
+            if is_acknowledged && self.is_alone() && !self.is_watched() {
                 self.writer.linger.hold(&self.log).await;
             }
             let Some(turn) = self.turn().await else {
@@ -54,11 +58,10 @@ impl Partition {
             };
             if turn.was_awaited() && self.join_journal() {
                 // The journal has become usable during the wait for the permit.
-                drop(turn);
-                self.journaled().await;
-                continue;
+                break;
             }
-            let own_write = (!is_acknowledged).then(|| self.context.journaling.own_write());
+            let own_write = (!is_acknowledged)
+                .then(|| self.context.journaling.own_write(self.log.volatile_bytes()));
             match turn.is_for_one_write {
                 true => self.write_to_log(own_write, self.log.write_next()).await,
                 false => self.write_to_log(own_write, self.log.write_pending()).await,

@@ -178,6 +178,7 @@ impl Partitions {
         let unused = Rc::strong_count(partition) <= 2
             && partition.is_settled()
             && partition.is_alone()
+            && !partition.is_watched()
             && !partition.is_held();
         if unused {
             self.slots.borrow_mut().remove(&id);

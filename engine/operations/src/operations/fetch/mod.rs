@@ -23,6 +23,7 @@ use std::time::Instant;
 use futures_lite::future::poll_once;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
+use millrace_shard::join::immediately;
 use millrace_shard::metrics::{Counter, Stage};
 use millrace_shard::pages::Run;
 use millrace_shard::partition::{Partition, nanos};
@@ -66,6 +67,14 @@ async fn read(
     limit: usize,
     before: Source,
 ) -> Result<(Vec<Run>, Source), ErrorCode> {
+    let log = partition.log();
+    if before == Source::Memory
+        && log.is_in_tail(range.start)
+        && let Some(Ok(runs)) = immediately(log.read(range.start, limit, range.end))
+    {
+        shard.metrics().count(Counter::CacheHits);
+        return Ok((runs, Source::Memory));
+    }
     let reader = Rc::clone(partition);
     let mut reading =
         Box::pin(async move { reader.log().read(range.start, limit, range.end).await });

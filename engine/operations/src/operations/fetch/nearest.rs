@@ -10,11 +10,26 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
 /// The rack of a consumer and the listener that it uses.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerLocation {
     pub rack: Arc<str>,
     /// The name under which brokers register the listener's address.
     pub endpoint: Arc<str>,
+}
+
+impl ConsumerLocation {
+    /// Returns whether this broker leads the partition from another rack, and so may redirect.
+    pub fn may_be_redirected(&self, shard: &Shard, partition: &Partition) -> bool {
+        let cluster = shard.metadata().cluster();
+        partition.is_leader()
+            && !cluster
+                .broker(shard.broker())
+                .is_some_and(|it| self.is_near(it))
+    }
+
+    fn is_near(&self, broker: &Broker) -> bool {
+        broker.rack.as_deref() == Some(&*self.rack)
+    }
 }
 
 /// Returns the replica to which the leader redirects a consumer: in sync, in its rack, running, with
@@ -26,13 +41,12 @@ pub(super) fn nearer(
     offset: Offset,
 ) -> Option<BrokerId> {
     let cluster = shard.metadata().cluster();
-    let stands_here = |broker: &Broker| broker.rack.as_deref() == Some(&*location.rack);
-    if !partition.is_leader() || cluster.broker(shard.broker()).is_some_and(stands_here) {
+    if !location.may_be_redirected(shard, partition) {
         return None;
     }
     let is_near = |id: BrokerId| {
         let broker = cluster.broker(id);
-        broker.is_some_and(|broker| stands_here(broker) && serves(broker, &location.endpoint))
+        broker.is_some_and(|broker| location.is_near(broker) && serves(broker, &location.endpoint))
     };
     let followers = partition.followers_in_sync().into_iter();
     let near = followers.filter(|(id, end)| *end >= offset && is_near(*id));

@@ -53,6 +53,8 @@ pub struct Journaling {
     is_writing: Cell<bool>,
     /// Start time of the last journal write.
     written: Cell<Instant>,
+    /// Whether the policy has yet to learn how long that write took.
+    is_write_unreported: Cell<bool>,
     /// Number of shards, whose journals share the device.
     shards: ShardCount,
     /// Permits for direct writes, one byte each.
@@ -79,6 +81,7 @@ impl Journaling {
             wanted: Notice::default(),
             is_writing: Cell::new(false),
             written: Cell::new(millrace_runtime::now()),
+            is_write_unreported: Cell::new(false),
             shards,
             turns: MemoryBudget::new(MOST_WRITING, usize::MAX),
             joins: MemoryBudget::new(MOST_JOINING, usize::MAX),
@@ -169,6 +172,7 @@ impl Journaling {
             let pace = async |last_len| journaling.pace(last_len).await;
             let now = clock::timestamp();
             journaling.storage.write_journal_paced(now, pace).await;
+            journaling.note_write_ended();
             journaling.is_writing.set(false);
         };
         spawn(Class::Foreground, named(Work::WriteJournal, writing)).detach();
@@ -176,12 +180,23 @@ impl Journaling {
 
     /// Waits until the journal's next write may begin. See [`Policy::gap`].
     async fn pace(&self, last_len: usize) {
+        self.note_write_ended();
         let gap = self.policy.borrow().gap(self.shards, last_len);
         let left = gap.saturating_sub(millrace_runtime::elapsed(self.written.get()));
         if !left.is_zero() {
             sleep(left).await;
         }
         self.written.set(millrace_runtime::now());
+        self.is_write_unreported.set(true);
+    }
+
+    fn note_write_ended(&self) {
+        if self.is_write_unreported.take() {
+            let now = millrace_runtime::now();
+            self.policy
+                .borrow_mut()
+                .journal_wrote(now, now - self.written.get());
+        }
     }
 
     /// Adds a partition to the destaging queue.
@@ -203,9 +218,11 @@ impl Journaling {
         self.policy.borrow().is_crowded()
     }
 
-    /// Records that a log starts writing directly.
-    pub(super) fn own_write(self: &Rc<Self>) -> OwnWrite {
-        self.policy.borrow_mut().begins(millrace_runtime::now());
+    /// Records that a log starts writing `len` new bytes directly.
+    pub(super) fn own_write(self: &Rc<Self>, len: usize) -> OwnWrite {
+        self.policy
+            .borrow_mut()
+            .begins(millrace_runtime::now(), len);
         OwnWrite(Rc::clone(self))
     }
 }

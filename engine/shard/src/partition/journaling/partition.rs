@@ -3,11 +3,13 @@
 use std::cell::Cell;
 
 use futures_lite::future::or;
+use millrace_model::Offset;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
 
 use crate::budget::Permit;
 use crate::partition::Partition;
+use crate::partition::dirty::Retained;
 
 /// A log's journal membership.
 #[derive(Default)]
@@ -15,6 +17,16 @@ pub(in crate::partition) struct Member {
     standing: Cell<JournalMembership>,
     /// Whether the log is in the destaging queue.
     is_in_line: Cell<bool>,
+    /// Present while the log's frames are queued for the journal or being written to it.
+    waiting: Cell<Option<Retained>>,
+    /// The durable end offset when the waiting log was last checked.
+    durable: Cell<Offset>,
+}
+
+impl Member {
+    pub(in crate::partition) fn is_waiting(&self) -> bool {
+        self.waiting.get().is_some()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,6 +73,9 @@ impl Partition {
         }
         match self.member.standing.get() {
             JournalMembership::Inside if self.log.join_journal() => {
+                let retained = self.me.upgrade().map(|me| self.context.dirty.retain(me));
+                self.member.waiting.set(retained);
+                self.member.durable.set(self.log.durable_end());
                 journaling.write();
                 true
             }
@@ -131,24 +146,21 @@ impl Partition {
         spawn(Class::Foreground, beginning).detach();
     }
 
-    /// Acknowledges batches as the journal makes them durable. Returns when the log no longer waits
-    /// for the journal.
-    pub(in crate::partition) async fn journaled(&self) {
-        let mut durable = self.log.durable_end();
-        loop {
-            let changed = self.log.changed();
-            let end = self.log.durable_end();
-            if end > durable {
-                durable = end;
-                let now = millrace_runtime::now();
-                self.context.journaling.policy.borrow_mut().journaled(now);
-                self.note_held();
-            }
-            self.settle();
-            if !self.log.awaits_journal() {
-                return;
-            }
-            changed.await;
+    /// Acknowledges the batches that the journal has made durable, if the log waits for it.
+    pub(in crate::partition) fn follow_journal(&self) {
+        let Some(retained) = self.member.waiting.get() else {
+            return;
+        };
+        let end = self.log.durable_end();
+        if self.member.durable.replace(end) < end {
+            self.context.journaling.policy.borrow_mut().journaled();
+            self.note_held();
+        }
+        self.settle();
+        if !self.log.awaits_journal() {
+            self.member.waiting.set(None);
+            self.context.dirty.release(retained);
+            self.write();
         }
     }
 

@@ -1,9 +1,10 @@
 //! Decides when small batches go through the shard's shared journal, and how soon they are destaged
 //! to their own logs. Performs no I/O.
 //!
-//! The journal helps a device that runs out of IOPS; on any other device it only adds bytes. It is
-//! therefore used only while many logs wait for their own writes and have more to write when those
-//! complete. Latency alone is not a sign of this, because busy cores raise it on any device.
+//! The journal is used in two cases. If small writes of different logs overlap, one shared write
+//! costs fewer bytes and less CPU time. If the device runs out of IOPS, the journal also takes larger
+//! batches, and its writes are paced. The latency of direct writes alone is not a sign of that,
+//! because busy cores raise it on any device.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -28,6 +29,18 @@ const CROWD: u32 = 16;
 const FEW: u32 = 4;
 const SLOW_WRITE: Duration = Duration::from_millis(4);
 const FOLLOWED_PART: u64 = 10;
+
+/// Writes below this length are shared even if the device has IOPS to spare. Padding makes them
+/// about as large as two copies of their data.
+const SMALL_WRITE: usize = 8 << 10;
+
+/// Logs share writes if more than one in `OVERLAPPING_PART` direct writes is small and begins during
+/// another, and at least `OVERLAPS` do so in most slots.
+const OVERLAPPING_PART: u64 = 3;
+const OVERLAPS: u32 = 10;
+
+/// A journal write that takes this long in most slots indicates a volume that has used up its budget.
+const STALLED_WRITE: Duration = Duration::from_millis(10);
 
 /// Number of consecutive quiet slots after which the journal is no longer used: ten seconds.
 const QUIET_SLOTS: u32 = 100;
@@ -86,15 +99,29 @@ struct Slot {
     waiting: u64,
     /// Number of times that a log's data became durable, directly or through the journal.
     runs: u32,
+    /// Number of small direct writes that began while another log was writing.
+    overlaps: u32,
+    journal_writes: u32,
+    /// Whether one of those took [`STALLED_WRITE`].
+    has_stalled: bool,
 }
 
-/// Measurements of a device that has run out of IOPS.
+/// The load that activated the journal.
 #[derive(Clone, Copy, Debug)]
-struct Shortage {
-    /// Direct writes completed per second.
+struct Activation {
+    /// Writes completed per second.
     operations: f64,
     /// Number of consecutive quiet slots.
     quiet: u32,
+}
+
+impl Activation {
+    /// Counts a slot after a second with this many runs. Returns whether the load has ended.
+    fn has_ended(&mut self, runs: f64) -> bool {
+        let is_quiet = runs < QUIET_PART * self.operations;
+        self.quiet = if is_quiet { self.quiet + 1 } else { 0 };
+        self.quiet >= QUIET_SLOTS
+    }
 }
 
 /// Observes a shard's writes and decides when to use the journal.
@@ -107,7 +134,10 @@ pub(super) struct Policy {
     slot_end: Instant,
     seen: Instant,
     past: VecDeque<Slot>,
-    shortage: Option<Shortage>,
+    /// Set while the device is out of IOPS.
+    shortage: Option<Activation>,
+    /// Set while small writes would overlap.
+    sharing: Option<Activation>,
 }
 
 impl Policy {
@@ -120,12 +150,15 @@ impl Policy {
             seen: now,
             past: VecDeque::with_capacity(SLOTS),
             shortage: None,
+            sharing: None,
         }
     }
 
-    /// Records that a log starts writing directly.
-    pub(super) fn begins(&mut self, now: Instant) {
+    /// Records that a log starts writing `len` new bytes directly.
+    pub(super) fn begins(&mut self, now: Instant, len: usize) {
         self.pass_to(now);
+        let overlaps = self.mode == JournalUse::Auto && self.writing > 0 && len < SMALL_WRITE;
+        self.slot.overlaps += u32::from(overlaps);
         self.writing += 1;
     }
 
@@ -148,12 +181,18 @@ impl Policy {
     }
 
     /// Records that the journal has made a log's data durable.
-    pub(super) fn journaled(&mut self, now: Instant) {
+    pub(super) fn journaled(&mut self) {
+        self.slot.runs += u32::from(self.mode == JournalUse::Auto);
+    }
+
+    /// Records a completed journal write and its duration.
+    pub(super) fn journal_wrote(&mut self, now: Instant, took: Duration) {
         if self.mode != JournalUse::Auto {
             return;
         }
         self.pass_to(now);
-        self.slot.runs += 1;
+        self.slot.journal_writes += 1;
+        self.slot.has_stalled |= took >= STALLED_WRITE;
     }
 
     /// Returns whether so many logs are writing that the device may soon run out of IOPS.
@@ -171,7 +210,7 @@ impl Policy {
         match self.mode {
             JournalUse::On => true,
             JournalUse::Off => false,
-            JournalUse::Auto => self.shortage.is_some(),
+            JournalUse::Auto => self.shortage.is_some() || self.sharing.is_some(),
         }
     }
 
@@ -179,7 +218,10 @@ impl Policy {
     /// to its own files.
     pub(super) fn takes(&self, new: usize, pending: usize) -> bool {
         let large = DEVICE_BYTES / (2.0 * self.operations());
-        let large = large.clamp(LEAST_LARGE, MOST_LARGE);
+        let large = match self.mode == JournalUse::Auto && !self.is_short() {
+            true => SMALL_WRITE as f64,
+            false => large.clamp(LEAST_LARGE, MOST_LARGE),
+        };
         self.wants_journal() && (new as f64) < large && pending < ENOUGH
     }
 
@@ -244,26 +286,28 @@ impl Policy {
         }
         self.past.push_back(std::mem::take(&mut self.slot));
         let runs = self.sum(|slot| u64::from(slot.runs)) as f64;
-        match &mut self.shortage {
-            Some(shortage) => {
-                let is_quiet = runs < QUIET_PART * shortage.operations;
-                shortage.quiet = if is_quiet { shortage.quiet + 1 } else { 0 };
-                if shortage.quiet >= QUIET_SLOTS {
-                    self.shortage = None;
-                    self.past.clear();
-                }
-            }
-            None => {
-                if self.is_out_of_operations() {
-                    let writes = self.sum(|slot| u64::from(slot.writes));
-                    let seconds = self.past.len() as f64 / SLOTS_IN_A_SECOND;
-                    self.shortage = Some(Shortage {
-                        operations: writes as f64 / seconds,
-                        quiet: 0,
-                    });
-                }
-            }
+        self.sharing.take_if(|it| it.has_ended(runs));
+        if self.shortage.take_if(|it| it.has_ended(runs)).is_some() {
+            return self.past.clear();
         }
+        let writes = self.sum(|slot| u64::from(slot.writes + slot.journal_writes));
+        let seconds = self.past.len() as f64 / SLOTS_IN_A_SECOND;
+        let activation = Activation {
+            operations: writes as f64 / seconds,
+            quiet: 0,
+        };
+        if self.is_out_of_operations() || self.in_most_slots(|slot| slot.has_stalled) {
+            self.shortage.get_or_insert(activation);
+        }
+        if self.in_most_slots(|slot| slot.overlaps >= OVERLAPS)
+            && self.sum(|slot| u64::from(slot.overlaps)) * OVERLAPPING_PART > writes
+        {
+            self.sharing.get_or_insert(activation);
+        }
+    }
+
+    fn in_most_slots(&self, holds: fn(&Slot) -> bool) -> bool {
+        self.past.len() == SLOTS && self.past.iter().filter(|slot| holds(slot)).count() > SLOTS / 2
     }
 
     /// Returns whether the last second shows that the device is out of IOPS.
@@ -311,8 +355,13 @@ mod tests {
             Self { policy, now }
         }
 
-        /// Simulates direct writes until the policy wants the journal or `time` has passed. Returns
-        /// whether it wants the journal.
+        fn journal_write(&mut self, took: Duration) {
+            self.policy.journal_wrote(self.now, took);
+            self.policy.journaled();
+        }
+
+        /// Simulates direct writes until the policy finds the device out of IOPS or `time` has
+        /// passed. Returns whether it does.
         fn run(&mut self, load: &Load, time: Duration) -> bool {
             let step = Duration::from_millis(1);
             let end = self.now + time;
@@ -329,7 +378,7 @@ mod tests {
                     waiting[at] += 1;
                     if !std::mem::replace(&mut is_writing[at], true) {
                         waiting[at] = 0;
-                        self.policy.begins(self.now);
+                        self.policy.begins(self.now, load.len);
                         in_order.push_back(at);
                     }
                 }
@@ -349,7 +398,7 @@ mod tests {
                         self.policy.ends(self.now);
                     }
                 }
-                if self.policy.wants_journal() {
+                if self.policy.is_short() {
                     return true;
                 }
             }
@@ -373,12 +422,12 @@ mod tests {
         assert!(!world.policy.takes(1_100, 200_000), "enough for a write");
         for _ in 0..50_000 {
             world.now += Duration::from_micros(200);
-            world.policy.journaled(world.now);
+            world.journal_write(Duration::ZERO);
         }
         assert!(world.policy.wants_journal(), "as much to do as before");
         for _ in 0..12_000 {
             world.now += Duration::from_millis(1);
-            world.policy.journaled(world.now);
+            world.journal_write(Duration::ZERO);
         }
         assert!(!world.policy.wants_journal());
     }
@@ -410,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_gets_one() {
+    fn no_other_load_is_paced() {
         let loads = [
             (
                 "a fast device",
@@ -452,12 +501,59 @@ mod tests {
         assert!(!off.run(&VOLUME, Duration::from_secs(5)));
     }
 
+    const FAST: Load = Load {
+        operations: 20_000,
+        ..VOLUME
+    };
+
+    #[test]
+    fn only_small_writes_that_overlap_are_shared_on_a_fast_device() {
+        let loads = [
+            (FAST, true),
+            (Load { logs: 1, ..FAST }, false),
+            (
+                Load {
+                    batches: 500,
+                    ..FAST
+                },
+                false,
+            ),
+            (
+                Load {
+                    len: 16 << 10,
+                    ..FAST
+                },
+                false,
+            ),
+        ];
+        for (load, is_shared) in loads {
+            let mut world = World::new(JournalUse::Auto);
+            world.run(&load, Duration::from_secs(2));
+            assert_eq!(world.policy.wants_journal(), is_shared);
+            assert_eq!(world.policy.takes(1_100, 50_000), is_shared);
+            assert!(!world.policy.takes(16 << 10, 16 << 10));
+        }
+    }
+
+    #[test]
+    fn a_journal_is_paced_once_its_writes_stall_repeatedly() {
+        let mut world = World::new(JournalUse::Auto);
+        world.run(&FAST, Duration::from_secs(2));
+        for (stalls_every_ms, is_paced) in [(500, false), (100, true)] {
+            for ms in 0..2_000 {
+                world.now += Duration::from_millis(1);
+                world.journal_write(STALLED_WRITE * u32::from(ms % stalls_every_ms == 0));
+            }
+            assert_eq!(world.policy.is_short(), is_paced);
+        }
+    }
+
     #[test]
     fn silence_is_quiet_at_once() {
         let mut world = World::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         world.now += Duration::from_secs(3_600);
-        world.policy.journaled(world.now);
+        world.journal_write(Duration::ZERO);
         assert!(!world.policy.wants_journal());
     }
 

@@ -24,6 +24,7 @@ use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
+use crate::partition::dirty::DirtyList;
 use crate::partition::troubles::Troubles;
 use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
@@ -90,6 +91,7 @@ pub struct ReplicaContext {
     sessions: Cell<u64>,
     pullers: OnceCell<Pullers>,
     wake_times: WakeTimes,
+    pub(crate) dirty: Rc<DirtyList>,
     /// The shard's logs that are damaged, have failed or are out of space.
     pub troubles: Troubles,
     begun: Instant,
@@ -119,6 +121,7 @@ impl ReplicaContext {
             sessions: Cell::default(),
             pullers: OnceCell::new(),
             wake_times: WakeTimes::default(),
+            dirty: Rc::default(),
             troubles: Troubles::new(parts.full_files),
             begun: millrace_runtime::now(),
         })

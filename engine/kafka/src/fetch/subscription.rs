@@ -1,0 +1,362 @@
+//! A consumer's partitions from one Fetch to the next, so that only those that have changed are read.
+//!
+//! A partition is *idle* if its last read reached the end, the consumer asks for that offset, and the
+//! owning shard has reported no change since. All other partitions are *due*.
+//!
+//! **Invariant:** between requests, every due partition is a candidate or on the change list.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+
+use millrace_kafka::{FetchPartition, FetchRequest};
+use millrace_model::{ErrorCode, LogId, ShardId, TopicId};
+use millrace_operations::operations::names::TopicRef;
+use millrace_runtime::collections::HashMap;
+use millrace_security::Principal;
+use millrace_security::rules::Rules;
+use slab::Slab;
+
+use super::read::{ConsumerView, Interest, PartitionRead, PartitionResult};
+use crate::context::RequestContext;
+
+/// The partitions of a fetch session, or of a connection's last Fetch without a session.
+pub(super) struct Subscription {
+    /// Whether its topics are named by id.
+    pub(super) by_id: bool,
+    slots: Slab<Slot>,
+    index: HashMap<(TopicKey, i32), usize>,
+    next_order: u64,
+    /// Slots that may be due. Some may have been removed.
+    candidates: Vec<usize>,
+    /// Slots of partitions that the request names again. They are not in `index`.
+    duplicates: Vec<usize>,
+    /// The consumer and the ACLs for which the idle partitions were read.
+    reader: Option<(Reader, Weak<Rules>)>,
+    interest: Arc<Interest>,
+}
+
+/// A topic's name or id, as given in the request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum TopicKey {
+    Name(Rc<str>),
+    Id(TopicId),
+}
+
+/// A partition of a subscription.
+pub(super) struct Slot {
+    pub(super) topic: TopicKey,
+    pub(super) wanted: FetchPartition,
+    /// Partitions are served in this order. One that has returned records moves to the end.
+    pub(super) order: u64,
+    pub(super) is_duplicate: bool,
+    /// The position of its result in the running Fetch.
+    pub(super) result: Option<usize>,
+    /// Its key in the shared reads.
+    log: Option<LogId>,
+    /// The offsets in the last response.
+    reported: Option<Offsets>,
+    /// See [`PartitionResult::idle_at`].
+    idle_at: Option<i64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Offsets {
+    high_watermark: i64,
+    last_stable_offset: i64,
+    log_start: i64,
+}
+
+#[derive(PartialEq, Eq)]
+struct Reader {
+    user: Option<Principal>,
+    address: IpAddr,
+    /// The address of the listener's state, which lives as long as the shard.
+    listener: usize,
+    view: ConsumerView,
+}
+
+impl Subscription {
+    pub(super) fn new(home: ShardId, by_id: bool) -> Self {
+        Self {
+            by_id,
+            slots: Slab::new(),
+            index: HashMap::default(),
+            next_order: 0,
+            candidates: Vec::new(),
+            duplicates: Vec::new(),
+            reader: None,
+            interest: Interest::new(home),
+        }
+    }
+
+    /// Applies a full request: its partitions, in its order, replace the present ones.
+    pub(super) fn replace(&mut self, request: &FetchRequest) {
+        let first = self.next_order;
+        for (topic, wanted) in partitions(request, self.by_id) {
+            match self.index.get(&(topic.clone(), wanted.partition)).copied() {
+                Some(at) if self.slots[at].order >= first => {
+                    let at = self.insert(topic, wanted);
+                    self.slots[at].is_duplicate = true;
+                    self.duplicates.push(at);
+                }
+                Some(at) => {
+                    self.move_to_end(at);
+                    self.change(at, wanted);
+                }
+                None => self.add(topic, wanted),
+            }
+        }
+        self.remove_where(|slot| slot.order < first);
+    }
+
+    /// Applies an incremental request.
+    pub(super) fn update(&mut self, request: &FetchRequest) {
+        for forgotten in &request.forgotten_topics_data {
+            let topic = TopicKey::new(&forgotten.topic, forgotten.topic_id, self.by_id);
+            for partition in &forgotten.partitions {
+                if let Some(&at) = self.index.get(&(topic.clone(), *partition)) {
+                    self.remove(at);
+                }
+            }
+        }
+        for (topic, wanted) in partitions(request, self.by_id) {
+            match self.index.get(&(topic.clone(), wanted.partition)) {
+                Some(&at) => self.change(at, wanted),
+                None => self.add(topic, wanted),
+            }
+        }
+    }
+
+    /// Makes all partitions due if the consumer, its options or the ACLs have changed.
+    pub(super) fn set_reader(&mut self, context: &RequestContext, view: &ConsumerView) {
+        let reader = Reader {
+            user: context.user.clone(),
+            address: context.peer.ip(),
+            listener: Rc::as_ptr(&context.listener).addr(),
+            view: view.clone(),
+        };
+        let rules = context
+            .rules
+            .as_ref()
+            .map_or_else(Weak::new, Arc::downgrade);
+        if !matches!(&self.reader, Some((known, its)) if *known == reader && its.ptr_eq(&rules)) {
+            self.reader = Some((reader, rules));
+            self.make_all_due();
+        }
+    }
+
+    pub(super) fn make_all_due(&mut self) {
+        self.candidates.clear();
+        for (at, slot) in &mut self.slots {
+            slot.idle_at = None;
+            self.candidates.push(at);
+        }
+    }
+
+    /// Moves the partitions that have become due to `due`, and sorts that in serving order. The
+    /// caller must pass a result for each to [`Self::report`].
+    pub(super) fn take_due(&mut self, due: &mut Vec<usize>) {
+        let reads = self.interest.reads();
+        self.interest.changes.drain(|log| {
+            if let Some(read) = reads.get(&log) {
+                self.slots[read.at].idle_at = None;
+                self.candidates.push(read.at);
+            }
+        });
+        drop(reads);
+        let is_due = |at: &usize| self.slots.get(*at).is_some_and(|slot| !slot.is_idle());
+        due.extend(self.candidates.drain(..).filter(is_due));
+        due.sort_unstable_by_key(|at| self.slots[*at].order);
+        due.dedup();
+    }
+
+    /// Records the log that a slot names, or `None` if the consumer may not read it.
+    pub(super) fn resolve(&mut self, at: usize, log: Option<LogId>) {
+        let slot = &mut self.slots[at];
+        let before = std::mem::replace(&mut slot.log, log);
+        if before != log {
+            let mut reads = self.interest.reads();
+            if let Some(before) = before {
+                reads.remove(&before);
+            }
+            reads.extend(log.map(|log| (log, slot.read(at, log))));
+        }
+    }
+
+    /// Records a partition's final result. Returns whether an incremental response must include it.
+    pub(super) fn report(&mut self, found: &PartitionResult) -> bool {
+        let slot = &mut self.slots[found.at];
+        let offsets = (found.code == ErrorCode::None).then_some(Offsets {
+            high_watermark: found.high_watermark,
+            last_stable_offset: found.last_stable_offset,
+            log_start: found.log_start,
+        });
+        let has_moved = std::mem::replace(&mut slot.reported, offsets) != offsets;
+        (slot.idle_at, slot.result) = (found.idle_at, None);
+        if !slot.is_idle() {
+            self.candidates.push(found.at);
+        }
+        if !found.records.is_empty() {
+            self.move_to_end(found.at);
+        }
+        has_moved || found.is_urgent() || !found.records.is_empty()
+    }
+
+    /// Drops what only the finished request needed.
+    pub(super) fn end_request(&mut self) {
+        for at in self.duplicates.drain(..) {
+            self.slots.remove(at);
+        }
+        // Requests that a quota keeps from reading would let the list grow.
+        self.candidates.sort_unstable();
+        self.candidates.dedup();
+    }
+
+    /// Removes the partitions that do not exist or may not be read, whose names can be long.
+    pub(super) fn remove_unresolved(&mut self) {
+        self.remove_where(|slot| slot.log.is_none());
+    }
+
+    pub(super) fn slot_mut(&mut self, at: usize) -> &mut Slot {
+        &mut self.slots[at]
+    }
+
+    pub(super) fn slot(&self, at: usize) -> &Slot {
+        &self.slots[at]
+    }
+
+    /// Adds the results of the partitions that were not read, because a full response names all.
+    pub(super) fn add_idle_results(&self, found: &mut Vec<PartitionResult>) {
+        found.reserve_exact(self.slots.len() - found.len());
+        for (at, slot) in self.slots.iter().filter(|(_, slot)| slot.result.is_none()) {
+            let offsets = slot.reported.expect("an idle partition has been reported");
+            found.push(PartitionResult {
+                high_watermark: offsets.high_watermark,
+                last_stable_offset: offsets.last_stable_offset,
+                log_start: offsets.log_start,
+                idle_at: slot.idle_at,
+                ..PartitionResult::refused(at, ErrorCode::None)
+            });
+        }
+    }
+
+    pub(super) fn interest(&self) -> &Arc<Interest> {
+        &self.interest
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.index.len()
+    }
+
+    /// Returns the number of partitions for which it holds memory.
+    pub(super) fn capacity(&self) -> usize {
+        self.slots.capacity()
+    }
+
+    fn add(&mut self, topic: TopicKey, wanted: &FetchPartition) {
+        let at = self.insert(topic.clone(), wanted);
+        self.index.insert((topic, wanted.partition), at);
+    }
+
+    fn insert(&mut self, topic: TopicKey, wanted: &FetchPartition) -> usize {
+        let at = self.slots.insert(Slot {
+            topic,
+            wanted: wanted.clone(),
+            order: 0,
+            is_duplicate: false,
+            result: None,
+            log: None,
+            reported: None,
+            idle_at: None,
+        });
+        self.move_to_end(at);
+        self.candidates.push(at);
+        at
+    }
+
+    fn change(&mut self, at: usize, wanted: &FetchPartition) {
+        let slot = &mut self.slots[at];
+        if slot.wanted == *wanted {
+            return;
+        }
+        let epochs = |it: &FetchPartition| (it.current_leader_epoch, it.last_fetched_epoch);
+        if epochs(&slot.wanted) != epochs(wanted) {
+            slot.idle_at = None;
+        }
+        slot.wanted = wanted.clone();
+        if let Some(log) = slot.log {
+            self.interest.reads().insert(log, slot.read(at, log));
+        }
+        self.candidates.push(at);
+    }
+
+    fn move_to_end(&mut self, at: usize) {
+        self.slots[at].order = self.next_order;
+        self.next_order += 1;
+    }
+
+    fn remove_where(&mut self, is_gone: impl Fn(&Slot) -> bool) {
+        let gone = self.slots.iter().filter(|(_, slot)| is_gone(slot));
+        let gone: Vec<usize> = gone.map(|(at, _)| at).collect();
+        gone.into_iter().for_each(|at| self.remove(at));
+    }
+
+    fn remove(&mut self, at: usize) {
+        self.resolve(at, None);
+        let slot = self.slots.remove(at);
+        self.index.remove(&(slot.topic, slot.wanted.partition));
+    }
+}
+
+impl Slot {
+    pub(super) fn read(&self, at: usize, log: LogId) -> PartitionRead {
+        PartitionRead {
+            at,
+            log,
+            offset: self.wanted.fetch_offset,
+            max_bytes: self.max_bytes(),
+            leader_epoch: self.wanted.current_leader_epoch,
+            last_fetched_epoch: self.wanted.last_fetched_epoch,
+            held: 0,
+        }
+    }
+
+    pub(super) fn max_bytes(&self) -> usize {
+        usize::try_from(self.wanted.partition_max_bytes).unwrap_or(0)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.idle_at == Some(self.wanted.fetch_offset)
+    }
+}
+
+impl TopicKey {
+    fn new(name: &str, id: TopicId, by_id: bool) -> Self {
+        match by_id {
+            true => Self::Id(id),
+            false => Self::Name(name.into()),
+        }
+    }
+
+    pub(super) fn asked(&self) -> TopicRef<'_> {
+        match self {
+            Self::Name(name) => TopicRef::Name(name),
+            Self::Id(id) => TopicRef::Id(*id),
+        }
+    }
+}
+
+/// Returns the partitions listed in a request.
+fn partitions(
+    request: &FetchRequest,
+    by_id: bool,
+) -> impl Iterator<Item = (TopicKey, &FetchPartition)> {
+    request.topics.iter().flat_map(move |topic| {
+        let key = TopicKey::new(&topic.topic, topic.topic_id, by_id);
+        topic
+            .partitions
+            .iter()
+            .map(move |wanted| (key.clone(), wanted))
+    })
+}
