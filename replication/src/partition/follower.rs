@@ -226,15 +226,15 @@ impl Follower {
             self.unsubscribe(effects);
             self.pause(now);
         }
-        let reported = match is_planted(Planted::ReportAccepted) {
+        let reported = |ends: LogEnds| match is_planted(Planted::ReportAccepted) {
             true => ends.accepted,
             false => ends.durable,
         };
-        if self.state == State::Pulling && (ends != before) {
+        if self.state == State::Pulling && reported(ends) != reported(before) {
             self.pull(effects, |session, epoch| FollowerMessage::Progress {
                 session,
                 epoch,
-                end: reported,
+                end: reported(ends),
             });
         }
         self.follow_watermark(effects);

@@ -2,7 +2,8 @@
 //!
 //! Each partition's state machine has one read in flight per follower. These reads wait in two
 //! queues. Data in memory is read once the stream has accepted the previous write, and is sent by
-//! reference to its pages. Reads that need the device or have catch-up priority run in the
+//! reference to its pages, for all queued partitions in one write.
+//! Reads that need the device or have catch-up priority run in the
 //! background, one run ahead. Catch-up reads wait for the [`Throttle`](super::throttle::Throttle),
 //! and other reads overtake them.
 //!
@@ -16,7 +17,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_lite::future::{or, poll_once};
+use futures_lite::future::or;
 use millrace_model::{BrokerId, LogId, Offset, ThrottledReplicas};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
@@ -31,6 +32,7 @@ use super::latest_messages::LatestMessages;
 use super::stream::{Outgoing, StreamEnded, put_record};
 use super::throttle::{Permission, Throttled};
 use super::translate::{leader_said, wire_mark};
+use crate::join::immediately;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
 use crate::partition::Partition;
@@ -133,7 +135,7 @@ impl FollowerStream {
         in_sync.all(|(broker, _)| broker != self.follower)
     }
 
-    /// Registers a partition that the follower has addressed on this stream.
+    /// Registers a partition that the follower has subscribed to on this stream.
     pub(super) fn concerns(&self, partition: &Rc<Partition>) {
         let weak = Rc::downgrade(partition);
         self.partitions.borrow_mut().insert(partition.id(), weak);
@@ -162,6 +164,7 @@ impl FollowerStream {
         outgoing: &mut impl Outgoing,
     ) -> Result<(), StreamEnded> {
         let mut records = BytesMut::new();
+        let (mut chunks, mut sent) = (Vec::new(), Vec::new());
         let mut held_since = None;
         loop {
             let changed = self.said.changed().notified();
@@ -179,16 +182,23 @@ impl FollowerStream {
             held_since = None;
             self.is_urgent.set(false);
             self.put_messages(&mut records);
-            let read = self.next_read().await;
-            if records.is_empty() && read.is_none() {
+            let mut len = 0;
+            while len < RUN_LEN
+                && let Some(read) = self.next_read()
+            {
+                len += len_of(&read.runs);
+                sent.push(self.put_frames(read, &mut records, &mut chunks));
+            }
+            if !records.is_empty() {
+                chunks.push(records.split().freeze());
+            }
+            if chunks.is_empty() {
                 changed.await;
                 continue;
             }
-            let mut chunks = Vec::new();
-            let sent = read.map(|read| self.put_frames(read, &mut records, &mut chunks));
-            chunks.insert(0, records.split().freeze());
             outgoing.write(&mut chunks).await?;
-            if let Some((partition, sent)) = sent {
+            chunks.clear();
+            for (partition, sent) in sent.drain(..) {
                 partition.hear(Input::Leader(sent));
             }
         }
@@ -322,7 +332,7 @@ impl FollowerStream {
     }
 
     /// Returns the completed background read, or else a read that completes immediately.
-    async fn next_read(self: &Rc<Self>) -> Option<Read> {
+    fn next_read(self: &Rc<Self>) -> Option<Read> {
         let ready = self.ready.borrow_mut().take();
         if let Some(ready) = ready {
             // Let the background reader start the next read.
@@ -337,7 +347,7 @@ impl FollowerStream {
                 continue;
             }
             let at_once = match job.partition.log().is_in_tail(job.from) {
-                true => poll_once(Box::pin(read(&job))).await,
+                true => immediately(read(&job)),
                 false => None,
             };
             match at_once {
@@ -349,7 +359,7 @@ impl FollowerStream {
         }
     }
 
-    /// Appends the record that announces the frames to `records`, and the frames to `chunks`.
+    /// Moves `records` to `chunks`, followed by the record that announces the frames, and the frames.
     fn put_frames(
         &self,
         Read { job, runs }: Read,
@@ -365,6 +375,7 @@ impl FollowerStream {
             said: LeaderSaid::Frames { len, mark },
         };
         put_record(&record, records);
+        chunks.push(records.split().freeze());
         chunks.extend(runs.into_iter().map(|run| share(Frames(run))));
         let sent = LeaderInput::FramesSent {
             to: self.follower,

@@ -200,7 +200,9 @@ impl<P: FindPartition> Reader<P> {
         if self.stream.has_ended() {
             return;
         }
-        self.stream.concerns(partition);
+        if matches!(record.said, FollowerSaid::Subscribe(_)) {
+            self.stream.concerns(partition);
+        }
         let message = follower_message(self.broker_epoch, record);
         partition.hear_follower(self.from, &self.stream, message);
     }

@@ -11,6 +11,9 @@ use millrace_wire::Record;
 /// Bytes read from a stream at a time.
 const READ_LEN: usize = 256 << 10;
 
+/// Size of a buffer for outgoing records.
+const RECORDS_LEN: usize = 4096;
+
 /// Timeout for the next chunk of a partly received message. A 1 MiB run still passes at 35 KB/s.
 const STALL: Duration = Duration::from_secs(30);
 
@@ -76,5 +79,9 @@ pub(super) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, St
 
 /// Encodes a record into `out`.
 pub(super) fn put_record(record: &impl Record, out: &mut BytesMut) {
+    // Writes split the buffer, so without this each would allocate its own.
+    if out.capacity() == 0 {
+        out.reserve(RECORDS_LEN);
+    }
     record.put(out);
 }
