@@ -11,10 +11,13 @@ pub type ShardDisk = super::files::FileDisk;
 #[cfg(feature = "simulated")]
 mod either {
     use std::cell::Cell;
+    use std::future::poll_fn;
     use std::path::Path;
+    use std::pin::pin;
     use std::rc::Rc;
     use std::time::Duration;
 
+    use millrace_runtime::simulated::counts::{Cost, count, uncounted};
     use millrace_runtime::{random, sleep};
 
     use crate::disk::files::{FileDisk, OpenFile};
@@ -156,8 +159,12 @@ mod either {
             match self {
                 Self::File(file) => file.write_at(page, pos).await,
                 Self::Memory(file, pace) => {
-                    pace.pass().await;
-                    file.write_at(page, pos).await
+                    count(Cost::DeviceWrite);
+                    let mut writing = pin!(async {
+                        pace.pass().await;
+                        file.write_at(page, pos).await
+                    });
+                    poll_fn(|cx| uncounted(|| writing.as_mut().poll(cx))).await
                 }
             }
         }

@@ -23,6 +23,7 @@
 
 mod beside;
 mod clock;
+pub mod counts;
 mod draws;
 mod fault_points;
 mod late;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use super::clock::Moment;
+use super::counts;
 use super::ready::Ready;
 use super::site::Site;
 use super::tasks::Tasks;
@@ -61,7 +62,9 @@ impl Shard {
         }
         self.site().trace(Event::Poll(ready.task));
         let inside = self.site().enter(&self.current);
-        ready.runnable.run();
+        counts::poll(self.site().place, || {
+            ready.runnable.run();
+        });
         drop(inside);
         self.end_turn();
     }

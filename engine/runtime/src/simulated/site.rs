@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::beside::Jobs;
 use super::clock::{Clock, Moment};
+use super::counts::{Cost, count};
 use super::draws::Draws;
 use super::fault_points::{FaultPointHit, FaultPoints};
 use super::network::Network;
@@ -179,6 +180,7 @@ pub(super) fn shared() -> Rc<Shared> {
 }
 
 pub(crate) fn now() -> Option<Instant> {
+    count(Cost::ClockRead);
     here(|site| {
         site.shared.trace.clock_is_asked(site.place);
         site.now()
@@ -186,6 +188,7 @@ pub(crate) fn now() -> Option<Instant> {
 }
 
 pub(crate) fn wall() -> Option<Duration> {
+    count(Cost::ClockRead);
     here(|site| site.clock.wall(site.shared.now()))
 }
 

@@ -7,6 +7,7 @@ use std::task::Waker;
 
 use slab::Slab;
 
+use super::counts::{self, Cost};
 use super::ready::Ready;
 use super::site::Site;
 use crate::pool::Job;
@@ -51,7 +52,11 @@ impl Tasks {
         };
         let (place, number) = (self.site.place, self.site.shared.number());
         let ready = Arc::clone(&self.site.shared.ready);
-        let schedule = move |runnable| ready.push(place, number, runnable);
+        let schedule = move |runnable| {
+            counts::wake(place);
+            ready.push(place, number, runnable);
+        };
+        counts::count(Cost::Task);
         let (runnable, task) = async_task::spawn_local(task, schedule);
         entry.insert(runnable.waker());
         drop(alive);

@@ -96,7 +96,7 @@ async fn pour(mut link: Link, topic: &str, partition: i32) -> Result<(), Violati
 }
 
 /// Returns a connection to the leader, once it has acknowledged a batch.
-async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
+pub(super) async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
     loop {
         if let Some((mut link, _)) = client.leader(topic, partition).await
             && let Some(answer) = link.ask(PRODUCE, batch(topic, partition, -1, 1)).await

@@ -46,6 +46,7 @@ mod cluster;
 mod committer;
 mod consumer;
 mod coordinator;
+pub mod costs;
 mod faults;
 mod fetched;
 mod groups;

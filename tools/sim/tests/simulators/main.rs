@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod broker_simulator;
+#[cfg(debug_assertions)]
+mod costs;
 mod log_simulator;
 #[cfg(debug_assertions)]
 mod planted_broker_faults;

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use super::connection::{Connection, Lost};
+use crate::simulated::counts::{Cost, count, uncounted};
 
 /// Maximum bytes sent but not yet read.
 const WINDOW: usize = 1 << 20;
@@ -166,6 +167,11 @@ impl Outgoing {
     /// # Errors
     /// The stream is stopped or closed, or the connection is lost.
     pub fn try_write(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
+        count(Cost::Send);
+        uncounted(|| self.send_bytes(bytes))
+    }
+
+    fn send_bytes(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
         let (mut written, mut parts) = (0, Vec::new());
         {
             let mut state = self.pipe.state();

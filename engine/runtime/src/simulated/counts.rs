@@ -1,0 +1,95 @@
+//! Counts the work of selected processes. Unlike times, the counts follow from the seed.
+
+use std::cell::Cell;
+
+use super::site::{ProcessId, SiteId};
+
+/// A kind of work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cost {
+    /// An allocation, if the program's allocator reports it to [`count`].
+    Allocation,
+    /// A read of either clock.
+    ClockRead,
+    /// A spawned task.
+    Task,
+    /// A poll of a task.
+    Poll,
+    /// A wake-up of a task on another shard of the process.
+    CrossShardWake,
+    /// A write to a connection or stream.
+    Send,
+    /// A write to a file.
+    DeviceWrite,
+}
+
+impl Cost {
+    /// All kinds, in the order of [`Counts`].
+    pub const ALL: [Self; 7] = [
+        Self::Allocation,
+        Self::ClockRead,
+        Self::Task,
+        Self::Poll,
+        Self::CrossShardWake,
+        Self::Send,
+        Self::DeviceWrite,
+    ];
+}
+
+/// The count of each [`Cost`].
+pub type Counts = [u64; Cost::ALL.len()];
+
+// These have no destructors, so that an allocator can use them.
+thread_local! {
+    static BELOW: Cell<u32> = const { Cell::new(0) };
+    static RUNNING: Cell<Option<SiteId>> = const { Cell::new(None) };
+    static COUNTS: Cell<Counts> = const { Cell::new([0; Cost::ALL.len()]) };
+}
+
+/// Starts counting from zero, for the processes with IDs below `end`.
+pub fn start(end: ProcessId) {
+    BELOW.set(end.0);
+    COUNTS.take();
+}
+
+/// Stops counting and returns the counts.
+#[must_use]
+pub fn stop() -> Counts {
+    BELOW.set(0);
+    COUNTS.take()
+}
+
+/// Counts one unit of work if the caller is a task of a selected process.
+pub fn count(cost: Cost) {
+    if RUNNING.get().is_some() {
+        let mut counts = COUNTS.get();
+        counts[cost as usize] += 1;
+        COUNTS.set(counts);
+    }
+}
+
+/// Runs a part of the simulation itself, whose work a real process would not have.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let running = RUNNING.take();
+    let result = work();
+    RUNNING.set(running);
+    result
+}
+
+/// Runs one poll of a task at `place`.
+pub(super) fn poll(place: SiteId, run: impl FnOnce()) {
+    RUNNING.set((place.process.0 < BELOW.get()).then_some(place));
+    count(Cost::Poll);
+    run();
+    RUNNING.set(None);
+}
+
+/// Records that a task at `place` is woken.
+pub(super) fn wake(place: SiteId) {
+    if RUNNING
+        .get()
+        .is_some_and(|it| it.process == place.process && it.shard != place.shard)
+    {
+        count(Cost::CrossShardWake);
+    }
+}

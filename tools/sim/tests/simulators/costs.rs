@@ -1,0 +1,79 @@
+//! Compares the brokers' work per batch with `costs.txt`. `MILLRACE_BLESS=1` rewrites that file.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::fmt::Write as _;
+use std::fs;
+
+use millrace_runtime::simulated::counts::{Cost, count};
+use millrace_sim::brokers::costs::Exchange::{self, Fetch, Produce};
+use millrace_sim::brokers::costs::FetchMode::{Full, Session};
+use millrace_sim::brokers::costs::Scenario;
+
+const GOLDEN: &str = "tests/simulators/costs.txt";
+
+/// Brokers, shards of each, partitions and requests.
+const SCENARIOS: [(u8, u8, i32, Exchange); 11] = [
+    (1, 1, 1, Produce(1)),
+    (3, 1, 1, Produce(1)),
+    (3, 1, 1, Produce(16)),
+    (1, 1, 64, Produce(1)),
+    (1, 32, 64, Produce(1)),
+    (1, 1, 1, Fetch(Session)),
+    (1, 1, 1000, Fetch(Session)),
+    (1, 1, 1, Fetch(Full)),
+    (1, 1, 1000, Fetch(Full)),
+    (1, 32, 2, Fetch(Session)),
+    (1, 32, 1000, Fetch(Session)),
+];
+
+struct Reporting;
+
+#[global_allocator]
+static ALLOCATOR: Reporting = Reporting;
+
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
+unsafe impl GlobalAlloc for Reporting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(Cost::Allocation);
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}
+
+#[test]
+fn the_work_per_batch_is_as_recorded() {
+    let mut table = format!("brokers shards partitions {:14}", "requests");
+    for cost in Cost::ALL {
+        write!(table, " {:>7}", format!("{cost:?}")).unwrap();
+    }
+    for (brokers, shards, partitions, exchange) in SCENARIOS {
+        let (counts, batches) = Scenario {
+            brokers,
+            shards,
+            partitions,
+            exchange,
+        }
+        .measure();
+        let requests = format!("{exchange:?}");
+        write!(
+            table,
+            "\n{brokers:7} {shards:6} {partitions:10} {requests:14}"
+        )
+        .unwrap();
+        for (cost, count) in Cost::ALL.into_iter().zip(counts) {
+            let width = format!("{cost:?}").len().max(7);
+            write!(table, " {:width$.1}", count as f64 / batches as f64).unwrap();
+        }
+    }
+    table.push('\n');
+    if std::env::var_os("MILLRACE_BLESS").is_some() {
+        fs::write(GOLDEN, &table).unwrap();
+    }
+    let recorded = fs::read_to_string(GOLDEN).unwrap();
+    assert!(table == recorded, "counted:\n{table}recorded:\n{recorded}");
+}
