@@ -16,6 +16,7 @@ use millrace_shard::partition::ValidationSampler;
 
 use super::charge::Charge;
 use super::connection::LaterRequests;
+use super::fetch::LastFetch;
 use super::listener::ServedListener;
 
 /// The information that a handler needs besides the request itself.
@@ -57,6 +58,7 @@ pub(crate) struct RequestContext {
     pub(crate) sampler: Rc<ValidationSampler>,
     /// The pattern of the connection's Produce requests.
     pub(crate) lockstep: Rc<Lockstep>,
+    pub(crate) last_fetch: Rc<LastFetch>,
 }
 
 impl RequestContext {

@@ -101,6 +101,7 @@ pub(super) struct Connection {
     /// Decides which of the client's batches are fully validated.
     sampler: Rc<ValidationSampler>,
     lockstep: Rc<Lockstep>,
+    last_fetch: Rc<fetch::LastFetch>,
     /// The client's cached topic permissions.
     rights: Rc<RefCell<Remembered>>,
     /// The client's quotas and throttle state.
@@ -159,6 +160,7 @@ impl Connection {
             arrivals: Rc::default(),
             sampler: Rc::default(),
             lockstep: Rc::default(),
+            last_fetch: Rc::default(),
             rights: Rc::default(),
             throttle: Throttle::default(),
             handoff: RefCell::new(handoff),
@@ -430,6 +432,7 @@ impl Connection {
             behind: self.arrivals.behind(),
             sampler: Rc::clone(&self.sampler),
             lockstep: Rc::clone(&self.lockstep),
+            last_fetch: Rc::clone(&self.last_fetch),
         };
         self.in_flight.set(self.in_flight.get() + 1);
         let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));
