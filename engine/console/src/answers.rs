@@ -458,7 +458,20 @@ pub struct Latency {
     pub sentence: String,
     pub stages: Vec<StageTold>,
     pub total_p50_us: Option<f64>,
+    pub total: Option<StageTold>,
+    pub breakdown: Vec<millrace_latency::Band>,
+    pub requests: BTreeMap<String, millrace_latency::Summary>,
+    pub brokers: Vec<millrace_latency::CoveredBroker>,
     pub before: Option<Before>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Missing>,
+}
+
+/// `GET history/lag`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[allow(missing_docs, reason = "docs/api.md describes the fields")]
+pub struct LagHistory {
+    pub groups: millrace_latency::history::LagSamples,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
 }

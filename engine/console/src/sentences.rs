@@ -1,7 +1,7 @@
 //! User-facing summaries of problems, consumer lag and batch latency.
 
 use millrace_latency::words::{grouped, micros, visible};
-use millrace_latency::{Stage, StageCounts};
+use millrace_latency::{Document, Stage, StageCounts};
 
 use crate::verdict::Verdict;
 
@@ -22,6 +22,7 @@ pub const fn words(stage: Stage) -> &'static str {
         Stage::Replicate => "until all replicas in sync have it",
         Stage::Ack => "until its acknowledgement leaves",
         Stage::Deliver => "until a waiting consumer gets it",
+        Stage::Total => "the whole write, from receive to ack",
     }
 }
 
@@ -195,11 +196,13 @@ pub fn time(ms: i64) -> String {
     }
 }
 
-/// Returns the sum of the medians of the produce stages, or `None` if no batch arrived.
+/// Returns the median latency of a write, or `None` if no batch arrived. Falls back to the sum of
+/// the stages' medians, because earlier releases do not record the total.
 #[must_use]
-pub fn total_us(stages: &[StageCounts]) -> Option<f64> {
-    let medians = medians(stages).into_iter().map(|(_, median)| median);
-    medians.reduce(|sum, median| sum + median)
+pub fn total_us(document: &Document) -> Option<f64> {
+    let total = document.stage(Stage::Total).filter(|it| !it.is_empty());
+    let median = total.map(|total| total.quantile(0.5) as f64 / 1e3);
+    median.or_else(|| document.sum_of_produce_medians_us())
 }
 
 fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
@@ -214,22 +217,30 @@ fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
 
 /// Describes producer latency and its largest stages, compared with a named baseline period.
 #[must_use]
-pub fn latency(stages: &[StageCounts], before: Option<(&str, &[StageCounts])>) -> String {
-    let Some(total) = total_us(stages) else {
+pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String {
+    let Some(total) = total_us(document) else {
         return "Nothing was produced in this time.".to_owned();
     };
-    let mut largest = medians(stages);
+    let mut largest = match document.breakdown.median() {
+        Some(band) => band.stages().collect(),
+        None => medians(&document.stages),
+    };
     largest.sort_by(|(_, one), (_, other)| other.total_cmp(one));
-    let percent = |part: f64| format!("{:.0} %", 100.0 * part / total.max(f64::MIN_POSITIVE));
+    let sum: f64 = largest.iter().map(|(_, us)| us).sum();
+    let percent = |part: f64| format!("{:.0} %", 100.0 * part / sum.max(f64::MIN_POSITIVE));
     let where_to = match largest.as_slice() {
-        [(stage, median), ..] if *median * 2.0 > total => {
-            format!("{} takes {} of that.", named(*stage), percent(*median))
+        [(stage, median), ..] if *median * 2.0 > sum => {
+            format!(
+                "The {} stage takes {} of that.",
+                stage.name(),
+                percent(*median)
+            )
         }
         [(one, first), (other, second), ..] => format!(
-            "{} takes {} of that, {} {}.",
-            named(*one),
+            "The {} stage takes {} of that, and {} {}.",
+            one.name(),
             percent(*first),
-            named(*other).to_lowercase(),
+            other.name(),
             percent(*second)
         ),
         _ => String::new(),
@@ -238,7 +249,7 @@ pub fn latency(stages: &[StageCounts], before: Option<(&str, &[StageCounts])>) -
         "A batch is acknowledged after {} in the median. {where_to}",
         micros(total)
     );
-    let compared = before.and_then(|(when, stages)| Some((when, total_us(stages)?)));
+    let compared = before.and_then(|(when, before)| Some((when, total_us(before)?)));
     match compared {
         Some((when, usual)) if total > 2.0 * usual && total - usual > UNUSUAL_US => {
             format!("{told} That is unusual: {when} it was {}.", micros(usual))
@@ -256,31 +267,22 @@ fn capital(text: &str) -> String {
     first.unwrap_or_default() + letters.as_str()
 }
 
-const fn named(stage: Stage) -> &'static str {
-    match stage {
-        Stage::Receive => "Receiving",
-        Stage::Queue => "Queueing",
-        Stage::Append => "Checking and copying",
-        Stage::Device => "The device",
-        Stage::Replicate => "Replication",
-        Stage::Ack => "The acknowledgement",
-        Stage::Deliver => "Delivery",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use millrace_latency::{Counts, Latency};
 
     use super::*;
 
-    fn stages(medians: &[(Stage, u64)]) -> Vec<StageCounts> {
+    fn stages(medians: &[(Stage, u64)]) -> Document {
         let stage = |(stage, us): &(Stage, u64)| {
             let mut latency = Latency::fine();
             latency.record(us * 1_000, 10);
             StageCounts::new(*stage, Counts::from(&latency))
         };
-        medians.iter().map(stage).collect()
+        Document {
+            stages: medians.iter().map(stage).collect(),
+            ..Document::default()
+        }
     }
 
     #[test]
@@ -293,7 +295,7 @@ mod tests {
         let told = latency(&now, None);
         assert_eq!(
             told,
-            "A batch is acknowledged after 1.06 ms in the median. The device takes 99 % of that."
+            "A batch is acknowledged after 1.06 ms in the median. The device stage takes 99 % of that."
         );
         let usual = stages(&[(Stage::Device, 900)]);
         assert!(
@@ -313,10 +315,13 @@ mod tests {
         ]);
         let told = latency(&even, None);
         assert!(
-            told.ends_with("Receiving takes 40 % of that, queueing 35 %."),
+            told.ends_with("The receive stage takes 40 % of that, and queue 35 %."),
             "{told}"
         );
-        assert_eq!(latency(&[], None), "Nothing was produced in this time.");
+        assert_eq!(
+            latency(&stages(&[]), None),
+            "Nothing was produced in this time."
+        );
     }
 
     #[test]

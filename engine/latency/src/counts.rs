@@ -108,6 +108,22 @@ impl Counts {
         }
     }
 
+    /// Returns the same samples in `2^bits` buckets per doubling, which take less space.
+    #[must_use]
+    pub fn rounded(&self, bits: u32) -> Self {
+        let mut counts: Vec<(u64, u64)> = Vec::new();
+        for &(value, count) in &self.counts {
+            let width = 1 << value.max(1).ilog2().saturating_sub(bits);
+            let middle = value - value % width + width / 2;
+            match counts.last_mut() {
+                Some((last, sum)) if *last == middle => *sum = sum.saturating_add(count),
+                _ => counts.push((middle, count)),
+            }
+        }
+        let sum_ns = self.sum_ns;
+        Self { sum_ns, counts }
+    }
+
     /// Returns the latency in nanoseconds at a quantile between 0 and 1, or 0 if there are no
     /// samples.
     #[must_use]
@@ -214,6 +230,15 @@ mod tests {
             "{}",
             summary.mean_us
         );
+    }
+
+    #[test]
+    fn rounding_keeps_all_samples_in_fewer_buckets() {
+        let exact = counts(&(1_024..2_048).map(|n| n << 10).collect::<Vec<_>>());
+        let rounded = exact.rounded(4);
+        assert_eq!((rounded.count(), rounded.counts.len()), (1_024, 16));
+        assert!(rounded.quantile(0.99).abs_diff(exact.quantile(0.99)) <= 1 << 15);
+        assert_eq!(rounded.rounded(4), rounded);
     }
 
     #[test]

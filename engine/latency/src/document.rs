@@ -1,11 +1,11 @@
-//! A broker's latency report for a time window, as JSON or as a text table.
+//! The latency report of one or more brokers for a time window, as JSON or as a text table.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Counts, Stage, Summary};
+use crate::{Breakdown, Counts, Coverage, Stage, Summary};
 
 /// The document version. Readers reject other versions.
 pub const VERSION: u32 = 1;
@@ -28,6 +28,15 @@ pub struct Document {
     /// The per-shard data, if requested.
     #[serde(default)]
     pub shards: Vec<ShardDocument>,
+    /// The stages of writes, grouped by their total latency. Empty if one stage was requested.
+    #[serde(default)]
+    pub breakdown: Breakdown,
+    /// The latencies of Kafka requests by API. Empty if one stage or topic was requested.
+    #[serde(default)]
+    pub requests: BTreeMap<String, Counts>,
+    /// The brokers that the report covers.
+    #[serde(default)]
+    pub brokers: Coverage,
 }
 
 /// Latencies of one stage.
@@ -43,6 +52,9 @@ pub struct StageCounts {
 /// The data of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ShardDocument {
+    /// The shard's broker.
+    #[serde(default)]
+    pub broker: u32,
     /// The shard.
     pub shard: u8,
     /// The latencies by stage.
@@ -101,7 +113,7 @@ impl Document {
         of(&self.stages, stage)
     }
 
-    /// Adds another broker's latencies for the same window. Per-shard data is not merged.
+    /// Adds the latencies of another shard or broker for the same window.
     pub fn merge(&mut self, other: &Self) {
         for more in &other.stages {
             let mut own = self.stages.iter_mut();
@@ -110,18 +122,49 @@ impl Document {
                 None => self.stages.push(more.clone()),
             }
         }
+        for (api, more) in &other.requests {
+            self.requests.entry(api.clone()).or_default().merge(more);
+        }
+        self.breakdown.merge(&other.breakdown);
+        self.brokers.merge(&other.brokers);
+        self.shards.extend_from_slice(&other.shards);
+        self.shards.sort_by_key(|it| (it.broker, it.shard));
         self.seconds = self.seconds.max(other.seconds);
     }
 
+    /// Returns whether both documents cover the same brokers and none has restarted, so that
+    /// [`Document::since`] is exact.
+    #[must_use]
+    pub fn continues(&self, before: &Self) -> bool {
+        let seconds = self.uptime_seconds - before.uptime_seconds;
+        seconds >= 0.0
+            && self
+                .brokers
+                .interrupted(&before.brokers, seconds)
+                .is_empty()
+    }
+
+    /// Returns the number of histogram buckets, as a measure of the work to process the document.
+    #[must_use]
+    pub fn buckets(&self) -> usize {
+        let shards = self.shards.iter().flat_map(|shard| &shard.stages);
+        let stages = self.stages.iter().chain(shards).map(|it| &it.latency);
+        stages
+            .chain(self.requests.values())
+            .map(|it| it.counts.len())
+            .sum()
+    }
+
     /// Returns the difference from `before`, an earlier cumulative document with the same scope.
-    /// Counters become deltas; gauges keep their current values.
+    /// Counters become deltas; gauges keep their current values. A broker that restarted, or that
+    /// only one document covers, is listed as missing, and the counts are then unreliable.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let shard = |shard: &ShardDocument| {
             let earlier = before
                 .shards
                 .iter()
-                .find(|other| other.shard == shard.shard);
+                .find(|other| (other.broker, other.shard) == (shard.broker, shard.shard));
             let counter =
                 |name: &String| earlier.and_then(|other| other.counters.get(name).copied());
             let counters = shard.counters.iter().map(|(name, value)| {
@@ -129,22 +172,38 @@ impl Document {
                 (name.clone(), more)
             });
             ShardDocument {
+                broker: shard.broker,
                 shard: shard.shard,
                 stages: since(&shard.stages, earlier.map_or(&[], |other| &other.stages)),
                 counters: counters.collect(),
                 gauges: shard.gauges.clone(),
             }
         };
+        let nothing = Counts::default();
+        let requests = self.requests.iter().map(|(api, counts)| {
+            let earlier = before.requests.get(api).unwrap_or(&nothing);
+            (api.clone(), counts.since(earlier))
+        });
+        let seconds = (self.uptime_seconds - before.uptime_seconds).max(0.0);
         Self {
-            seconds: (self.uptime_seconds - before.uptime_seconds).max(0.0),
+            version: self.version,
+            uptime_seconds: self.uptime_seconds,
+            window: self.window.clone(),
+            seconds,
+            topic: self.topic.clone(),
             stages: since(&self.stages, &before.stages),
             shards: self.shards.iter().map(shard).collect(),
-            ..self.clone()
+            breakdown: match self.continues(before) {
+                true => self.breakdown.since(&before.breakdown),
+                false => Breakdown::default(),
+            },
+            requests: requests.collect(),
+            brokers: self.brokers.since(&before.brokers, seconds),
         }
     }
 
-    /// Returns the sum of the medians of the produce stages in microseconds, which is the broker's
-    /// share of producer latency. Returns `None` if no batch arrived.
+    /// Returns the sum of the medians of the produce stages in microseconds, which approximates
+    /// the median of [`Stage::Total`]. Returns `None` if no batch arrived.
     #[must_use]
     pub fn sum_of_produce_medians_us(&self) -> Option<f64> {
         let stages = Stage::PRODUCE.iter().filter_map(|stage| self.stage(*stage));
@@ -152,6 +211,13 @@ impl Document {
         medians
             .map(|counts| counts.summary().p50_us)
             .reduce(|sum, median| sum + median)
+    }
+
+    /// Returns the name and latencies of each Kafka API that has samples.
+    #[must_use]
+    pub fn request_rows(&self) -> Vec<(&str, &Counts)> {
+        let used = self.requests.iter().filter(|(_, it)| !it.is_empty());
+        used.map(|(api, counts)| (api.as_str(), counts)).collect()
     }
 
     /// Describes the window, for a heading.
@@ -175,25 +241,36 @@ impl Document {
 impl fmt::Display for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading())?;
-        f.write_str(&table(&self.stages))?;
-        if let Some(sum) = self.sum_of_produce_medians_us() {
-            writeln!(f, "sum of the medians from receive to ack: {sum:.1}")?;
+        write!(f, "{}", self.brokers)?;
+        f.write_str(&table("stage", &stage_rows(&self.stages)))?;
+        write!(f, "{}", self.breakdown)?;
+        let requests = self.request_rows();
+        if !requests.is_empty() {
+            write!(f, "\n{}", table("Kafka API", &requests))?;
         }
         for shard in &self.shards {
-            writeln!(f, "\nshard {}", shard.shard)?;
-            f.write_str(&table(&shard.stages))?;
+            writeln!(f, "\nshard {} of broker {}", shard.shard, shard.broker)?;
+            f.write_str(&table("stage", &stage_rows(&shard.stages)))?;
         }
         Ok(())
     }
 }
 
-/// Formats stages as a table, omitting those without samples.
-fn table(stages: &[StageCounts]) -> String {
+/// Returns the name and latencies of each stage that has samples, with the total below its parts.
+pub(crate) fn stage_rows(stages: &[StageCounts]) -> Vec<(&str, &Counts)> {
+    let used = stages.iter().filter(|it| !it.latency.is_empty());
+    let mut rows: Vec<_> = used.map(|it| (it.stage.as_str(), &it.latency)).collect();
+    rows.sort_by_key(|(name, _)| *name == Stage::Deliver.name());
+    rows
+}
+
+fn table(heading: &str, rows: &[(&str, &Counts)]) -> String {
+    let width = rows.iter().map(|(name, _)| name.len()).fold(10, usize::max);
     let mut out = format!(
-        "{:<10}{:>12}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}\n",
-        "stage", "count", "p50", "p90", "p99", "p99.9", "p99.99", "max", "mean"
+        "{heading:<width$}{:>12}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}\n",
+        "count", "p50", "p90", "p99", "p99.9", "p99.99", "max", "mean"
     );
-    for stage in stages.iter().filter(|stage| !stage.latency.is_empty()) {
+    for (name, counts) in rows {
         let Summary {
             count,
             mean_us,
@@ -203,8 +280,8 @@ fn table(stages: &[StageCounts]) -> String {
             p99_9_us,
             p99_99_us,
             max_us,
-        } = stage.latency.summary();
-        write!(out, "{:<10}{count:>12}", stage.stage).expect("writing to a string does not fail");
+        } = counts.summary();
+        write!(out, "{name:<width$}{count:>12}").expect("writing to a string does not fail");
         for us in [p50_us, p90_us, p99_us, p99_9_us, p99_99_us, max_us, mean_us] {
             write!(out, "{us:>11.1}").expect("writing to a string does not fail");
         }
@@ -231,6 +308,7 @@ mod tests {
             StageCounts::new(Stage::Deliver, counts(&[9_000_000])),
         ];
         let shard = ShardDocument {
+            broker: 1,
             shard: 0,
             stages: stages.clone(),
             counters: BTreeMap::from([("produced_batches".to_owned(), appends)]),
@@ -244,6 +322,7 @@ mod tests {
             topic: None,
             stages,
             shards: vec![shard],
+            ..Document::default()
         }
     }
 
@@ -304,6 +383,6 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("replicate"), "{text}");
-        assert!(text.contains("\nshard 0\n"), "{text}");
+        assert!(text.contains("\nshard 0 of broker 1\n"), "{text}");
     }
 }

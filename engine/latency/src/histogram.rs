@@ -48,6 +48,13 @@ impl Latency {
         }
     }
 
+    /// Adds the samples of another histogram.
+    pub fn merge(&mut self, other: &Self) {
+        self.sum_nanos = self.sum_nanos.saturating_add(other.sum_nanos);
+        let added = self.histogram.add(&other.histogram);
+        added.expect("all histograms have the same bounds");
+    }
+
     /// Records a latency `times` times.
     #[inline]
     pub fn record(&mut self, nanos: u64, times: u64) {

@@ -7,6 +7,9 @@
 //! | [`Latency`] | the dense, fixed-size histogram that a shard records into |
 //! | [`Counts`] | the same values in sparse form, for storage and transfer |
 //! | [`Document`] | a broker's latencies in a time window, by stage and optionally by shard |
+//! | [`Breakdown`] | the stages of the median and of the slowest writes |
+//! | [`Coverage`] | the brokers that a report covers |
+//! | [`history::HistoryDocument`] | latency and traffic over the last hour |
 //! | [`SlowDocument`] | the slowest batches of the last minutes |
 //! | [`ConnectionsDocument`] | the connections and their activity |
 //! | [`ClientsDocument`] | the metrics that clients report |
@@ -21,27 +24,33 @@
 //!
 //! The crate is pure: it has no clock, socket or executor.
 
+mod breakdown;
 pub mod chart;
 mod clients;
 mod connections;
 mod counts;
+mod coverage;
 mod document;
 mod held_back;
 mod hgrm;
 mod histogram;
+pub mod history;
 pub mod otlp;
 mod packed;
 pub mod page;
 mod replicas;
 pub mod sample;
+mod scale;
 mod slow;
 mod stage;
 mod troubles;
 pub mod words;
 
+pub use breakdown::{Band, Breakdown, BreakdownRecorder, StageNanos};
 pub use clients::{ClientEntry, ClientsDocument};
 pub use connections::{ConnectionEntry, ConnectionsDocument};
 pub use counts::{Counts, Summary};
+pub use coverage::{Coverage, CoveredBroker, MissingBroker};
 pub use document::{Document, ShardDocument, StageCounts, VERSION};
 pub use held_back::{HeldBackDocument, HeldBackEntry};
 pub use histogram::{LONGEST_NANOS, Latency, SHORTEST_NANOS};

@@ -3,8 +3,9 @@
 use std::fmt::Write;
 
 use crate::chart::{Axis, COLOURS, Chart, Line, Scale, Stroke};
+use crate::document::stage_rows;
 use crate::words::{escape, grouped, micros, percentile};
-use crate::{Counts, Document, Stage, StageCounts, Summary};
+use crate::{Band, Counts, Document, Stage, StageCounts, Summary};
 
 /// The stylesheet of all pages. It follows the reader's light or dark preference.
 pub const STYLE: &str = include_str!("style.css");
@@ -13,7 +14,7 @@ pub const STYLE: &str = include_str!("style.css");
 const POINTS_PER_HALF: f64 = 8.0;
 
 /// Renders a percentile chart and a table for each document. The documents are different windows of
-/// one broker.
+/// the same brokers.
 #[must_use]
 pub fn page(documents: &[Document]) -> String {
     let topic = documents
@@ -33,18 +34,20 @@ pub fn page(documents: &[Document]) -> String {
     );
     for document in documents {
         let _ = writeln!(out, "<h2>{}</h2>", escape(&document.time_in_words()));
+        for line in document.brokers.to_string().lines() {
+            let _ = writeln!(out, "<p class=\"soft\">{}</p>", escape(line));
+        }
         out.push_str(&chart(&document.stages).render());
-        table(&mut out, &document.stages);
-        if let Some(sum) = document.sum_of_produce_medians_us() {
-            let sum = micros(sum);
+        table(&mut out, "stage", &stage_rows(&document.stages));
+        breakdown(&mut out, &document.breakdown.bands());
+        table(&mut out, "Kafka API", &document.request_rows());
+        for shard in &document.shards {
             let _ = writeln!(
                 out,
-                "<p class=\"soft\">sum of the medians from receive to ack: {sum}</p>"
+                "<h2>Shard {} of broker {}</h2>",
+                shard.shard, shard.broker
             );
-        }
-        for shard in &document.shards {
-            let _ = writeln!(out, "<h2>Shard {}</h2>", shard.shard);
-            table(&mut out, &shard.stages);
+            table(&mut out, "stage", &stage_rows(&shard.stages));
         }
     }
     out.push_str("</body>\n</html>\n");
@@ -101,15 +104,40 @@ fn by_odds(counts: &Counts) -> Vec<(f64, f64)> {
     points
 }
 
-fn table(out: &mut String, stages: &[StageCounts]) {
-    out.push_str("<div class=\"table\"><table>\n<thead><tr><th></th>");
+fn breakdown(out: &mut String, bands: &[Band]) {
+    if bands.is_empty() {
+        return;
+    }
+    out.push_str("<div class=\"table\"><table>\n<thead><tr><th>mean of</th><th>total</th>");
+    for stage in Stage::PRODUCE {
+        let _ = write!(out, "<th>{}</th>", stage.name());
+    }
+    out.push_str("</tr></thead>\n");
+    for band in bands {
+        let _ = write!(out, "<tr><td>{}</td>", escape(&band.name));
+        for us in std::iter::once(band.total_us).chain(band.stages_us) {
+            let _ = write!(out, "<td>{}</td>", micros(us));
+        }
+        out.push_str("</tr>\n");
+    }
+    out.push_str("</table></div>\n");
+}
+
+fn table(out: &mut String, title: &str, rows: &[(&str, &Counts)]) {
+    if rows.is_empty() {
+        return;
+    }
+    let _ = write!(
+        out,
+        "<div class=\"table\"><table>\n<thead><tr><th>{title}</th>"
+    );
     for heading in [
-        "batches", "p50", "p90", "p99", "p99.9", "p99.99", "max", "mean",
+        "count", "p50", "p90", "p99", "p99.9", "p99.99", "max", "mean",
     ] {
         let _ = write!(out, "<th>{heading}</th>");
     }
     out.push_str("</tr></thead>\n");
-    for stage in stages.iter().filter(|stage| !stage.latency.is_empty()) {
+    for (name, counts) in rows {
         let Summary {
             count,
             mean_us,
@@ -119,9 +147,9 @@ fn table(out: &mut String, stages: &[StageCounts]) {
             p99_9_us,
             p99_99_us,
             max_us,
-        } = stage.latency.summary();
+        } = counts.summary();
         let count = grouped(count as f64);
-        let _ = write!(out, "<tr><td>{}</td><td>{count}</td>", escape(&stage.stage));
+        let _ = write!(out, "<tr><td>{}</td><td>{count}</td>", escape(name));
         for us in [p50_us, p90_us, p99_us, p99_9_us, p99_99_us, max_us, mean_us] {
             let _ = write!(out, "<td>{}</td>", micros(us));
         }

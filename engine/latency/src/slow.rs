@@ -1,10 +1,10 @@
-//! A broker's report of its slowest batches.
+//! The slowest batches of one or more brokers.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Stage;
+use crate::{Coverage, Stage};
 
 /// The slowest batches of the last minutes, slowest first. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -13,6 +13,9 @@ pub struct SlowDocument {
     pub version: u32,
     /// The batches.
     pub batches: Vec<SlowEntry>,
+    /// The brokers that the report covers.
+    #[serde(default)]
+    pub brokers: Coverage,
 }
 
 /// A slow batch.
@@ -20,6 +23,9 @@ pub struct SlowDocument {
 pub struct SlowEntry {
     /// When the acknowledgement was sent, in milliseconds since the Unix epoch.
     pub at_ms: i64,
+    /// The broker that received the batch.
+    #[serde(default)]
+    pub broker: u32,
     /// The shard of the producer's connection.
     pub shard: u8,
     /// The topic's name, or its id if it was deleted.
@@ -38,7 +44,16 @@ pub struct SlowEntry {
     pub stages_us: Vec<f64>,
 }
 
-/// Formats the batches as a text table.
+impl SlowDocument {
+    /// Sorts the batches and keeps the slowest.
+    pub fn keep_slowest(&mut self, limit: usize) {
+        self.batches
+            .sort_by(|a, b| b.total_us.total_cmp(&a.total_us));
+        self.batches.truncate(limit);
+    }
+}
+
+/// Formats the batches as a text table. In a cluster, it is followed by the covered brokers.
 impl fmt::Display for SlowDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<12} {:>5} {:>11}", "time (UTC)", "shard", "total us")?;
@@ -46,8 +61,21 @@ impl fmt::Display for SlowDocument {
             write!(f, " {:>11}", stage.name())?;
         }
         writeln!(f, " {:>9}  from            to", "bytes")?;
+        let Coverage {
+            covered,
+            missing,
+            others,
+        } = &self.brokers;
+        let is_cluster = covered.len() + missing.len() + others.len() > 1;
         for batch in &self.batches {
             batch.row(f)?;
+            match is_cluster {
+                true => writeln!(f, " on broker {}", batch.broker)?,
+                false => writeln!(f)?,
+            }
+        }
+        if is_cluster {
+            write!(f, "{}", self.brokers)?;
         }
         Ok(())
     }
@@ -68,7 +96,7 @@ impl SlowEntry {
             write!(f, " {us:>11.1}")?;
         }
         let from = format!("{} {}", self.protocol, self.peer);
-        writeln!(
+        write!(
             f,
             " {:>9}  {from:<15} {}/{}",
             self.bytes, self.topic, self.partition
@@ -84,6 +112,7 @@ mod tests {
     fn each_batch_has_a_line_with_its_stages() {
         let batch = SlowEntry {
             at_ms: 86_400_000 + 3_723_004,
+            broker: 0,
             shard: 1,
             topic: "orders".to_owned(),
             partition: 7,
@@ -96,6 +125,7 @@ mod tests {
         let document = SlowDocument {
             version: 1,
             batches: vec![batch],
+            brokers: Coverage::default(),
         };
         let text = document.to_string();
         let line = text.lines().nth(1).expect("there is a batch");

@@ -19,10 +19,13 @@ pub enum Stage {
     Ack,
     /// From when the batch is readable until it is handed to a waiting consumer's connection.
     Deliver,
+    /// The whole write: the sum of [`Stage::PRODUCE`] for one acknowledgement. A Kafka request is
+    /// counted once, with the batch that was stored last.
+    Total,
 }
 
 impl Stage {
-    /// All stages, in processing order.
+    /// All stages, in processing order, followed by [`Stage::Total`].
     pub const ALL: &[Self] = &[
         Self::Receive,
         Self::Queue,
@@ -31,6 +34,7 @@ impl Stage {
         Self::Replicate,
         Self::Ack,
         Self::Deliver,
+        Self::Total,
     ];
     /// The number of stages.
     pub const COUNT: usize = Self::ALL.len();
@@ -49,6 +53,7 @@ impl Stage {
             Self::Replicate => "replicate",
             Self::Ack => "ack",
             Self::Deliver => "deliver",
+            Self::Total => "total",
         }
     }
 

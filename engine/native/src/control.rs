@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
 use millrace_net::transport::SendStream;
-use millrace_operations::cluster_queries;
+use millrace_operations::cluster_queries::{self, ClusterQueries};
 use millrace_operations::observe::{self, PageError};
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::readers::Isolation;
@@ -303,7 +303,7 @@ async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Ref
 
 async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<Response, Refusal> {
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    let shown = observe::answer_for(shard, path, &may_describe).await;
+    let shown = ClusterQueries::new(shard).page(path, &may_describe).await;
     shown
         .map(|shown| Response::Text(shown.text))
         .map_err(|unseen| {
@@ -311,6 +311,7 @@ async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<R
                 PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,
                 PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
                 PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
+                PageError::Peer(_) => ErrorCode::UnknownServerError,
                 PageError::Shard(refusal) => refusal.code,
             };
             Refusal::new(code, unseen.to_string())

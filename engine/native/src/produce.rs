@@ -569,7 +569,7 @@ impl Acker<'_> {
         self.metrics.count(Counter::AckWrites);
         for Outcome { due, trace, .. } in outcomes {
             let ack_nanos = nanos(now - *due);
-            self.metrics.record(Stage::Ack, self.log.topic, ack_nanos);
+            self.metrics.record_ack(self.log.topic, trace, ack_nanos);
             let total = trace.total().saturating_add(ack_nanos);
             if self.lockstep.record(now, total) {
                 self.metrics.count(Counter::LockstepAcks);

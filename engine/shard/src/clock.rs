@@ -29,6 +29,11 @@ pub fn timestamp() -> Timestamp {
     Timestamp(system.saturating_add(AHEAD_MS.load(Ordering::Relaxed)))
 }
 
+/// Returns the system time in milliseconds since the Unix epoch. It is never advanced or frozen.
+pub fn system_ms() -> u64 {
+    u64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Returns the total time by which the clock has been advanced.
 pub fn ahead() -> Duration {
     Duration::from_millis(AHEAD_MS.load(Ordering::Relaxed).unsigned_abs())

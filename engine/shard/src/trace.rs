@@ -1,6 +1,6 @@
 //! The per-stage latencies of one batch, carried along with it.
 
-use millrace_latency::Stage;
+use millrace_latency::{Stage, StageNanos};
 
 /// Number of stages completed when a batch's outcome is known: all before [`Stage::Ack`].
 const TRACED: usize = Stage::Ack as usize;
@@ -32,6 +32,12 @@ impl Trace {
     /// Returns the time spent in a stage, or zero if it has not been reached.
     pub fn nanos(&self, stage: Stage) -> u64 {
         self.nanos.get(stage as usize).copied().unwrap_or(0)
+    }
+
+    /// Returns the time in all stages of the write, given that of the acknowledgement.
+    #[inline]
+    pub fn with_ack(&self, ack_nanos: u64) -> StageNanos {
+        std::array::from_fn(|at| self.nanos.get(at).copied().unwrap_or(ack_nanos))
     }
 
     /// Returns the sum over all recorded stages.

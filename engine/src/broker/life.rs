@@ -20,6 +20,7 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
     TcpAcceptor, TransportLimits,
 };
+use millrace_operations::cluster_queries::LagHistory;
 use millrace_operations::coordinator;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
@@ -220,6 +221,7 @@ fn compose(
             Box::new(Logins::default()),
             groups,
             transactions,
+            Box::new(LagHistory::default()),
         ]),
     });
     (shard, entrance)

@@ -656,6 +656,8 @@ async fn where_clients_log_in_so_does_the_console() {
         ("GET /api/v1/groups", 200),
         ("GET /api/v1/cluster", 403),
         ("GET /api/v1/slow", 403),
+        ("GET /api/v1/history", 403),
+        ("GET /api/v1/history/lag", 403),
         ("GET /api/v1/topics/orders", 403),
         ("GET /api/v1/topics/orders/records", 403),
         ("GET /api/v1/topics/orders/records/0/0/value", 403),

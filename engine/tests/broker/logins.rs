@@ -216,7 +216,7 @@ async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
     for page in ["/healthz", "/readyz", "/"] {
         assert!(get(&rig, page, None).starts_with("HTTP/1.1 200"), "{page}");
     }
-    for page in ["/metrics", "/hist", "/slow", "/connections"] {
+    for page in ["/metrics", "/hist", "/history", "/slow", "/connections"] {
         let answer = get(&rig, page, None);
         assert!(answer.starts_with("HTTP/1.1 401"), "{page}: {answer}");
         assert!(answer.contains("www-authenticate: Basic "), "{answer}");

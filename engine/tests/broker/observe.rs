@@ -48,6 +48,7 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
         Stage::Append,
         Stage::Device,
         Stage::Ack,
+        Stage::Total,
     ] {
         assert_eq!(count(&all, stage), 40, "{stage:?}");
         let shards = all
@@ -63,6 +64,17 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
         .map(|shard| shard.counters["produced_batches"]);
     assert_eq!(batches.sum::<u64>(), 40);
     assert!(all.sum_of_produce_medians_us().unwrap() > 0.0);
+    let nanos = |stage: &Stage| all.stage(*stage).unwrap().sum_ns;
+    assert_eq!(
+        Stage::PRODUCE.iter().map(nanos).sum::<u64>(),
+        nanos(&Stage::Total)
+    );
+    assert_eq!(all.breakdown.median().unwrap().count, 4);
+    let metrics = body(&rig, "/metrics");
+    for way in ["produced", "consumed"] {
+        let line = format!("millrace_topic_{way}_records_total{{topic=\"t\"}} 40\n");
+        assert!(metrics.contains(&line), "{metrics}");
+    }
     let one = document(&rig, "&shard=1&stage=device");
     let counts = one.stage(Stage::Device).unwrap();
     assert_eq!(Some(counts), all.shards[1].stage(Stage::Device));
@@ -138,6 +150,7 @@ async fn a_topic_is_recorded_from_the_first_question_on() {
         Stage::Append,
         Stage::Device,
         Stage::Ack,
+        Stage::Total,
     ] {
         assert_eq!(count(&second, stage), 7, "{stage:?}");
     }
@@ -196,6 +209,8 @@ async fn what_cannot_be_told_is_explained() {
         ("/hist?format=hgrm", 400, "add stage="),
         ("/hist?shard=2", 404, "only 0 to 1"),
         ("/hist?topic=nothing", 404, "topic `nothing` does not exist"),
+        ("/hist?brokers=some", 400, "all, local or a broker ID"),
+        ("/history?brokers=9", 404, "there is no broker 9"),
         ("/slow?limit=x", 400, "limit must be a number"),
         ("/connections?limit=x", 400, "limit must be a number"),
         ("/troubles?shard=0", 400, "`shard` is not one of format"),
@@ -276,4 +291,14 @@ async fn who_is_connected_is_told_with_what_they_do() {
     assert_eq!(text.lines().count(), told.connections.len() + 1, "{text}");
     assert!(text.contains(r"one\ntwo\r\u{1b}[2J"), "{text}");
     drop(kafka);
+}
+
+#[test]
+fn kafka_requests_are_timed_by_api() {
+    let rig = Rig::start();
+    let _connections = [hello(&rig, "a"), hello(&rig, "b"), hello(&rig, "c")];
+    assert_eq!(document(&rig, "").requests["ApiVersions"].count(), 3);
+    assert!(body(&rig, "/hist").contains("\nApiVersions "));
+    let line = "millrace_kafka_request_duration_seconds_count{api=\"ApiVersions\"} 3\n";
+    assert!(body(&rig, "/metrics").contains(line));
 }

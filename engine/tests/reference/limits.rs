@@ -58,6 +58,11 @@ seconds that the doctor | engine/doctor/src/lib.rs | MAX_SECONDS
 partitions of a broker that the doctor | engine/shard/src/shard/sample.rs | MAX_PARTITIONS
 size of `otlp.headers.file` | engine/http/src/otlp/headers.rs | MAX_FILE_LEN
 rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
+topics with their own histograms | engine/shard/src/metrics/stages.rs | MAX_WATCHED_TOPICS
+topics with traffic metrics on a broker | engine/shard/src/metrics/topics.rs | MAX_TOPICS
+steps of 30 s in the history | engine/latency/src/history.rs | STEPS
+groups in a broker's lag sample | engine/operations/src/cluster_queries/lag.rs | MAX_GROUPS
+bytes of a sampled group's id | engine/operations/src/cluster_queries/lag.rs | MAX_NAME_LEN
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
 topics whose sizes | engine/operations/src/cluster_queries/answer.rs | MAX_TOPICS

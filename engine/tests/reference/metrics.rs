@@ -82,10 +82,11 @@ fn broker() -> BrokerReport {
 fn scrape() -> String {
     let shard = ShardMetrics::new(ShardId(0));
     shard.refused(ErrorCode::CorruptMessage);
-    shard.kafka_request("Produce");
+    shard.kafka_request("Produce", Duration::ZERO);
     shard.login("PLAIN", true);
     shard.refused_operation("topic");
-    let snapshots = [shard.snapshot()];
+    let mut snapshots = [shard.snapshot()];
+    snapshots[0].topics = vec![("t".into(), Default::default())];
     let groups = GroupsReport {
         states: vec![GroupsInState {
             group_type: "classic",

@@ -30,7 +30,7 @@ enum Handler {
     Health,
     Readiness,
     Metrics,
-    /// A page of [`observe::answer_for`].
+    /// A page of [`observe`].
     Observed,
 }
 
@@ -79,12 +79,17 @@ const PAGES: &[(&str, Handler, &str)] = &[
     (
         "/hist",
         Handler::Observed,
-        "batch latency by stage; ?format=html, ?topic=NAME",
+        "batch latency by stage; ?format=html, ?topic=NAME, ?brokers=all",
+    ),
+    (
+        "/history",
+        Handler::Observed,
+        "latency and traffic over the last hour, as JSON; ?stage=NAME, ?brokers=all",
     ),
     (
         "/slow",
         Handler::Observed,
-        "the slowest batches of the last ten minutes",
+        "the slowest batches of the last ten minutes; ?brokers=all",
     ),
 ];
 
@@ -123,7 +128,12 @@ pub(super) async fn answer(console: &Console, asked: &HttpRequest) -> Reply {
         Some(Handler::Readiness) => readiness(console, asked).await,
         Some(Handler::Metrics) => metrics(shard, asked).await,
         Some(Handler::Observed) => {
-            observed(shard, visitor.as_ref(), &format!("{path}?{}", asked.query)).await
+            observed(
+                console,
+                visitor.as_ref(),
+                &format!("{path}?{}", asked.query),
+            )
+            .await
         }
         Some(Handler::Index) | None => not_found(),
     }
@@ -188,11 +198,11 @@ fn index(shard: &Shard) -> Reply {
     Reply::text(StatusCode::OK, text)
 }
 
-async fn observed(shard: &Rc<Shard>, visitor: Option<&HttpClient>, asked: &str) -> Reply {
-    let caller = visitor.map(|visitor| visitor.caller(shard));
+async fn observed(console: &Console, visitor: Option<&HttpClient>, asked: &str) -> Reply {
+    let caller = visitor.map(|visitor| visitor.caller(&console.shard));
     let may_describe =
         |topic: &str| caller.is_none_or(|it| it.can(Operation::Describe, Resource::topic(topic)));
-    let told = observe::answer_for(shard, asked, &may_describe).await;
+    let told = console.cluster_queries.page(asked, &may_describe).await;
     let error = match told {
         Ok(Page { content_type, text }) => {
             return Reply::new(StatusCode::OK, content_type, text);
@@ -204,7 +214,7 @@ async fn observed(shard: &Rc<Shard>, visitor: Option<&HttpClient>, asked: &str) 
         PageError::Query(_) => StatusCode::BAD_REQUEST,
         PageError::Missing(_) => StatusCode::NOT_FOUND,
         PageError::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
-        PageError::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
+        PageError::Peer(_) | PageError::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     Reply::text(status, format!("{error}\n"))
 }

@@ -15,6 +15,7 @@ use std::time::SystemTime;
 
 use millrace_config::config::Config;
 use millrace_latency::SlowDocument;
+use millrace_operations::cluster_queries::ClusterQueries;
 use millrace_operations::observe;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::Exposition;
@@ -77,7 +78,8 @@ struct Gathered {
 
 async fn gather(shard: &Rc<Shard>) -> Result<Gathered, ()> {
     let metrics = observe::metrics(shard, Exposition::Prometheus).await;
-    let slow = observe::answer(shard, SLOW_BATCHES).await.map_err(drop)?;
+    let queries = ClusterQueries::new(shard);
+    let slow = queries.page(SLOW_BATCHES, &|_| true).await.map_err(drop)?;
     let clients = observe::told_by_clients(shard).await;
     Ok(Gathered {
         cluster_id: shard.cluster_id().to_owned(),

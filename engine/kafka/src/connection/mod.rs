@@ -451,6 +451,8 @@ impl Connection {
             }
             let reply = large::encode(version, correlation_id, reply).await;
             let len = connection.finish_request(api, version, correlation_id, place, &reply);
+            let took = millrace_runtime::elapsed(begun);
+            connection.shard.metrics().kafka_request(api.name(), took);
             if let Some(charge) = charged.filter(|_| is_fetch) {
                 charge.fetched(len);
             }
@@ -488,7 +490,6 @@ impl Connection {
         place: Option<LaneSlot>,
         reply: &Reply,
     ) -> usize {
-        self.shard.metrics().kafka_request(api.name());
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();
         let chunks = match reply {

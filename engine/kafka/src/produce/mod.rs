@@ -41,7 +41,7 @@ use millrace_shard::clock;
 use millrace_shard::faults;
 use millrace_shard::join::Together;
 use millrace_shard::lane::LaneSlot;
-use millrace_shard::metrics::{Counter, SlowBatch, Stage};
+use millrace_shard::metrics::{Counter, SlowBatch};
 use millrace_shard::partition::{ValidationLevel, nanos};
 use millrace_shard::shard::Shard;
 use millrace_transactions::codes::{Api, code_for};
@@ -326,7 +326,7 @@ impl Plan {
         let (metrics, now) = (shard.metrics(), millrace_runtime::now());
         let ack_nanos = nanos(now - last.due);
         metrics.count(Counter::Acks);
-        metrics.record(Stage::Ack, log.topic, ack_nanos);
+        metrics.record_ack(log.topic, &last.trace, ack_nanos);
         let total = last.trace.total().saturating_add(ack_nanos);
         if context.lockstep.record(now, total) {
             metrics.count(Counter::LockstepAcks);

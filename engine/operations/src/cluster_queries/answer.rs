@@ -97,6 +97,7 @@ async fn respond(
             let places: usize = all.iter().map(|it| it.places.len()).sum();
             beside(all.len() + places, move || told(with_few_places(all))).await
         }
+        ClusterQuery::LagHistory => told(super::lag::samples(shard, caller).await?),
         ClusterQuery::Group(group) => {
             let group = progress::one(shard, caller, &group).await?;
             beside(group.places.len() + group.size, move || told(group)).await

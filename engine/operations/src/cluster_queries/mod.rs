@@ -8,6 +8,8 @@
 //! | `question` | the wire format of queries |
 //! | `answer` | the serving side |
 //! | `groups`, `records` | group and partition operations, routed to the responsible broker |
+//! | `pages` | latency reports that are merged across brokers |
+//! | `lag` | the history of consumer lag |
 //!
 //! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
 //! if the user had connected directly.
@@ -17,6 +19,8 @@
 
 mod answer;
 mod groups;
+mod lag;
+mod pages;
 mod question;
 mod records;
 
@@ -40,6 +44,7 @@ use serde::de::DeserializeOwned;
 use crate::operations::{Caller, CallerIdentity};
 
 pub use answer::answer;
+pub use lag::LagHistory;
 pub use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
 use question::{PATH, QueryEnvelope, QueryResult, refusal};
 

@@ -45,6 +45,8 @@ pub enum ClusterQuery {
     Partitions(Vec<Partition>),
     /// The groups that the broker coordinates. Returns a list of `GroupSummary`.
     Groups,
+    /// The lag of those groups over the last hour. Returns `LagSamples`.
+    LagHistory,
     /// One group. Returns a `GroupSummary`.
     Group(String),
     /// The end offset and next timestamp of a group's partitions. Returns the entries, filled in.
@@ -82,6 +84,7 @@ impl ClusterQuery {
             self,
             Self::Broker
                 | Self::Topics
+                | Self::LagHistory
                 | Self::Partitions(_)
                 | Self::PartitionEnds(_)
                 | Self::Changes

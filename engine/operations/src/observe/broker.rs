@@ -32,7 +32,8 @@ pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Re
     let groups = groups::report(shard).await?;
     let transactions = held_back::report(shard).await?;
     let broker = broker(shard).await;
-    let lines = shards.len() * LINES_A_SHARD + 2 * groups.progress.len();
+    let topics: usize = shards.iter().map(|shard| shard.topics.len()).sum();
+    let lines = shards.len() * LINES_A_SHARD + 4 * topics + 2 * groups.progress.len();
     let render = move || {
         let report = Report {
             shards: &shards,

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use millrace_latency::{ClientEntry, ClientsDocument, Document, VERSION};
+use millrace_latency::{ClientEntry, ClientsDocument, VERSION};
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
-use super::{Page, PageError, Query, hist, json, text};
+use super::{HistReport, Page, PageError, Query, Report, json, text};
 
 pub(super) const KEYS: &[&str] = &["format", "limit"];
 
@@ -19,9 +19,8 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     let mut clients = gather(shard).await?;
     clients.sort_by(|a, b| b.slowness_ms().total_cmp(&a.slowness_ms()));
     clients.truncate(limit);
-    let told = hist::answer(shard, &Query::parse("format=json", hist::KEYS)?).await?;
-    let latencies: Document =
-        serde_json::from_str(&told.text).expect("the broker can parse its own output");
+    let sections = HistReport::parse(shard, &Query::parse("format=json", HistReport::KEYS)?)?;
+    let latencies = sections[0].collect(shard).await?;
     let document = ClientsDocument {
         version: VERSION,
         broker_us: latencies.sum_of_produce_medians_us(),

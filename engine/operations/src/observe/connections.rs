@@ -31,7 +31,7 @@ const WATCHED: Duration = Duration::from_secs(1);
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?.min(MAX_LIMIT);
-    let asked = shards(shard, query)?;
+    let asked = shards(shard, query.value("shard"))?;
     let (before, begun) = (gather(shard, &asked).await?, millrace_runtime::now());
     sleep(WATCHED).await;
     let (now, seconds) = (

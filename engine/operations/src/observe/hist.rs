@@ -6,17 +6,27 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_latency::page::page;
-use millrace_latency::{Document, ShardDocument, StageCounts, VERSION};
+use millrace_latency::{
+    Counts, Coverage, CoveredBroker, Document, ShardDocument, StageCounts, VERSION,
+};
 use millrace_model::TopicId;
 use millrace_net::Stint;
+use millrace_shard::join;
 use millrace_shard::metrics::{
-    Counter, Gauge, MAX_WATCHED_TOPICS, Stage, TooManyWatched, WATCH_TIME,
+    Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME,
 };
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 
+use super::report::Report;
 use super::{Page, PageError, Query, html, json, shards, text};
 
-pub(super) const KEYS: &[&str] = &["format", "window", "shard", "stage", "topic", "per"];
+/// Shards that are read and merged together, which limits the memory of a query.
+const SHARDS_AT_A_TIME: usize = 8;
+
+/// With the `brokers` parameter, the histograms of single shards are rounded to within 3 %, so that
+/// those of a large broker fit into one message.
+const SHARD_BITS: u32 = 4;
 
 /// The output format.
 #[derive(Clone, Copy)]
@@ -45,62 +55,136 @@ const WINDOWS: &[(&str, Window)] = &[
     ("10m", Window::Minutes(10)),
 ];
 
-/// The query sent to each shard.
+/// The query for the latencies of one window.
 #[derive(Clone)]
-struct HistogramQuery {
-    windows: Vec<Window>,
-    stages: Vec<Stage>,
+pub(crate) struct HistReport {
+    format: Format,
+    window: Window,
+    shard: Option<String>,
+    stage: Option<Stage>,
     topic: Option<TopicId>,
+    per_shard: bool,
+    rounds_shards: bool,
 }
 
-/// One shard's result: its uptime, the latencies of each window, and its counters.
-struct Part {
-    uptime: Duration,
-    windows: Vec<(Duration, Vec<StageCounts>)>,
-    document: ShardDocument,
-}
-
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
-    let formats = [
-        ("text", Format::Text),
-        ("json", Format::Json),
-        ("hgrm", Format::Hgrm),
-        ("html", Format::Html),
-    ];
-    let format = query.one_of("format", &formats)?;
-    let per_shard = query.one_of("per", &[("all", false), ("shard", true)])?;
-    let asked = shards(shard, query)?;
-    let wanted = HistogramQuery {
-        windows: windows(query, format)?,
-        stages: stages(query)?,
-        topic: topic(shard, query)?,
-    };
-    let mut parts = Vec::new();
-    for owner in asked {
-        let wanted = wanted.clone();
-        let part = shard
-            .on(owner, move |owner| gather(owner, wanted))
-            .await??;
-        parts.push(part);
+impl Window {
+    fn name(self) -> String {
+        let names = WINDOWS.iter().filter(|(_, known)| *known == self);
+        names.map(|(name, _)| *name).collect()
     }
-    let topic = query.value("topic").map(str::to_owned);
-    let documents = documents(&parts, &wanted, topic, per_shard);
-    let first = documents.first().expect("there is at least one window");
-    match format {
-        Format::Json => Ok(json(first)),
-        Format::Text => {
-            let tables: Vec<String> = documents.iter().map(Document::to_string).collect();
-            Ok(text(tables.join("\n")))
+}
+
+impl Report for HistReport {
+    type Document = Document;
+
+    const KEYS: &'static [&'static str] = &[
+        "format", "window", "shard", "stage", "topic", "per", "brokers",
+    ];
+
+    fn parse(shard: &Shard, query: &Query<'_>) -> Result<Vec<Self>, PageError> {
+        let formats = [
+            ("text", Format::Text),
+            ("json", Format::Json),
+            ("hgrm", Format::Hgrm),
+            ("html", Format::Html),
+        ];
+        let format = query.one_of("format", &formats)?;
+        let per_shard = query.one_of("per", &[("all", false), ("shard", true)])?;
+        let windows = windows(query, format)?;
+        let (stage, topic) = (stage(query)?, topic(shard, query)?);
+        if let (Format::Hgrm, None) = (format, stage) {
+            let message = "hgrm requires a single stage; add stage=";
+            return Err(PageError::Query(message.to_owned()));
         }
-        Format::Html => Ok(html(page(&documents))),
-        Format::Hgrm => match wanted.stages.as_slice() {
-            [stage] => Ok(text(
-                first.stage(*stage).cloned().unwrap_or_default().hgrm(),
-            )),
-            _ => Err(PageError::Query(
-                "hgrm requires a single stage; add stage=".to_owned(),
-            )),
-        },
+        let section = |window| Self {
+            format,
+            window,
+            shard: query.value("shard").map(str::to_owned),
+            stage,
+            topic,
+            per_shard,
+            rounds_shards: query.value("brokers").is_some(),
+        };
+        Ok(windows.into_iter().map(section).collect())
+    }
+
+    async fn collect(&self, shard: &Rc<Shard>) -> Result<Document, PageError> {
+        let mut all = Document {
+            version: VERSION,
+            window: self.window.name(),
+            topic: self.topic.map(|id| shard.metadata().name(id).to_string()),
+            ..Document::default()
+        };
+        let mut uptime = None;
+        for owners in shards(shard, self.shard.as_deref())?.chunks(SHARDS_AT_A_TIME) {
+            let asked = owners.iter().map(|owner| {
+                let wanted = self.clone();
+                shard.on(*owner, move |owner| gather(owner, wanted))
+            });
+            let parts = join::all(asked, SHARDS_AT_A_TIME).await.into_iter();
+            let parts = parts
+                .map(|part| part?)
+                .collect::<Result<Vec<_>, PageError>>()?;
+            all.uptime_seconds = *uptime.get_or_insert(parts[0].uptime_seconds);
+            let items = parts.iter().chain([&all]).map(Document::buckets).sum();
+            let merge = move || {
+                parts.iter().for_each(|part| all.merge(part));
+                all
+            };
+            all = beside(items, merge).await;
+        }
+        Ok(all)
+    }
+
+    fn path(&self, query: &Query<'_>) -> String {
+        let rest = query.only(&["shard", "stage", "topic", "per"]);
+        format!("/hist?format=json&window={}{rest}", self.window.name())
+    }
+
+    fn label(&self, document: &mut Document, broker: u32) {
+        let covered = vec![CoveredBroker {
+            broker,
+            uptime_seconds: document.uptime_seconds,
+            stages_only: self.stage.is_none() && document.stage(Stage::Total).is_none(),
+        }];
+        document.brokers = Coverage {
+            covered,
+            ..Coverage::default()
+        };
+        document.shards.iter_mut().for_each(|it| it.broker = broker);
+    }
+
+    fn merge(&self, all: &mut Document, other: Document) {
+        all.merge(&other);
+    }
+
+    fn coverage(document: &mut Document) -> &mut Coverage {
+        &mut document.brokers
+    }
+
+    fn items(document: &Document) -> usize {
+        document.buckets() + document.shards.len() * (Counter::COUNT + Gauge::COUNT)
+    }
+
+    fn render(&self, documents: &[Document]) -> Page {
+        let first = &documents[0];
+        match self.format {
+            Format::Json => json(first),
+            Format::Text => {
+                let tables: Vec<String> = documents.iter().map(Document::to_string).collect();
+                text(tables.join("\n"))
+            }
+            Format::Html => html(page(documents)),
+            Format::Hgrm => {
+                let counts = self.stage.and_then(|stage| first.stage(stage));
+                let mut hgrm = counts.cloned().unwrap_or_default().hgrm();
+                if first.brokers.covered.len() + first.brokers.missing.len() > 1 {
+                    let coverage = first.brokers.to_string();
+                    hgrm.extend(coverage.lines().flat_map(|line| ["#[", line, "]\n"]));
+                }
+                text(hgrm)
+            }
+        }
     }
 }
 
@@ -119,9 +203,9 @@ fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, PageError> 
     }
 }
 
-fn stages(query: &Query<'_>) -> Result<Vec<Stage>, PageError> {
+pub(super) fn stage(query: &Query<'_>) -> Result<Option<Stage>, PageError> {
     let Some(name) = query.value("stage") else {
-        return Ok(Stage::ALL.to_vec());
+        return Ok(None);
     };
     let stage = Stage::named(name).ok_or_else(|| {
         let all: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
@@ -130,10 +214,10 @@ fn stages(query: &Query<'_>) -> Result<Vec<Stage>, PageError> {
             all.join(", ")
         ))
     })?;
-    Ok(vec![stage])
+    Ok(Some(stage))
 }
 
-fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, PageError> {
+pub(super) fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, PageError> {
     let Some(name) = query.value("topic") else {
         return Ok(None);
     };
@@ -144,48 +228,63 @@ fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, PageError>
 }
 
 /// Collects a shard's result on that shard. May yield after each histogram.
-async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, PageError> {
-    let (metrics, now) = (shard.metrics(), millrace_runtime::now());
-    let watched = match wanted.topic {
-        Some(topic) => Some(metrics.watch_topic(topic, now).map_err(too_many)?),
-        None => None,
-    };
+async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageError> {
+    let (latencies, now) = (shard.metrics().latencies(), millrace_runtime::now());
+    let watched = watch(&shard, wanted.topic)?;
     let uptime = now.saturating_duration_since(shard.begun());
-    let mut bases = Vec::new();
-    for window in &wanted.windows {
-        bases.push(match window {
-            Window::Start => None,
-            Window::Minutes(minutes) => {
-                metrics.window_base(Duration::from_secs(60) * *minutes, now)
-            }
-        });
-    }
-    let lengths = bases.iter().map(|base| {
-        let length = base.as_ref().map(|(_, length)| *length);
-        length.or(watched).unwrap_or(uptime)
-    });
-    let mut windows: Vec<_> = lengths.map(|length| (length, Vec::new())).collect();
+    let (base, length) = match wanted.window {
+        Window::Start => (None, watched),
+        Window::Minutes(minutes) => latencies.base(MINUTE * minutes, now).unzip(),
+    };
+    let mut document = Document {
+        uptime_seconds: uptime.as_secs_f64(),
+        seconds: length.unwrap_or(uptime).as_secs_f64(),
+        ..Document::default()
+    };
     let mut stint = Stint::default();
-    for &stage in &wanted.stages {
-        let all = match wanted.topic {
-            Some(topic) => metrics.topic_counts(topic, stage),
-            None => metrics.counts(stage),
-        };
-        for (base, (_, stages)) in bases.iter().zip(&mut windows) {
-            let counts = match base {
-                Some((minute, _)) => all.since(&minute.stage(stage)),
-                None => all.clone(),
-            };
-            stages.push(StageCounts::new(stage, counts));
-        }
+    for &stage in wanted
+        .stage
+        .as_ref()
+        .map_or(Stage::ALL, std::slice::from_ref)
+    {
         stint.go_on().await;
+        let before = base.as_ref().map(|it| it.stage(stage)).unwrap_or_default();
+        let counts = latencies.counts(wanted.topic, stage).since(&before);
+        document.stages.push(StageCounts::new(stage, counts));
     }
-    shard.gather().await;
-    Ok(Part {
-        uptime,
-        windows,
-        document: counted(&shard),
-    })
+    if wanted.stage.is_none() {
+        let all = latencies.breakdown(wanted.topic);
+        document.breakdown = base
+            .as_ref()
+            .map(|it| all.since(it.breakdown()))
+            .unwrap_or(all);
+    }
+    if wanted.stage.is_none() && wanted.topic.is_none() {
+        for (api, latency) in latencies.requests() {
+            stint.go_on().await;
+            let before = base.as_ref().map(|it| it.request(api)).unwrap_or_default();
+            let counts = Counts::from(&latency).since(&before);
+            document.requests.insert(api.to_owned(), counts);
+        }
+    }
+    if wanted.per_shard {
+        shard.gather().await;
+        let mut stages = document.stages.clone();
+        if wanted.rounds_shards {
+            stages
+                .iter_mut()
+                .for_each(|it| it.latency = it.latency.rounded(SHARD_BITS));
+        }
+        document.shards.push(counted(&shard, stages));
+    }
+    Ok(document)
+}
+
+/// Starts or extends the recording of a topic. Returns how long it has been recorded so far.
+pub(super) fn watch(shard: &Shard, topic: Option<TopicId>) -> Result<Option<Duration>, PageError> {
+    let latencies = shard.metrics().latencies();
+    let watched = topic.map(|topic| latencies.watch(topic, millrace_runtime::now()));
+    watched.transpose().map_err(too_many)
 }
 
 fn too_many(_: TooManyWatched) -> PageError {
@@ -195,57 +294,18 @@ fn too_many(_: TooManyWatched) -> PageError {
     ))
 }
 
-/// Returns the shard's counters and gauges, without latencies.
-fn counted(shard: &Shard) -> ShardDocument {
+/// Returns the shard's counters and gauges, with the given latencies.
+fn counted(shard: &Shard, stages: Vec<StageCounts>) -> ShardDocument {
     let metrics = shard.metrics();
     let counters = Counter::ALL.iter();
     let counters = counters.map(|counter| (counter.name().to_owned(), metrics.counter(*counter)));
     let gauges = Gauge::ALL.iter();
     let gauges = gauges.map(|gauge| (gauge.name().to_owned(), metrics.gauge(*gauge)));
     ShardDocument {
+        broker: shard.broker().0,
         shard: shard.id().0,
-        stages: Vec::new(),
+        stages,
         counters: counters.collect::<BTreeMap<_, _>>(),
         gauges: gauges.collect::<BTreeMap<_, _>>(),
     }
-}
-
-/// Merges the shards' results into one document per window.
-fn documents(
-    parts: &[Part],
-    wanted: &HistogramQuery,
-    topic: Option<String>,
-    per_shard: bool,
-) -> Vec<Document> {
-    let document = |(at, window): (usize, &Window)| {
-        let mut stages: Vec<StageCounts> = wanted
-            .stages
-            .iter()
-            .map(|stage| StageCounts::new(*stage, Default::default()))
-            .collect();
-        for part in parts {
-            for (sum, one) in stages.iter_mut().zip(&part.windows[at].1) {
-                sum.latency.merge(&one.latency);
-            }
-        }
-        let shard = |part: &Part| ShardDocument {
-            stages: part.windows[at].1.clone(),
-            ..part.document.clone()
-        };
-        let names = WINDOWS.iter().filter(|(_, known)| known == window);
-        let seconds = parts.iter().map(|part| part.windows[at].0.as_secs_f64());
-        Document {
-            version: VERSION,
-            uptime_seconds: parts.first().map_or(0.0, |part| part.uptime.as_secs_f64()),
-            window: names.map(|(name, _)| *name).collect(),
-            seconds: seconds.fold(0.0, f64::max),
-            topic: topic.clone(),
-            stages,
-            shards: match per_shard {
-                true => parts.iter().map(shard).collect(),
-                false => Vec::new(),
-            },
-        }
-    };
-    wanted.windows.iter().enumerate().map(document).collect()
 }

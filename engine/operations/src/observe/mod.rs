@@ -8,6 +8,7 @@
 //! | --- | --- | --- |
 //! | `/hist` | `format` (text, json, hgrm, html), `window` (start, 1m, 5m, 10m), `shard`, `stage`, `topic`, `per=shard` | latencies by stage |
 //! | `/slow` | `format` (text, json), `shard`, `limit` | the slowest batches of the last ten minutes |
+//! | `/history` | `stage`, `topic` | latency and traffic over the last hour |
 //! | `/connections` | `format` (text, json), `shard`, `limit` | open connections and their activity |
 //! | `/clients` | `format` (text, json), `limit` | metrics reported by clients |
 //! | `/troubles` | `format` (text, json, message), `limit`, `topic`, `partition` | partitions that are damaged, read-only, offline or out of space |
@@ -16,6 +17,9 @@
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
+//!
+//! The first three also take `brokers`, and are rendered by
+//! [`ClusterQueries::page`](crate::cluster_queries::ClusterQueries::page).
 //!
 //! Metrics ([`metrics`]) and readiness ([`readiness`]) have their own requests and paths.
 //!
@@ -29,9 +33,11 @@ mod glance;
 mod health;
 mod held_back;
 mod hist;
+mod history;
 mod partitions;
 mod query;
 mod replicas;
+mod report;
 mod sample;
 mod slow;
 mod traffic;
@@ -42,7 +48,11 @@ use millrace_model::ShardId;
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
-use query::Query;
+pub(crate) use hist::HistReport;
+pub(crate) use history::HistoryReport;
+pub(crate) use query::Query;
+pub(crate) use report::Report;
+pub(crate) use slow::SlowReport;
 
 pub use broker::metrics;
 pub use clients::gather as told_by_clients;
@@ -65,7 +75,7 @@ pub struct Page {
 pub enum PageError {
     /// The path is unknown.
     #[error(
-        "unknown path `{0}`; use /hist, /slow, /connections, /clients, /troubles or /held-back"
+        "unknown path `{0}`; use /hist, /slow, /history, /connections, /clients, /troubles or /held-back"
     )]
     Path(String),
     /// The query is invalid.
@@ -77,6 +87,9 @@ pub enum PageError {
     /// The maximum number of topics is already being watched.
     #[error("{0}")]
     Busy(String),
+    /// The only selected broker is another one, and did not provide its report.
+    #[error("{0}")]
+    Peer(String),
     /// A shard did not respond.
     #[error("{}", .0.message)]
     Shard(#[from] Refusal),
@@ -89,23 +102,15 @@ const JSON: &str = "application/json";
 /// Returns whether the caller may describe a topic.
 pub type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
 
-/// Renders a page for a caller that may describe every topic. `asked` is a path with an optional
-/// query.
-pub async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
-    answer_for(shard, asked, &|_| true).await
-}
-
-/// Like [`answer`], but the pages about transactions and replicas omit the topics that the caller
-/// may not describe.
-pub async fn answer_for(
+/// Renders a page that covers only this broker. `asked` is a path with an optional query. The pages
+/// about transactions and replicas omit the topics that the caller may not describe.
+pub(crate) async fn answer_for(
     shard: &Rc<Shard>,
     asked: &str,
     may_describe: TopicFilter<'_>,
 ) -> Result<Page, PageError> {
     let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
     match path {
-        "/hist" => hist::answer(shard, &Query::parse(query, hist::KEYS)?).await,
-        "/slow" => slow::answer(shard, &Query::parse(query, slow::KEYS)?).await,
         "/connections" => {
             connections::answer(shard, &Query::parse(query, connections::KEYS)?).await
         }
@@ -145,9 +150,9 @@ pub fn topic_in_trouble(asked: &str) -> Option<&str> {
         .filter(|_| query.value("format") == Some("message"))
 }
 
-/// Returns the shard selected by the query, or all shards.
-fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, PageError> {
-    let Some(text) = query.value("shard") else {
+/// Returns the shard that the `shard` parameter selects, or all shards.
+fn shards(shard: &Shard, selected: Option<&str>) -> Result<Vec<ShardId>, PageError> {
+    let Some(text) = selected else {
         return Ok(shard.all_shards().collect());
     };
     let number: Option<u8> = text.parse().ok();

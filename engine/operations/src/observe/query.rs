@@ -5,7 +5,7 @@ use super::PageError;
 
 /// A parsed query string.
 #[derive(Debug)]
-pub(super) struct Query<'a> {
+pub(crate) struct Query<'a> {
     pairs: Vec<(&'a str, &'a str)>,
 }
 
@@ -15,7 +15,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// A parameter is not in `known` or occurs twice.
-    pub(super) fn parse(text: &'a str, known: &[&str]) -> Result<Self, PageError> {
+    pub(crate) fn parse(text: &'a str, known: &[&str]) -> Result<Self, PageError> {
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -32,11 +32,19 @@ impl<'a> Query<'a> {
     }
 
     /// Returns the value of a parameter, if present.
-    pub(super) fn value(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn value(&self, name: &str) -> Option<&'a str> {
         let mut pairs = self.pairs.iter();
         pairs
             .find(|(other, _)| *other == name)
             .map(|(_, value)| *value)
+    }
+
+    /// Formats those of the named parameters that are present, each with a leading `&`.
+    pub(super) fn only(&self, names: &[&str]) -> String {
+        let pairs = self.pairs.iter().filter(|(name, _)| names.contains(name));
+        pairs
+            .flat_map(|(name, value)| ["&", name, "=", value])
+            .collect()
     }
 
     /// Returns the `limit` parameter, or `default` if it is absent.

@@ -2,34 +2,81 @@
 
 use std::rc::Rc;
 
-use millrace_latency::{SlowDocument, SlowEntry, Stage, VERSION};
+use millrace_latency::{Coverage, SlowDocument, SlowEntry, Stage, VERSION};
 use millrace_shard::shard::Shard;
 
+use super::report::{Report, covering};
 use super::{Page, PageError, Query, json, shards, text};
-
-pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 
 /// Default number of batches listed.
 const DEFAULT_LIMIT: usize = 50;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
-    let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
-    let limit = query.limit(DEFAULT_LIMIT)?;
-    let mut batches = Vec::new();
-    for owner in shards(shard, query)? {
-        let kept = shard.on(owner, |owner| async move { kept(&owner) }).await?;
-        batches.extend(kept);
+/// The query for the slowest batches.
+#[derive(Clone)]
+pub(crate) struct SlowReport {
+    as_json: bool,
+    shard: Option<String>,
+    limit: usize,
+}
+
+impl Report for SlowReport {
+    type Document = SlowDocument;
+
+    const KEYS: &'static [&'static str] = &["format", "shard", "limit", "brokers"];
+
+    fn parse(_: &Shard, query: &Query<'_>) -> Result<Vec<Self>, PageError> {
+        Ok(vec![Self {
+            as_json: query.one_of("format", &[("text", false), ("json", true)])?,
+            shard: query.value("shard").map(str::to_owned),
+            limit: query.limit(DEFAULT_LIMIT)?,
+        }])
     }
-    batches.sort_by(|a, b| b.total_us.total_cmp(&a.total_us));
-    batches.truncate(limit);
-    let document = SlowDocument {
-        version: VERSION,
-        batches,
-    };
-    Ok(match as_json {
-        true => json(&document),
-        false => text(document.to_string()),
-    })
+
+    async fn collect(&self, shard: &Rc<Shard>) -> Result<SlowDocument, PageError> {
+        let mut all = SlowDocument {
+            version: VERSION,
+            ..SlowDocument::default()
+        };
+        for owner in shards(shard, self.shard.as_deref())? {
+            let kept = shard.on(owner, |owner| async move { kept(&owner) }).await?;
+            all.batches.extend(kept);
+            all.keep_slowest(self.limit);
+        }
+        Ok(all)
+    }
+
+    fn path(&self, query: &Query<'_>) -> String {
+        format!("/slow?format=json{}", query.only(&["shard", "limit"]))
+    }
+
+    fn label(&self, document: &mut SlowDocument, broker: u32) {
+        document.brokers = covering(broker);
+        document
+            .batches
+            .iter_mut()
+            .for_each(|it| it.broker = broker);
+    }
+
+    fn merge(&self, all: &mut SlowDocument, other: SlowDocument) {
+        all.brokers.merge(&other.brokers);
+        all.batches.extend(other.batches);
+        all.keep_slowest(self.limit);
+    }
+
+    fn coverage(document: &mut SlowDocument) -> &mut Coverage {
+        &mut document.brokers
+    }
+
+    fn items(document: &SlowDocument) -> usize {
+        document.batches.len() * Stage::COUNT
+    }
+
+    fn render(&self, documents: &[SlowDocument]) -> Page {
+        match self.as_json {
+            true => json(&documents[0]),
+            false => text(documents[0].to_string()),
+        }
+    }
 }
 
 /// Returns the slow batches that this shard has retained.
@@ -39,6 +86,7 @@ fn kept(shard: &Shard) -> Vec<SlowEntry> {
     let us = |nanos: u64| nanos as f64 / 1e3;
     let entries = kept.iter().map(|batch| SlowEntry {
         at_ms: batch.at.0,
+        broker: shard.broker().0,
         shard: shard.id().0,
         topic: match cluster.topic(batch.log.topic) {
             Some(topic) => topic.name.to_string(),

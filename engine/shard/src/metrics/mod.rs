@@ -17,18 +17,21 @@ mod exposition;
 mod groups;
 mod process;
 mod prometheus;
+mod series;
 mod slow;
 mod stages;
 mod table;
 mod thread;
+mod topics;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_latency::Counts;
-use millrace_latency::PackedLatency;
+pub use millrace_latency::history::Traffic;
 use millrace_model::{ErrorCode, ShardId, TopicId};
 
 pub use broker::{
@@ -42,11 +45,16 @@ pub use process::{ProcessReport, Usage};
 pub use prometheus::Report;
 pub use slow::SlowBatch;
 use slow::SlowBatches;
-use stages::StageRecorder;
-pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, TooManyWatched, WATCH_TIME};
+pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, StageRecorder, TooManyWatched, WATCH_TIME};
 pub use table::{Counter, Gauge, Unit};
 pub use thread::thread_time;
+use topics::TopicTotals;
 pub use transactions::{HeldBackPartition, TransactionsReport};
+
+use crate::trace::Trace;
+
+/// Rounds a histogram to a precision of 1 %.
+const COARSE_BITS: u32 = 7;
 
 /// Upper bound on the number of distinct error codes counted. It covers all codes, and a request
 /// cannot introduce new ones.
@@ -64,12 +72,10 @@ struct Inner {
     counters: [Cell<u64>; Counter::COUNT],
     gauges: [Cell<u64>; Gauge::COUNT],
     refusals: RefCell<Vec<(ErrorCode, u64)>>,
-    kafka_requests: RefCell<Vec<(&'static str, u64)>>,
     logins: RefCell<Vec<((&'static str, bool), u64)>>,
     refused_operations: RefCell<Vec<(&'static str, u64)>>,
     stages: StageRecorder,
-    /// Latency from the first byte of a batch to its acknowledgement.
-    acknowledged: RefCell<Latency>,
+    topics: TopicTotals,
     slow: SlowBatches,
 }
 
@@ -82,11 +88,10 @@ impl ShardMetrics {
             counters: std::array::from_fn(|_| Cell::new(0)),
             gauges: std::array::from_fn(|_| Cell::new(0)),
             refusals: RefCell::default(),
-            kafka_requests: RefCell::default(),
             logins: RefCell::default(),
             refused_operations: RefCell::default(),
             stages: StageRecorder::new(),
-            acknowledged: RefCell::new(Latency::coarse()),
+            topics: TopicTotals::default(),
             slow: SlowBatches::default(),
         };
         Self {
@@ -142,9 +147,10 @@ impl ShardMetrics {
         debug_assert!(refusals.len() <= MAX_REFUSAL_CODES, "a code is listed once");
     }
 
-    /// Counts a completed Kafka request by API name.
-    pub fn kafka_request(&self, api: &'static str) {
-        count_of(&self.inner.kafka_requests, api);
+    /// Records the time from the first byte of a Kafka request until its response was queued.
+    pub fn kafka_request(&self, api: &'static str, took: Duration) {
+        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        self.inner.stages.record_request(api, nanos);
     }
 
     /// Counts a successful or failed login by mechanism.
@@ -163,17 +169,36 @@ impl ShardMetrics {
         self.inner.stages.record(stage, topic, nanos);
     }
 
-    /// Records a batch acknowledged after `total` nanoseconds, and retains it if it is among the
-    /// slowest of the current minute.
+    /// Records the `ack` stage of a batch and, if it was stored, the whole write.
+    #[inline]
+    pub fn record_ack(&self, topic: TopicId, trace: &Trace, ack_nanos: u64) {
+        self.inner.stages.update(topic, |series| {
+            series.record(Stage::Ack, ack_nanos);
+            // A rejected batch has an empty trace.
+            if trace.len > 0 {
+                series.record_write(trace.with_ack(ack_nanos));
+            }
+        });
+    }
+
+    /// Adds a topic's traffic to the history.
+    #[inline]
+    pub(crate) fn record_traffic(&self, topic: TopicId, traffic: Traffic) {
+        self.inner
+            .stages
+            .update(topic, |series| series.history.count(traffic));
+    }
+
+    /// Retains a batch that took `total` nanoseconds if it is among the slowest of the current
+    /// minute.
     #[inline]
     pub fn offer_slow(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
-        self.inner.acknowledged.borrow_mut().record(total, 1);
         self.inner.slow.offer(now, total, batch);
     }
 
     /// Returns the latencies from first byte to acknowledgement since startup.
     pub fn acknowledged(&self) -> Counts {
-        Counts::from(&*self.inner.acknowledged.borrow())
+        self.counts(Stage::Total).rounded(COARSE_BITS)
     }
 
     /// Returns the slowest batches of the last minutes, slowest first.
@@ -183,43 +208,16 @@ impl ShardMetrics {
 
     /// Returns the latencies of a stage since startup.
     pub fn counts(&self, stage: Stage) -> Counts {
-        self.inner.stages.counts(stage)
+        self.inner.stages.counts(None, stage)
     }
 
-    /// Returns the snapshot at the start of a window and the window's actual length, or `None` if
-    /// the window reaches back to startup.
-    pub fn window_base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
-        self.inner.stages.base(window, now)
+    /// Returns the histograms, their snapshots and their history.
+    pub fn latencies(&self) -> &StageRecorder {
+        &self.inner.stages
     }
 
-    /// Records a topic separately for [`WATCH_TIME`]. Returns how long it has been recorded so far.
-    pub fn watch_topic(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
-        self.inner.stages.watch(topic, now)
-    }
-
-    /// Returns the latencies of a stage for a watched topic.
-    pub fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
-        self.inner.stages.topic_counts(topic, stage)
-    }
-
-    /// Waits until a value has been recorded since the last [`ShardMetrics::begin_copy`].
-    pub(crate) async fn fresh(&self) {
-        self.inner.stages.fresh().await;
-    }
-
-    /// Marks the start of a latency snapshot.
-    pub(crate) fn begin_copy(&self) {
-        self.inner.stages.begin_copy();
-    }
-
-    /// Returns a stage's latencies for a snapshot.
-    pub(crate) fn packed(&self, stage: Stage) -> PackedLatency {
-        self.inner.stages.packed(stage)
-    }
-
-    /// Stores a latency snapshot as the base for windows that start now.
-    pub(crate) fn turn_minute(&self, now: Instant, stages: [PackedLatency; Stage::COUNT]) {
-        self.inner.stages.turn_minute(now, stages);
+    pub(crate) fn topics(&self) -> &TopicTotals {
+        &self.inner.topics
     }
 
     /// Returns the current value of a counter.
@@ -242,10 +240,11 @@ impl ShardMetrics {
             counters: std::array::from_fn(|at| self.inner.counters[at].get()),
             gauges: std::array::from_fn(|at| self.inner.gauges[at].get()),
             refusals: self.inner.refusals.borrow().clone(),
-            kafka_requests: self.inner.kafka_requests.borrow().clone(),
+            kafka_requests: self.inner.stages.requests(),
             logins: self.inner.logins.borrow().clone(),
             refused_operations: self.inner.refused_operations.borrow().clone(),
             stages: self.inner.stages.all(),
+            topics: Vec::new(),
         }
     }
 }
@@ -266,10 +265,12 @@ pub struct ShardSnapshot {
     counters: [u64; Counter::COUNT],
     gauges: [u64; Gauge::COUNT],
     refusals: Vec<(ErrorCode, u64)>,
-    kafka_requests: Vec<(&'static str, u64)>,
+    kafka_requests: Vec<(&'static str, Latency)>,
     logins: Vec<((&'static str, bool), u64)>,
     refused_operations: Vec<(&'static str, u64)>,
     stages: [Latency; Stage::COUNT],
+    /// The traffic by topic name. It is filled in by the shard, which knows the names.
+    pub topics: Vec<(Arc<str>, Traffic)>,
 }
 
 impl ShardSnapshot {
@@ -299,7 +300,7 @@ impl ShardSnapshot {
 
     /// Returns the Kafka requests by API, in order of first occurrence.
     #[must_use]
-    pub fn kafka_requests(&self) -> &[(&'static str, u64)] {
+    pub fn kafka_requests(&self) -> &[(&'static str, Latency)] {
         &self.kafka_requests
     }
 

@@ -4,11 +4,13 @@
 //! buckets have fixed bounds. Their counts come from the HdrHistogram, so a value within 0.1 % of a
 //! bound may fall into the adjacent bucket.
 
+use std::collections::BTreeMap;
+
 use super::broker::{self, BrokerReport};
 use super::exposition::{Family, Kind, Page};
 use super::groups::{self, GroupsReport};
 use super::transactions::{self, TransactionsReport};
-use super::{Counter, Exposition, Gauge, Latency, ShardSnapshot, Stage, Unit};
+use super::{Counter, Exposition, Gauge, Latency, ShardSnapshot, Stage, Unit, topics};
 
 /// Upper bounds of the buckets in nanoseconds: 1, 2, 5 in each decade, from 1 us (below a
 /// memory copy) to 10 s (above any healthy wait).
@@ -60,6 +62,7 @@ impl Report<'_> {
         kafka_requests(&mut page, self.shards);
         logins(&mut page, self.shards);
         stages(&mut page, self.shards);
+        topics::render(&mut page, self.shards);
         broker::render(&mut page, self.broker, self.shards);
         groups::render(&mut page, self.groups);
         transactions::render(&mut page, self.transactions);
@@ -106,11 +109,25 @@ fn refusals(page: &mut Page, shards: &[ShardSnapshot]) {
 fn kafka_requests(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Requests of the Kafka protocol that were answered, by API.";
     let mut family = page.family("kafka_requests", Kind::Counter, Unit::Count, help);
+    let mut sums = BTreeMap::new();
     for shard in shards {
-        for (api, count) in shard.kafka_requests() {
+        for (api, latency) in shard.kafka_requests() {
             let labels = format_args!("shard=\"{}\",api=\"{api}\"", shard.shard());
-            family.sample(labels, count);
+            family.sample(labels, latency.histogram.len());
+            sums.entry(api)
+                .or_insert_with(Latency::coarse)
+                .merge(latency);
         }
+    }
+    let help = "Time from the first byte of a Kafka request until its response is queued, by API.";
+    let mut family = page.family(
+        "kafka_request_duration",
+        Kind::Histogram,
+        Unit::Seconds,
+        help,
+    );
+    for (api, latency) in sums {
+        histogram(&mut family, &format!("api=\"{api}\""), &latency);
     }
 }
 
@@ -141,10 +158,17 @@ fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Time that batches spent in each processing stage.";
     let mut family = page.family("stage_duration", Kind::Histogram, Unit::Seconds, help);
     for shard in shards {
-        for &stage in Stage::ALL {
+        for &stage in Stage::ALL.iter().filter(|stage| **stage != Stage::Total) {
             let labels = format!("shard=\"{}\",stage=\"{}\"", shard.shard(), stage.name());
             histogram(&mut family, &labels, shard.stage(stage));
         }
+    }
+    // A separate metric, so that a sum over the stages does not count each write twice.
+    let help = "Time from the first byte of a write to its acknowledgement: the `total` row.";
+    let mut family = page.family("write_duration", Kind::Histogram, Unit::Seconds, help);
+    for shard in shards {
+        let labels = format!("shard=\"{}\"", shard.shard());
+        histogram(&mut family, &labels, shard.stage(Stage::Total));
     }
 }
 

@@ -6,18 +6,23 @@
 //!
 //! A topic is also recorded separately from the first query for it until [`WATCH_TIME`] after the
 //! last. Topic histograms are coarser and limited in number.
+//!
+//! **Invariant:** recording reads no clock, and allocates only for the first request of a Kafka API.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_latency::{Counts, Latency, PackedLatency, Stage};
+use millrace_latency::history::{HistoryDocument, STEP_MS};
+use millrace_latency::{Breakdown, Counts, Latency, PackedLatency, Stage};
 use millrace_model::TopicId;
+use millrace_net::Stint;
 
+use super::series::Series;
 use crate::notice::Notice;
 
-/// Maximum number of watched topics. Each costs about 200 KiB per shard and one comparison per
+/// Maximum number of watched topics. Each costs up to 430 KiB per shard and one comparison per
 /// batch.
 pub const MAX_WATCHED_TOPICS: usize = 8;
 
@@ -36,6 +41,8 @@ const MAX_MINUTES: usize = 11;
 pub struct Minute {
     at: Instant,
     stages: [PackedLatency; Stage::COUNT],
+    breakdown: Breakdown,
+    requests: Vec<(&'static str, PackedLatency)>,
 }
 
 #[derive(Debug)]
@@ -43,7 +50,7 @@ struct WatchedTopic {
     topic: TopicId,
     since: Instant,
     until: Instant,
-    stages: [Latency; Stage::COUNT],
+    series: Series,
 }
 
 /// The error for exceeding the maximum number of watched topics.
@@ -52,54 +59,118 @@ pub struct TooManyWatched;
 
 /// A shard's per-stage histograms, their snapshots and the watched topics.
 #[derive(Debug)]
-pub(super) struct StageRecorder {
-    stages: RefCell<[Latency; Stage::COUNT]>,
+pub struct StageRecorder {
+    all: RefCell<Series>,
     watched: RefCell<Vec<WatchedTopic>>,
+    /// The latencies of Kafka requests by API, in order of first occurrence.
+    requests: RefCell<Vec<(&'static str, Latency)>>,
     minutes: RefCell<VecDeque<Rc<Minute>>>,
-    /// Whether a value has been recorded since the last snapshot.
+    /// Activity since the last snapshot.
+    in_minute: Activity,
+    /// Activity since the last history step.
+    in_step: Activity,
+    /// The start of the current history step, or `None` while the shard is idle.
+    step_ms: Cell<Option<u64>>,
+}
+
+/// Whether something has been recorded. A periodic task waits for this before it sets its timer.
+#[derive(Debug, Default)]
+struct Activity {
     is_fresh: Cell<bool>,
     became_fresh: Notice,
+}
+
+impl Activity {
+    #[inline]
+    fn note(&self) {
+        if !self.is_fresh.replace(true) {
+            self.became_fresh.notify();
+        }
+    }
+
+    async fn fresh(&self) {
+        loop {
+            let became_fresh = self.became_fresh.notified();
+            if self.is_fresh.get() {
+                return;
+            }
+            became_fresh.await;
+        }
+    }
 }
 
 impl StageRecorder {
     pub(super) fn new() -> Self {
         Self {
-            stages: RefCell::new(std::array::from_fn(|_| Latency::fine())),
+            all: RefCell::new(Series::new(Latency::fine)),
             watched: RefCell::default(),
+            requests: RefCell::default(),
             minutes: RefCell::default(),
-            is_fresh: Cell::new(false),
-            became_fresh: Notice::default(),
+            in_minute: Activity::default(),
+            in_step: Activity::default(),
+            step_ms: Cell::new(None),
         }
     }
 
     #[inline]
     pub(super) fn record(&self, stage: Stage, topic: TopicId, nanos: u64) {
-        self.stages.borrow_mut()[stage as usize].record(nanos, 1);
-        if !self.is_fresh.replace(true) {
-            self.became_fresh.notify();
-        }
+        self.update(topic, |series| series.record(stage, nanos));
+    }
+
+    /// Applies `change` to the shard's series, and to the topic's if it is watched.
+    #[inline]
+    pub(super) fn update(&self, topic: TopicId, change: impl Fn(&mut Series)) {
+        change(&mut self.all.borrow_mut());
+        self.in_minute.note();
+        self.in_step.note();
         for watched in self.watched.borrow_mut().iter_mut() {
             if watched.topic == topic {
-                watched.stages[stage as usize].record(nanos, 1);
+                change(&mut watched.series);
             }
         }
     }
 
+    pub(super) fn record_request(&self, api: &'static str, nanos: u64) {
+        let mut requests = self.requests.borrow_mut();
+        let known = requests.iter().position(|(known, _)| *known == api);
+        let at = known.unwrap_or_else(|| {
+            requests.push((api, Latency::coarse()));
+            requests.len() - 1
+        });
+        requests[at].1.record(nanos, 1);
+        self.in_minute.note();
+    }
+
     pub(super) fn all(&self) -> [Latency; Stage::COUNT] {
-        self.stages.borrow().clone()
+        self.all.borrow().stages.clone()
     }
 
-    pub(super) fn counts(&self, stage: Stage) -> Counts {
-        Counts::from(&self.stages.borrow()[stage as usize])
+    /// Returns the latencies of Kafka requests since startup, by API.
+    pub fn requests(&self) -> Vec<(&'static str, Latency)> {
+        self.requests.borrow().clone()
     }
 
-    pub(super) fn packed(&self, stage: Stage) -> PackedLatency {
-        PackedLatency::from(&self.stages.borrow()[stage as usize])
+    /// Returns the latencies of a stage, for the shard or for a watched topic.
+    pub fn counts(&self, topic: Option<TopicId>, stage: Stage) -> Counts {
+        self.read(topic, |series| Counts::from(&series.stages[stage as usize]))
+    }
+
+    /// Returns the breakdown of writes, for the shard or for a watched topic.
+    pub fn breakdown(&self, topic: Option<TopicId>) -> Breakdown {
+        self.read(topic, |series| Breakdown::from(&series.breakdown))
+    }
+
+    /// Returns the last hour of a stage, for the shard or for a watched topic.
+    pub fn history(&self, topic: Option<TopicId>, stage: Stage, now_ms: u64) -> HistoryDocument {
+        let open_ms = self.step_ms.get().unwrap_or(now_ms - now_ms % STEP_MS);
+        self.read(topic, |series| {
+            series.history.document(stage, open_ms, now_ms)
+        })
     }
 
     /// Returns the snapshot at which a window starts and its age, or `None` if the window reaches
     /// back to startup.
-    pub(super) fn base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
+    pub fn base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
         let minutes = self.minutes.borrow();
         let age = |minute: &Minute| now.saturating_duration_since(minute.at);
         let mut newest_first = minutes.iter().rev();
@@ -110,33 +181,66 @@ impl StageRecorder {
     }
 
     /// Waits until there are new values to snapshot.
-    pub(super) async fn fresh(&self) {
-        loop {
-            let became_fresh = self.became_fresh.notified();
-            if self.is_fresh.get() {
-                return;
-            }
-            became_fresh.await;
-        }
+    pub(crate) async fn fresh(&self) {
+        self.in_minute.fresh().await;
     }
 
-    /// Stores a snapshot that the caller has taken stage by stage, and drops expired topic watches.
-    pub(super) fn turn_minute(&self, now: Instant, stages: [PackedLatency; Stage::COUNT]) {
+    /// Stores a snapshot, and drops expired topic watches. May yield after each histogram.
+    pub(crate) async fn turn_minute(&self, now: Instant) {
+        self.in_minute.is_fresh.set(false);
+        let mut stint = Stint::default();
+        let mut requests = Vec::new();
+        for (api, latency) in self.requests() {
+            requests.push((api, PackedLatency::from(&latency)));
+            stint.go_on().await;
+        }
+        let mut stages: [PackedLatency; Stage::COUNT] = Default::default();
+        for (at, copy) in stages.iter_mut().enumerate() {
+            stint.go_on().await;
+            *copy = self.packed(at);
+        }
+        let breakdown = self.breakdown(None);
+        self.keep(Minute {
+            at: now,
+            stages,
+            breakdown,
+            requests,
+        });
+    }
+
+    fn packed(&self, stage: usize) -> PackedLatency {
+        PackedLatency::from(&self.all.borrow().stages[stage])
+    }
+
+    fn keep(&self, minute: Minute) {
+        self.forget_unwatched(minute.at);
         let mut minutes = self.minutes.borrow_mut();
         if minutes.len() == MAX_MINUTES {
             minutes.pop_front();
         }
-        minutes.push_back(Rc::new(Minute { at: now, stages }));
-        self.forget_unwatched(now);
+        minutes.push_back(Rc::new(minute));
     }
 
-    /// Marks the start of a snapshot. Later values make the next snapshot due.
-    pub(super) fn begin_copy(&self) {
-        self.is_fresh.set(false);
+    /// Waits for activity, and returns the end of the history step in which it occurred.
+    pub(crate) async fn open_step(&self, clock_ms: impl Fn() -> u64) -> u64 {
+        self.in_step.fresh().await;
+        let start_ms = clock_ms() / STEP_MS * STEP_MS;
+        self.step_ms.set(Some(start_ms));
+        start_ms + STEP_MS
+    }
+
+    /// Completes the current history step.
+    pub(crate) fn close_step(&self) {
+        let start_ms = self.step_ms.take().expect("the step was opened");
+        self.in_step.is_fresh.set(false);
+        self.all.borrow_mut().history.close(start_ms);
+        for watched in self.watched.borrow_mut().iter_mut() {
+            watched.series.history.close(start_ms);
+        }
     }
 
     /// Starts or extends the recording of a topic. Returns how long it has been recorded so far.
-    pub(super) fn watch(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
+    pub fn watch(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
         self.forget_unwatched(now);
         let mut watched = self.watched.borrow_mut();
         let until = now + WATCH_TIME;
@@ -151,18 +255,19 @@ impl StageRecorder {
             topic,
             since: now,
             until,
-            stages: std::array::from_fn(|_| Latency::coarse()),
+            series: Series::new(Latency::coarse),
         });
         Ok(Duration::ZERO)
     }
 
-    /// Returns the latencies of a watched topic, or empty counts for any other.
-    pub(super) fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
+    /// Reads the shard's series or a topic's. The result is empty for a topic that is not watched.
+    fn read<T: Default>(&self, topic: Option<TopicId>, read: impl FnOnce(&Series) -> T) -> T {
+        let Some(topic) = topic else {
+            return read(&self.all.borrow());
+        };
         let watched = self.watched.borrow();
         let known = watched.iter().find(|known| known.topic == topic);
-        known.map_or_else(Counts::default, |known| {
-            Counts::from(&known.stages[stage as usize])
-        })
+        known.map_or_else(T::default, |known| read(&known.series))
     }
 
     fn forget_unwatched(&self, now: Instant) {
@@ -171,6 +276,17 @@ impl StageRecorder {
 }
 
 impl Minute {
+    /// Returns the cumulative breakdown of writes at the time of the snapshot.
+    pub fn breakdown(&self) -> &Breakdown {
+        &self.breakdown
+    }
+
+    /// Returns a Kafka API's cumulative latencies at the time of the snapshot.
+    pub fn request(&self, api: &str) -> Counts {
+        let known = self.requests.iter().find(|(known, _)| *known == api);
+        known.map_or_else(Counts::default, |(_, packed)| packed.into())
+    }
+
     /// Returns a stage's cumulative latencies at the time of the snapshot.
     pub fn stage(&self, stage: Stage) -> Counts {
         Counts::from(&self.stages[stage as usize])
@@ -185,9 +301,26 @@ mod tests {
     const TOPIC: TopicId = TopicId([7; 16]);
 
     fn copy(recorder: &StageRecorder, now: Instant) {
-        recorder.begin_copy();
-        let stages = std::array::from_fn(|at| recorder.packed(Stage::ALL[at]));
-        recorder.turn_minute(now, stages);
+        recorder.in_minute.is_fresh.set(false);
+        recorder.keep(Minute {
+            at: now,
+            stages: std::array::from_fn(|at| recorder.packed(at)),
+            breakdown: recorder.breakdown(None),
+            requests: Vec::new(),
+        });
+    }
+
+    #[test]
+    fn a_history_step_opens_only_after_activity() {
+        let recorder = StageRecorder::new();
+        let open = || block_on(poll_once(recorder.open_step(|| STEP_MS + 7)));
+        assert_eq!(open(), None);
+        recorder.record(Stage::Ack, TOPIC, 1_000);
+        assert_eq!(open(), Some(2 * STEP_MS));
+        recorder.close_step();
+        assert_eq!(open(), None);
+        let steps = recorder.history(None, Stage::Ack, 9 * STEP_MS).steps;
+        assert_eq!(Vec::from_iter(steps.into_keys()), [STEP_MS]);
     }
 
     #[test]
@@ -202,7 +335,7 @@ mod tests {
         let within = |window| {
             let (base, length) = recorder.base(window, now).expect("there are copies");
             let counts = recorder
-                .counts(Stage::Device)
+                .counts(None, Stage::Device)
                 .since(&base.stage(Stage::Device));
             (counts.count(), length)
         };
@@ -212,7 +345,7 @@ mod tests {
         let later = now + 60 * MINUTE;
         let (base, length) = recorder.base(MINUTE, later).expect("the last copy stays");
         assert_eq!(length, 2 * MINUTE, "time without anything does not count");
-        let counts = recorder.counts(Stage::Device);
+        let counts = recorder.counts(None, Stage::Device);
         assert!(counts.since(&base.stage(Stage::Device)).is_empty());
     }
 
@@ -234,7 +367,7 @@ mod tests {
         assert_eq!(recorder.watch(TOPIC, start), Ok(Duration::ZERO));
         recorder.record(Stage::Ack, TOPIC, 5_000);
         recorder.record(Stage::Ack, TopicId([9; 16]), 5_000);
-        assert_eq!(recorder.topic_counts(TOPIC, Stage::Ack).count(), 1);
+        assert_eq!(recorder.counts(Some(TOPIC), Stage::Ack).count(), 1);
         let fill = u8::try_from(MAX_WATCHED_TOPICS).expect("few");
         for other in 1..fill {
             assert!(recorder.watch(TopicId([100 + other; 16]), start).is_ok());
@@ -244,8 +377,8 @@ mod tests {
         let later = start + WATCH_TIME / 2;
         assert_eq!(recorder.watch(TOPIC, later), Ok(WATCH_TIME / 2));
         assert!(recorder.watch(one_more, start + WATCH_TIME).is_ok());
-        assert_eq!(recorder.topic_counts(TOPIC, Stage::Ack).count(), 1);
+        assert_eq!(recorder.counts(Some(TOPIC), Stage::Ack).count(), 1);
         copy(&recorder, later + WATCH_TIME);
-        assert!(recorder.topic_counts(TOPIC, Stage::Ack).is_empty());
+        assert!(recorder.counts(Some(TOPIC), Stage::Ack).is_empty());
     }
 }

@@ -12,30 +12,12 @@ use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_storage::FrameRun;
 use millrace_storage::disk::ShardDisk;
 
-use crate::metrics::{Counter, ShardMetrics};
-
 pub type Run = FrameRun<ShardDisk>;
 
 /// Returns the record count of a batch with a valid header. It may be zero after compaction.
 pub fn records_in(batch: &[u8]) -> u32 {
     let count = batch[..BATCH_HEADER_LEN].last_chunk();
     u32::from_be_bytes(*count.expect("the count is the end of the header"))
-}
-
-/// Counts the data sent to a consumer in the metrics.
-pub fn count_out(metrics: &ShardMetrics, run: &Run, as_follower: bool) {
-    let bytes = run.as_bytes();
-    let (mut batches, mut records) = (0, 0);
-    for batch in run.batches() {
-        batches += 1;
-        records += u64::from(records_in(&bytes[batch]));
-    }
-    metrics.add(Counter::BytesOut, bytes.len() as u64);
-    metrics.add(Counter::BatchesOut, batches);
-    metrics.add(Counter::RecordsOut, records);
-    if as_follower {
-        metrics.add(Counter::FollowerRecordsOut, records);
-    }
 }
 
 /// A run's frames as one slice, for [`share`](home_bytes::share).

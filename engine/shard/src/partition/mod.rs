@@ -238,6 +238,11 @@ impl Partition {
         self.log.may_append_in_transaction(stamp, None)
     }
 
+    /// Counts the data sent to a consumer in the metrics.
+    pub fn count_out(&self, run: &crate::pages::Run) {
+        self.stats.consumed(run, self.follows());
+    }
+
     /// Returns the totals produced since the partition was opened.
     pub fn taken(&self) -> ProducedTotals {
         self.stats.produced()

@@ -1,13 +1,15 @@
 //! The measurements of a partition: its own totals, and its contribution to the shard's metrics.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{ErrorCode, Offset, TopicId};
 use millrace_storage::Appended;
 
 use super::nanos;
-use crate::metrics::{Counter, ShardMetrics, Stage};
+use crate::metrics::{Counter, ShardMetrics, Stage, Traffic};
+use crate::pages::{Run, records_in};
 use crate::trace::Trace;
 
 /// Records what happens to the batches of one partition.
@@ -15,6 +17,8 @@ pub(super) struct PartitionStats {
     topic: TopicId,
     metrics: ShardMetrics,
     produced: Cell<ProducedTotals>,
+    /// The totals of the topic on this shard, from the partition's first traffic.
+    topic_totals: OnceCell<Rc<Cell<Traffic>>>,
     /// The last observed readable end, and the time at which it was first seen.
     readable: Cell<(Offset, Instant)>,
 }
@@ -32,6 +36,7 @@ impl PartitionStats {
             topic,
             metrics,
             produced: Cell::default(),
+            topic_totals: OnceCell::new(),
             readable: Cell::new((readable_end, millrace_runtime::now())),
         }
     }
@@ -52,12 +57,49 @@ impl PartitionStats {
             self.metrics.count(Counter::BatchesIn);
             self.metrics.add(Counter::RecordsIn, records);
             self.metrics.add(Counter::BytesIn, u64::from(len));
+            self.traffic(Traffic {
+                in_bytes: u64::from(len),
+                in_records: records,
+                ..Traffic::default()
+            });
             let before = self.produced.get();
             self.produced.set(ProducedTotals {
                 records: before.records + records,
                 bytes: before.bytes + u64::from(len),
             });
         }
+    }
+
+    /// Counts the data sent to a consumer.
+    pub(super) fn consumed(&self, run: &Run, as_follower: bool) {
+        let bytes = run.as_bytes();
+        let (mut batches, mut records) = (0, 0);
+        for batch in run.batches() {
+            batches += 1;
+            records += u64::from(records_in(&bytes[batch]));
+        }
+        self.metrics.add(Counter::BytesOut, bytes.len() as u64);
+        self.metrics.add(Counter::BatchesOut, batches);
+        self.metrics.add(Counter::RecordsOut, records);
+        if as_follower {
+            self.metrics.add(Counter::FollowerRecordsOut, records);
+        }
+        self.traffic(Traffic {
+            out_bytes: bytes.len() as u64,
+            out_records: records,
+            ..Traffic::default()
+        });
+    }
+
+    #[inline]
+    fn traffic(&self, traffic: Traffic) {
+        let totals = self
+            .topic_totals
+            .get_or_init(|| self.metrics.topics().of(self.topic));
+        let mut sum = totals.get();
+        sum += traffic;
+        totals.set(sum);
+        self.metrics.record_traffic(self.topic, traffic);
     }
 
     /// Counts a rejected batch.

@@ -183,6 +183,8 @@ impl Shard {
         self.spawn(named(Work::WriteJournal, journal::destage(Rc::clone(self))));
         let minutes = maintenance::keep_minutes(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));
+        let history = maintenance::keep_history(Rc::clone(self));
+        tasks::background(named(Work::Latencies, history));
     }
 
     /// Resolves when all shards have drained and this one must stop.

@@ -27,7 +27,7 @@ use super::compaction::ToCompact;
 use super::deadlines::Deadlines;
 use super::rounds::Rounds;
 use crate::clock;
-use crate::metrics::{Counter, MINUTE, Stage};
+use crate::metrics::{Counter, MINUTE};
 use crate::partition::Partition;
 use crate::stall;
 
@@ -315,19 +315,30 @@ pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
 
 /// Takes a snapshot of the latencies every minute while there is activity. Never returns.
 pub(super) async fn keep_minutes(shard: Rc<Shard>) {
-    let mut stint = Stint::default();
+    let latencies = shard.metrics.latencies();
     loop {
-        shard.metrics.fresh().await;
+        latencies.fresh().await;
         sleep(MINUTE).await;
-        shard.metrics.begin_copy();
+        latencies.turn_minute(millrace_runtime::now()).await;
         for service in shard.services.iter() {
             service.minute_over().await;
         }
-        let mut stages = std::array::from_fn(|_| Default::default());
-        for (stage, copy) in Stage::ALL.iter().zip(&mut stages) {
-            *copy = shard.metrics.packed(*stage);
-            stint.go_on().await;
+    }
+}
+
+/// Completes each step of the history in which there was activity. Never returns.
+pub(super) async fn keep_history(shard: Rc<Shard>) {
+    let latencies = shard.metrics.latencies();
+    loop {
+        let end_ms = latencies.open_step(clock::system_ms).await;
+        sleep(Duration::from_millis(
+            end_ms.saturating_sub(clock::system_ms()),
+        ))
+        .await;
+        latencies.close_step();
+        for service in shard.services.iter() {
+            service.step_over(&shard, end_ms);
         }
-        shard.metrics.turn_minute(millrace_runtime::now(), stages);
+        shard.forget_deleted_topics().await;
     }
 }

@@ -52,6 +52,11 @@ pub trait Service: Any {
         Box::pin(async {})
     }
 
+    /// Called at the end of each history step in which the shard was active.
+    fn step_over(&self, shard: &Rc<Shard>, end_ms: u64) {
+        let _ = (shard, end_ms);
+    }
+
     /// Lists the service's connections.
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         let _ = shard;

@@ -23,7 +23,26 @@ impl Shard {
     /// Returns the shard's current metrics.
     pub async fn snapshot(&self) -> ShardSnapshot {
         self.gather().await;
-        self.metrics.snapshot()
+        let named =
+            |(topic, traffic)| Some((self.metadata.cluster().topic(topic)?.name.clone(), traffic));
+        let topics = self
+            .pace()
+            .filter_map(self.metrics.topics().all(), named)
+            .await;
+        let mut snapshot = self.metrics.snapshot();
+        snapshot.topics = topics;
+        snapshot
+    }
+
+    /// Drops the traffic totals of topics that no longer exist.
+    pub(super) async fn forget_deleted_topics(&self) {
+        let (totals, mut pace) = (self.metrics.topics(), self.pace());
+        for (topic, _) in totals.all() {
+            if self.metadata.cluster().topic(topic).is_none() {
+                totals.remove(topic);
+            }
+            pace.step().await;
+        }
     }
 
     /// Updates the metrics whose values are kept by other components.

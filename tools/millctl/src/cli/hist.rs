@@ -1,4 +1,4 @@
-//! `millctl hist` and `millctl slow`: the latency of batches in the broker, by stage.
+//! `millctl hist` and `millctl slow`: the latency of batches in the cluster, by stage.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use millrace_client::Client;
 
-use super::connect::failure;
 use super::exit::{Exit, Failure};
-use super::output::Output;
+use super::output::{Output, note};
+use super::scope::{EARLIER_RELEASE, Scope};
 
-/// Show latency histograms for each stage of a batch in the broker.
+/// Show latency histograms for each stage of a write and each Kafka API, over all brokers.
 #[derive(Debug, Args)]
 pub(super) struct Hist {
-    /// Show only this stage: receive, queue, append, device, replicate, ack or deliver.
+    /// Show only this stage: receive, queue, append, device, replicate, ack, total or deliver.
     #[arg(long)]
     stage: Option<String>,
-    /// Show only this shard.
+    /// Show only this shard of each broker.
     #[arg(long)]
     shard: Option<u8>,
     /// Show only this topic. Recording starts with the first query for it and stops ten minutes
@@ -35,6 +35,8 @@ pub(super) struct Hist {
     /// Write to this file.
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    scope: Scope,
 }
 
 /// Show the slowest batches of the last ten minutes, with the time in each stage.
@@ -46,6 +48,8 @@ pub(super) struct Slow {
     /// Maximum number of batches to show.
     #[arg(long, default_value_t = 50)]
     limit: usize,
+    #[command(flatten)]
+    scope: Scope,
 }
 
 /// The output format for histograms.
@@ -108,10 +112,7 @@ pub(super) async fn hist(client: &Client, hist: &Hist, output: &Output) -> Resul
         false => hist.format,
     };
     let path = hist.path(format);
-    let text = client
-        .observe(path)
-        .await
-        .map_err(|error| failure(&error))?;
+    let text = fetch(client, hist.scope, &path).await?;
     match &hist.output {
         None => output.bytes(with_line_end(text).as_bytes()),
         Some(file) => std::fs::write(file, text).map_err(|error| {
@@ -132,11 +133,16 @@ pub(super) async fn slow(client: &Client, slow: &Slow, output: &Output) -> Resul
         .with("shard", slow.shard)
         .with("limit", Some(slow.limit))
         .text;
-    let text = client
-        .observe(path)
-        .await
-        .map_err(|error| failure(&error))?;
+    let text = fetch(client, slow.scope, &path).await?;
     output.bytes(with_line_end(text).as_bytes())
+}
+
+async fn fetch(client: &Client, scope: Scope, path: &str) -> Result<String, Failure> {
+    let report = scope.fetch(client, path).await?;
+    if report.is_earlier_release {
+        note(EARLIER_RELEASE);
+    }
+    Ok(report.text)
 }
 
 fn with_line_end(mut text: String) -> String {
@@ -160,6 +166,7 @@ mod tests {
             per_shard: true,
             format: Format::Hgrm,
             output: None,
+            scope: Scope::default(),
         };
         let path = "/hist?format=hgrm&stage=device&shard=1&window=5m&per=shard";
         assert_eq!(hist.path(hist.format), path);

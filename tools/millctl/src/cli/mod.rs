@@ -27,6 +27,7 @@ pub mod output;
 mod partial;
 mod position;
 mod produce;
+mod scope;
 mod support;
 pub mod template;
 mod text;

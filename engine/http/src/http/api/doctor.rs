@@ -5,7 +5,6 @@ use std::time::Duration;
 use millrace_doctor::{MAX_SECONDS, Samples, diagnose};
 use millrace_latency::sample::{BrokerSample, PATH};
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_operations::observe;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
@@ -51,7 +50,7 @@ async fn sample_all(request: &Request<'_>) -> Samples {
 /// Returns a broker's sample without the topics that the caller may not describe.
 async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample, String> {
     let text = if broker == request.shard.broker() {
-        let page = observe::answer(request.shard, PATH).await;
+        let page = request.console.cluster_queries.page(PATH, &|_| true).await;
         page.map_err(|error| error.to_string())?.text
     } else {
         let text = request.console.cluster_queries.observed(broker, PATH).await;

@@ -1,4 +1,4 @@
-//! `GET latency`, `slow`, `cores` and `connections`: batch latency and CPU usage.
+//! `GET latency`, `history`, `slow`, `cores` and `connections`: batch latency and CPU usage.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 use hyper::StatusCode;
-use millrace_console::answers::{Before, Core, CoresTold, Latency, StageTold};
+use millrace_console::answers::{Before, Core, CoresTold, LagHistory, Latency, StageTold};
 use millrace_console::sentences;
 use millrace_latency::{Document, ShardDocument, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
-use millrace_operations::observe::{self, PageError};
+use millrace_operations::observe::PageError;
 use millrace_operations::operations::topics;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::join;
+use millrace_shard::shard::pace::beside;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -51,14 +53,14 @@ async fn observed<T: DeserializeOwned>(
     path: &str,
 ) -> Result<(BTreeMap<BrokerId, T>, Vec<FailedBroker>), Problem> {
     let (here, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
-    let only: Option<u32> = request.query.number("broker").map_err(Problem::query)?;
-    let wanted = |broker: &BrokerId| only.is_none_or(|only| only == broker.0);
+    let selected = selected(request)?;
+    let wanted = |broker: &BrokerId| selected.contains(broker);
     let others = cluster_queries.others().into_iter().filter(wanted);
     let asked =
         others.map(|broker| async move { (broker, cluster_queries.observed(broker, path).await) });
     let own = async {
         match wanted(&here) {
-            true => Some(observe::answer(request.shard, path).await),
+            true => Some(cluster_queries.page(path, &|_| true).await),
             false => None,
         }
     };
@@ -81,11 +83,6 @@ async fn observed<T: DeserializeOwned>(
         let told = serde_json::from_str(&text).expect("the broker can parse its own output");
         all.insert(here, told);
     }
-    if let (Some(only), true) = (only, all.is_empty() && unheard.is_empty()) {
-        let message = format!("there is no broker {only}");
-        let code = ErrorCode::BrokerNotAvailable;
-        return Err(Problem::new(StatusCode::NOT_FOUND, code, message));
-    }
     Ok((all, unheard))
 }
 
@@ -93,6 +90,10 @@ fn problem(unseen: PageError) -> Problem {
     let message = unseen.to_string();
     let (status, code) = match unseen {
         PageError::Shard(refusal) => return refusal.into(),
+        PageError::Peer(_) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            ErrorCode::BrokerNotAvailable,
+        ),
         PageError::Query(_) => (StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest),
         PageError::Busy(_) => (
             StatusCode::TOO_MANY_REQUESTS,
@@ -105,21 +106,67 @@ fn problem(unseen: PageError) -> Problem {
     Problem::new(status, code, message)
 }
 
+/// Returns the broker in the `broker` parameter, or else all brokers.
+fn selected(request: &Request<'_>) -> Result<Vec<BrokerId>, Problem> {
+    let mut all = request.console.cluster_queries.others();
+    all.push(request.shard.broker());
+    match request.query.number("broker").map_err(Problem::query)? {
+        None => Ok(all),
+        Some(only) if all.contains(&BrokerId(only)) => Ok(vec![BrokerId(only)]),
+        Some(only) => {
+            let message = format!("there is no broker {only}");
+            let code = ErrorCode::BrokerNotAvailable;
+            Err(Problem::new(StatusCode::NOT_FOUND, code, message))
+        }
+    }
+}
+
+/// Fetches the latency document of each selected broker.
+async fn documents(
+    request: &Request<'_>,
+    query: &str,
+) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
+    let queries = &request.console.cluster_queries;
+    let asked = selected(request)?.into_iter().map(|broker| async move {
+        (
+            broker,
+            queries
+                .latencies(&format!("{query}&brokers={broker}"))
+                .await,
+        )
+    });
+    let (mut all, mut unheard) = (BTreeMap::new(), Vec::new());
+    for (broker, response) in join::all(asked, AT_A_TIME).await {
+        match response {
+            Ok(document) => drop(all.insert(broker, document)),
+            Err(PageError::Peer(why)) => unheard.push(FailedBroker {
+                broker,
+                why,
+                is_away: false,
+            }),
+            Err(error) => return Err(problem(error)),
+        }
+    }
+    Ok((all, unheard))
+}
+
 /// Fetches the latency documents of the selected brokers and merges them.
 async fn document(
     request: &Request<'_>,
-    path: &str,
+    query: &str,
 ) -> Result<(Document, Vec<FailedBroker>), Problem> {
-    let (told, unheard) = observed(request, path).await?;
-    Ok((sum(told.into_values()), unheard))
+    let (told, unheard) = documents(request, query).await?;
+    Ok((sum(told).await, unheard))
 }
 
-fn sum(documents: impl Iterator<Item = Document>) -> Document {
-    let sum = documents.reduce(|mut sum, one| {
-        sum.merge(&one);
+async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
+    let items = documents.values().map(Document::buckets).sum();
+    let merge = move || {
+        let mut sum = Document::default();
+        documents.values().for_each(|one| sum.merge(one));
         sum
-    });
-    sum.unwrap_or_default()
+    };
+    beside(items, merge).await
 }
 
 /// `GET slow` and `GET connections`: merges the lists of all brokers and adds the broker ID to each
@@ -144,6 +191,8 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
     // Order slow batches by latency across all brokers.
     let slowness = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
     rows.sort_by(|one, other| slowness(other).total_cmp(&slowness(one)));
+    // Each broker has named only itself.
+    whole.remove("brokers");
     whole.insert(list.to_owned(), rows.into());
     let missing = cluster::missing(request.shard, &unheard);
     if !missing.is_empty() {
@@ -161,17 +210,28 @@ async fn lately(
 ) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
     let console: &Console = request.console;
     loop {
-        let path = "/hist?format=json&per=shard";
-        let (now, unheard) = observed::<Document>(request, path).await?;
+        let (now, mut unheard) = documents(request, "format=json&per=shard").await?;
+        if now.is_empty() {
+            return Ok((now, unheard));
+        }
         let (now, at) = (Rc::new(now), millrace_runtime::now());
         let looks = match request.query.has("broker") {
             true => &console.one_document,
             false => &console.documents,
         };
         if let Some((_, earlier)) = looks.compare(at, window, Rc::clone(&now)) {
-            let passed = now.iter();
-            let passed = passed.filter_map(|(id, now)| Some((*id, now.since(earlier.get(id)?))));
-            let passed: BTreeMap<_, _> = passed.collect();
+            let (mut passed, mut pace) = (BTreeMap::new(), request.shard.pace());
+            for (id, now) in now.iter() {
+                match earlier.get(id).filter(|earlier| now.continues(earlier)) {
+                    Some(earlier) => drop(passed.insert(*id, now.since(earlier))),
+                    None => unheard.push(FailedBroker {
+                        broker: *id,
+                        why: format!("broker {id} has no earlier sample to compare with"),
+                        is_away: false,
+                    }),
+                }
+                pace.steps(now.buckets()).await;
+            }
             if !passed.is_empty() {
                 return Ok((passed, unheard));
             }
@@ -189,13 +249,13 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
         topics::describe(request.shard, &request.caller(), topic)?;
     }
     let (now, unheard) = match (window, topic) {
-        (_, Some(topic)) => document(request, &format!("/hist?format=json&topic={topic}")).await?,
+        (_, Some(topic)) => document(request, &format!("format=json&topic={topic}")).await?,
         ("10s", None) => {
             let (passed, unheard) = lately(request, TEN_SECONDS).await?;
-            (sum(passed.into_values()), unheard)
+            (sum(passed).await, unheard)
         }
         ("start" | "1m" | "5m" | "10m", None) => {
-            document(request, &format!("/hist?format=json&window={window}")).await?
+            document(request, &format!("format=json&window={window}")).await?
         }
         (other, None) => {
             let message = format!("`window` must be start, 10m, 5m, 1m or 10s, not `{other}`");
@@ -205,43 +265,93 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
     let is_all = window == "start" || topic.is_some();
     let before = match is_all {
         true => None,
-        false => Some(document(request, "/hist?format=json").await?.0),
+        false => Some(document(request, "format=json").await?.0),
     };
-    let compared = before.as_ref().map(|before| {
-        let stages: &[StageCounts] = &before.stages;
-        ("since the start", stages)
-    });
-    Ok(json(&Latency {
-        window: window.to_owned(),
-        seconds: now.seconds,
-        sentence: sentences::latency(&now.stages, compared),
-        total_p50_us: sentences::total_us(&now.stages),
-        stages: told(&now.stages),
-        before: before.map(|before| Before {
-            sentence: sentences::latency(&before.stages, None),
-            stages: told(&before.stages),
-        }),
-        missing: cluster::missing(request.shard, &unheard),
-    }))
+    let (window, missing) = (window.to_owned(), cluster::missing(request.shard, &unheard));
+    let items = before.iter().chain([&now]).map(Document::buckets).sum();
+    let encode = move || {
+        let compared = before.as_ref().map(|before| ("since the start", before));
+        let requests = now.request_rows().into_iter();
+        serde_json::to_string(&Latency {
+            window,
+            seconds: now.seconds,
+            sentence: sentences::latency(&now, compared),
+            total_p50_us: sentences::total_us(&now),
+            total: now.stages.iter().find(|it| is_total(it)).and_then(told),
+            breakdown: now.breakdown.bands(),
+            requests: requests
+                .map(|(api, it)| (api.to_owned(), it.summary()))
+                .collect(),
+            brokers: now.brokers.covered.clone(),
+            stages: stages(&now),
+            before: before.as_ref().map(|before| Before {
+                sentence: sentences::latency(before, None),
+                stages: stages(before),
+            }),
+            missing,
+        })
+    };
+    Ok(encoded(beside(items, encode).await))
 }
 
-fn told(stages: &[StageCounts]) -> Vec<StageTold> {
-    let known = stages.iter().filter(|stage| !stage.latency.is_empty());
-    let told = known.map(|counts| {
-        let us = |quantile| counts.latency.quantile(quantile) as f64 / 1e3;
-        StageTold {
-            stage: counts.stage.clone(),
-            words: Stage::named(&counts.stage).map_or("", sentences::words),
-            count: counts.latency.count(),
-            p10_us: us(0.1),
-            p50_us: us(0.5),
-            p90_us: us(0.9),
-            p99_us: us(0.99),
-            max_us: counts.latency.longest() as f64 / 1e3,
-            counts: counts.latency.counts.clone(),
-        }
-    });
-    told.collect()
+fn encoded(json: serde_json::Result<String>) -> Reply {
+    let text = json.expect("all map keys are strings or numbers");
+    Reply::new(StatusCode::OK, "application/json", text)
+}
+
+fn is_total(counts: &StageCounts) -> bool {
+    counts.stage == Stage::Total.name()
+}
+
+fn stages(document: &Document) -> Vec<StageTold> {
+    let parts = document.stages.iter().filter(|it| !is_total(it));
+    parts.filter_map(told).collect()
+}
+
+fn told(counts: &StageCounts) -> Option<StageTold> {
+    let us = |quantile| counts.latency.quantile(quantile) as f64 / 1e3;
+    (!counts.latency.is_empty()).then(|| StageTold {
+        stage: counts.stage.clone(),
+        words: Stage::named(&counts.stage).map_or("", sentences::words),
+        count: counts.latency.count(),
+        p10_us: us(0.1),
+        p50_us: us(0.5),
+        p90_us: us(0.9),
+        p99_us: us(0.99),
+        max_us: counts.latency.longest() as f64 / 1e3,
+        counts: counts.latency.counts.clone(),
+    })
+}
+
+/// `GET history`.
+pub(super) async fn history(request: &Request<'_>) -> ApiResult {
+    check(request)?;
+    let name = request.query.value("stage").unwrap_or(Stage::Total.name());
+    let stage =
+        Stage::named(name).ok_or_else(|| Problem::query(format!("there is no stage `{name}`")))?;
+    let brokers = match selected(request)?.as_slice() {
+        [only] => only.to_string(),
+        _ => "all".to_owned(),
+    };
+    let mut path = format!("/history?stage={}&brokers={brokers}", stage.name());
+    if let Some(topic) = request.query.value("topic") {
+        topics::describe(request.shard, &request.caller(), topic)?;
+        path += &format!("&topic={topic}");
+    }
+    let page = request.console.cluster_queries.page(&path, &|_| true).await;
+    let page = page.map_err(problem)?;
+    Ok(Reply::new(StatusCode::OK, page.content_type, page.text))
+}
+
+/// `GET history/lag`.
+pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
+    check(request)?;
+    let queries = &request.console.cluster_queries;
+    let (groups, unheard) = queries.lag_history(&request.caller()).await?;
+    let missing = cluster::missing(request.shard, &unheard);
+    let items = groups.values().map(BTreeMap::len).sum();
+    let encode = move || serde_json::to_string(&LagHistory { groups, missing });
+    Ok(encoded(beside(items, encode).await))
 }
 
 /// `GET cores`.

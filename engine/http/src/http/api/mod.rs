@@ -163,6 +163,8 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::DeleteGroup => changes::delete_group(request).await,
         Endpoint::ResetGroup => changes::reset(request).await,
         Endpoint::Latency => latency::latency(request).await,
+        Endpoint::History => latency::history(request).await,
+        Endpoint::Lag => latency::lag(request).await,
         Endpoint::Slow => latency::passed_on(request, "/slow?format=json", "batches").await,
         Endpoint::Connections => {
             latency::passed_on(request, "/connections?format=json", "connections").await

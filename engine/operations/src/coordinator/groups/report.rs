@@ -33,12 +33,18 @@ struct GroupsHere {
 
 /// Builds the report for all groups of the broker.
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
+    let mut report = commits(shard).await?;
+    find_ends(shard, &mut report.progress).await?;
+    Ok(report)
+}
+
+/// Builds the report without the high watermarks.
+pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
     for of_one in shard.on_all(here).await {
         all.add(of_one?);
     }
-    find_ends(shard, &mut all.progress).await?;
     let states = all.states.into_iter();
     let states = states.map(|((group_type, state), (groups, members))| GroupsInState {
         group_type,
@@ -172,7 +178,8 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
     Ok(())
 }
 
-fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
+/// Returns the log of a row's partition, if it still exists.
+pub(crate) fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(&row.topic)?;
     let partition = PartitionId(row.partition);

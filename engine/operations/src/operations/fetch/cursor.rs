@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
 use millrace_replication::Refusal;
-use millrace_shard::pages::{Run, count_out};
+use millrace_shard::pages::Run;
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
 
@@ -142,7 +142,7 @@ impl<'a> Cursor<'a> {
             self.source = source;
         }
         for run in &runs {
-            count_out(self.shard.metrics(), run, self.partition.follows());
+            self.partition.count_out(run);
             self.position = run.next;
         }
         match self.reads.isolation {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::Stint;
-use millrace_shard::pages::{Run, count_out, records_in};
+use millrace_shard::pages::{Run, records_in};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
@@ -160,7 +160,7 @@ async fn frames(
             _ => return Ok(Portion::Nothing),
         };
         for run in &runs {
-            count_out(shard.metrics(), run, partition.follows());
+            partition.count_out(run);
         }
         from = range.end;
         if runs.iter().any(has_records) || from >= wanted.isolation.end(partition) {
@@ -206,7 +206,7 @@ async fn fill(
         missing = missing.saturating_sub(batches_len(&more));
         room -= frames_len(&more);
         for run in &more {
-            count_out(shard.metrics(), run, partition.follows());
+            partition.count_out(run);
         }
         runs.extend(more);
         stint.go_on().await;

@@ -1,24 +1,26 @@
-//! `millctl top`: live activity for each core of the broker.
+//! `millctl top`: live activity for each core of the cluster.
 //!
-//! Each refresh fetches the broker's histograms and counters and shows the difference from the
+//! Each refresh fetches each broker's histograms and counters and shows the difference from the
 //! previous refresh. `view` formats the tables independently of the terminal, and `screen` draws
-//! them. If the broker becomes unreachable, its previous counters are discarded and each refresh
+//! them. If a broker becomes unreachable, its previous counters are discarded and each refresh
 //! tries to reconnect.
 
 mod screen;
 mod view;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use millrace_client::Client;
-use millrace_latency::{Document, VERSION};
+use millrace_latency::{Coverage, Document, MissingBroker, VERSION};
 use tokio::time::timeout;
 
-use super::connect::{BrokerOptions, failure};
+use super::connect::BrokerOptions;
 use super::exit::{Exit, Failure};
 use super::interrupt::Interrupt;
 use super::output::Output;
+use super::scope::Scope;
 use screen::{KeyAction, Screen};
 use view::View;
 
@@ -28,7 +30,7 @@ const PATH: &str = "/hist?format=json&per=shard";
 /// A broker that does not respond within this time is considered unreachable.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Show live activity for each core of the broker. Press `q` to quit.
+/// Show live activity for each core of the cluster. Press `q` to quit.
 #[derive(Debug, Args)]
 pub(super) struct Top {
     /// Refresh interval in seconds.
@@ -38,12 +40,14 @@ pub(super) struct Top {
     /// Print one sample and exit. Use --json for JSON output.
     #[arg(long)]
     once: bool,
+    #[command(flatten)]
+    scope: Scope,
 }
 
 pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> Result<(), Failure> {
     let interval = Duration::from_secs(top.interval);
     if top.once || output.is_json() {
-        return once(interval, broker, output).await;
+        return once(interval, top.scope, broker, output).await;
     }
     let Some(mut screen) = Screen::open() else {
         return Err(Failure::usage(
@@ -53,7 +57,7 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
     let interrupt = Interrupt::listen();
     let mut sampler = Sampler::default();
     loop {
-        let shown = match sampler.look(broker).await {
+        let shown = match sampler.look(broker, top.scope).await {
             Ok(Some(view)) => view.text(screen.width()),
             Ok(None) => "collecting statistics\n".to_owned(),
             Err(failure) => format!("the broker is unavailable: {failure}\n"),
@@ -67,50 +71,111 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
     }
 }
 
-async fn once(interval: Duration, broker: &BrokerOptions, output: &Output) -> Result<(), Failure> {
+async fn once(
+    interval: Duration,
+    scope: Scope,
+    broker: &BrokerOptions,
+    output: &Output,
+) -> Result<(), Failure> {
     let mut sampler = Sampler::default();
-    sampler.look(broker).await?;
+    sampler.look(broker, scope).await?;
     tokio::time::sleep(interval).await;
-    let view = sampler.look(broker).await?;
+    let view = sampler.look(broker, scope).await?;
     let view = view.ok_or_else(|| Failure::new(Exit::Connection, "the broker restarted"))?;
     output.result(&view, |view| view.text(usize::MAX))
 }
 
-/// Samples a broker's statistics repeatedly.
+/// Samples the brokers' statistics repeatedly.
 #[derive(Default)]
 struct Sampler {
     client: Option<Client>,
-    before: Option<Document>,
+    before: BTreeMap<u32, Document>,
 }
 
 impl Sampler {
     /// Returns the activity since the previous sample, or `None` for the first sample.
-    async fn look(&mut self, broker: &BrokerOptions) -> Result<Option<View>, Failure> {
-        let slow = || Failure::new(Exit::Connection, "the request timed out");
-        let looked = timeout(ANSWER_TIMEOUT, self.read(broker)).await;
-        let now = match looked.map_err(|_| slow()).flatten() {
-            Ok(now) => now,
-            Err(failure) => {
-                *self = Self::default();
-                return Err(failure);
-            }
-        };
-        let before = self.before.replace(now.clone());
-        // Discard the previous sample if the broker has restarted.
-        let before = before.filter(|before| before.uptime_seconds < now.uptime_seconds);
-        Ok(before.map(|before| View::new(&now.since(&before), &now)))
-    }
-
-    async fn read(&mut self, broker: &BrokerOptions) -> Result<Document, Failure> {
-        let client = match &self.client {
+    async fn look(
+        &mut self,
+        broker: &BrokerOptions,
+        scope: Scope,
+    ) -> Result<Option<View>, Failure> {
+        let before = std::mem::take(&mut self.before);
+        let client = match self.client.take() {
             Some(client) => client,
-            None => self.client.insert(broker.connect().await?),
+            None => in_time(broker.connect()).await?,
         };
-        let json = client.observe(PATH).await;
-        let json = json.map_err(|error| failure(&error))?;
-        let document: Option<Document> = serde_json::from_str(&json).ok();
-        document
-            .filter(|document| document.version == VERSION)
-            .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
+        let readings = read_all(&client, scope).await?;
+        self.client = Some(client);
+        let (mut intervals, mut ever) = (Vec::new(), Document::default());
+        let mut coverage = Coverage::default();
+        for (broker, reading) in readings {
+            let mut missing = |why| coverage.missing.push(MissingBroker { broker, why });
+            match reading {
+                Ok(now) => {
+                    match before.get(&broker).filter(|before| now.continues(before)) {
+                        Some(before) => intervals.push(now.since(before)),
+                        None => missing("it has no earlier sample to compare with".to_owned()),
+                    }
+                    ever.merge(&now);
+                    self.before.insert(broker, now);
+                }
+                Err(failure) => missing(failure.to_string()),
+            }
+        }
+        Ok(merged(intervals).map(|mut all| {
+            all.brokers.merge(&coverage);
+            View::new(&all, &ever)
+        }))
     }
+}
+
+/// Merges the brokers' intervals. They differ in length, so counters are scaled to the longest.
+fn merged(intervals: Vec<Document>) -> Option<Document> {
+    let longest = intervals.iter().map(|it| it.seconds).fold(0.0, f64::max);
+    let scaled = intervals.into_iter().map(|mut interval| {
+        let factor = longest / interval.seconds;
+        let counters = interval
+            .shards
+            .iter_mut()
+            .flat_map(|it| it.counters.values_mut());
+        counters.for_each(|count| *count = (*count as f64 * factor).round() as u64);
+        interval
+    });
+    scaled.reduce(|mut all, other| {
+        all.merge(&other);
+        all
+    })
+}
+
+/// Reads each broker with a request of its own, because the shards of a large cluster do not fit
+/// into one response. Fails if the first broker does not respond.
+async fn read_all(
+    client: &Client,
+    scope: Scope,
+) -> Result<Vec<(u32, Result<Document, Failure>)>, Failure> {
+    let first = read(client.clone(), scope.broker_id).await?;
+    let others = first.brokers.others.iter().filter(|_| scope.is_cluster());
+    let others = others.map(|&id| (id, tokio::spawn(read(client.clone(), Some(id)))));
+    let others: Vec<_> = others.collect();
+    let id = first.brokers.covered.first().map_or(0, |it| it.broker);
+    let mut all = vec![(id, Ok(first))];
+    for (id, reading) in others {
+        all.push((id, reading.await.expect("reading does not panic")));
+    }
+    Ok(all)
+}
+
+/// Reads the given broker, or else the connected one.
+async fn read(client: Client, broker_id: Option<u32>) -> Result<Document, Failure> {
+    let local = broker_id.is_none();
+    let report = in_time(Scope { broker_id, local }.fetch(&client, PATH)).await?;
+    let document: Option<Document> = serde_json::from_str(&report.text).ok();
+    document
+        .filter(|document| document.version == VERSION)
+        .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let slow = |_| Failure::new(Exit::Connection, "the request timed out");
+    timeout(ANSWER_TIMEOUT, work).await.map_err(slow)?
 }

@@ -1,14 +1,15 @@
-//! Formats the activity of a broker's shards during an interval as tables.
+//! Formats the activity of the brokers' shards during an interval as tables.
 
-use millrace_latency::{Counts, Document, ShardDocument, Stage};
+use millrace_latency::{Counts, Coverage, Document, ShardDocument, Stage};
 use serde::Serialize;
 
 use crate::cli::output::tables_within;
+use crate::cli::scope::EARLIER_RELEASE;
 
 /// The activity of all shards during an interval.
 #[derive(Debug, Serialize)]
 pub(super) struct View {
-    /// The broker's uptime in seconds.
+    /// The first broker's uptime in seconds.
     pub(super) uptime_seconds: f64,
     /// The length of the interval in seconds.
     pub(super) seconds: f64,
@@ -16,12 +17,17 @@ pub(super) struct View {
     pub(super) shards: Vec<Row>,
     /// The totals.
     pub(super) all: Row,
+    /// The brokers that the view covers.
+    pub(super) brokers: Coverage,
 }
 
 /// The activity of one shard or of all. Rates are per second.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Row {
     name: String,
+    /// The shard's broker, if the view covers several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    broker: Option<u32>,
     /// The percentages of time spent running tasks, spinning and sleeping.
     busy_percent: f64,
     spin_percent: f64,
@@ -67,14 +73,19 @@ impl View {
         let nothing = ShardDocument::default();
         let row = |shard: &ShardDocument| {
             let mut known = ever.shards.iter();
-            let ever = known.find(|known| known.shard == shard.shard);
+            let ever =
+                known.find(|known| (known.broker, known.shard) == (shard.broker, shard.shard));
             let ever = ever.unwrap_or(&nothing);
-            Row::new(&shard.shard.to_string(), shard, ever, seconds, 1)
+            Row {
+                broker: (document.brokers.covered.len() > 1).then_some(shard.broker),
+                ..Row::new(&shard.shard.to_string(), shard, ever, seconds, 1)
+            }
         };
         Self {
             uptime_seconds: document.uptime_seconds,
             seconds,
             shards: document.shards.iter().map(row).collect(),
+            brokers: document.brokers.clone(),
             all: Row::new(
                 "all",
                 &sum(document),
@@ -146,6 +157,7 @@ impl Row {
         });
         Self {
             name: name.to_owned(),
+            broker: None,
             busy_percent,
             spin_percent: awake - busy_percent,
             sleep_percent: 100.0 - awake,
@@ -167,11 +179,18 @@ impl Row {
         }
     }
 
+    fn label(&self) -> String {
+        match self.broker {
+            Some(broker) => format!("{broker}/{}", self.name),
+            None => self.name.clone(),
+        }
+    }
+
     fn traffic(&self) -> Vec<String> {
         let whole = |value: f64| format!("{value:.0}");
         let tenth = |value: f64| format!("{value:.1}");
         vec![
-            self.name.clone(),
+            self.label(),
             whole(self.busy_percent),
             whole(self.spin_percent),
             whole(self.sleep_percent),
@@ -201,7 +220,7 @@ impl Row {
             })
         };
         let cells = Stage::ALL.iter().map(cell);
-        std::iter::once(self.name.clone()).chain(cells).collect()
+        std::iter::once(self.label()).chain(cells).collect()
     }
 }
 
@@ -233,8 +252,12 @@ impl View {
         let latency: Vec<_> = std::iter::once(heading)
             .chain(rows().map(Row::latency))
             .collect();
+        let coverage = match self.brokers.covered.is_empty() {
+            true => format!("{EARLIER_RELEASE}\n"),
+            false => self.brokers.to_string(),
+        };
         format!(
-            "up {:.0} s, the last {:.1} s; {} shards\n\n{}\nstages, p50/p99 in microseconds\n{}",
+            "up {:.0} s, the last {:.1} s; {} shards\n{coverage}\n{}\nstages, p50/p99 in microseconds\n{}",
             self.uptime_seconds,
             self.seconds,
             self.shards.len(),
@@ -264,6 +287,7 @@ mod tests {
         };
         let stages = vec![StageCounts::new(Stage::Device, device)];
         let shard = |shard: u8, owned: u64| ShardDocument {
+            broker: 1,
             shard,
             stages: stages.clone(),
             counters: map(&[

@@ -1,0 +1,179 @@
+//! The history of consumer lag.
+//!
+//! Each broker samples the groups that it coordinates at the end of every history step in which one
+//! of its shards was active. Sampling opens no log and reads no device.
+
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use millrace_latency::history::{Lag, LagSamples, STEP_MS, STEPS};
+use millrace_model::{BrokerId, LogId, Offset, ShardId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_runtime::collections::HashMap;
+use millrace_security::rules::Resource;
+use millrace_shard::clock::system_ms;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::services::Service;
+
+use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
+use crate::coordinator::groups;
+use crate::operations::Caller;
+use crate::operations::figures::{self, Figures};
+
+/// Maximum groups per sample. Those with the most lag are kept.
+const MAX_GROUPS: usize = 32;
+
+/// Groups with longer names are not sampled, which bounds the history at about a megabyte.
+const MAX_NAME_LEN: usize = 255;
+
+/// Maximum partitions per query to a leader.
+const PARTITIONS_A_QUERY: usize = 2_048;
+
+/// The lag samples of the last hour. Only the instance on shard 0 is used.
+#[derive(Default)]
+pub struct LagHistory {
+    samples: RefCell<VecDeque<Sample>>,
+    is_sampling: Cell<bool>,
+}
+
+#[derive(Clone)]
+struct Sample {
+    at_ms: u64,
+    groups: Vec<(String, Lag)>,
+}
+
+impl Service for LagHistory {
+    fn step_over(&self, shard: &Rc<Shard>, at_ms: u64) {
+        let from = Rc::clone(shard);
+        let start = async move |shard: Rc<Shard>| {
+            shard.spawn_background(Self::sample(Rc::clone(&shard), at_ms));
+        };
+        // This fails only during shutdown.
+        shard.spawn_background(async move { drop(from.on(ShardId(0), start).await) });
+    }
+}
+
+impl LagHistory {
+    /// Takes the sample for `at_ms`, unless another shard has already requested it.
+    async fn sample(shard: Rc<Shard>, at_ms: u64) {
+        let history = shard.service::<Self>();
+        let is_taken = history.samples.borrow().iter().any(|it| it.at_ms == at_ms);
+        if is_taken || history.is_sampling.replace(true) {
+            return;
+        }
+        let groups = ClusterQueries::new(&shard).largest_lags().await;
+        history.is_sampling.set(false);
+        let Ok(groups) = groups else { return };
+        let mut samples = history.samples.borrow_mut();
+        if samples.len() == STEPS {
+            samples.pop_front();
+        }
+        samples.push_back(Sample { at_ms, groups });
+    }
+}
+
+/// Returns this broker's samples of the groups that the caller may describe.
+pub(super) async fn samples(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<LagSamples, Refusal> {
+    let copy = async |shard: Rc<Shard>| shard.service::<LagHistory>().samples.borrow().clone();
+    let samples = shard.on(ShardId(0), copy).await?.into_iter();
+    let oldest = system_ms().saturating_sub(STEPS as u64 * STEP_MS);
+    let (mut all, mut pace) = (LagSamples::new(), shard.pace());
+    for Sample { at_ms, groups } in samples.filter(|it| it.at_ms > oldest) {
+        for (group, lag) in groups {
+            if caller.can(Operation::Describe, Resource::group(&group)) {
+                all.entry(group).or_default().insert(at_ms, lag);
+            }
+            pace.step().await;
+        }
+    }
+    Ok(all)
+}
+
+impl ClusterQueries {
+    /// Returns the lag history of the groups that the caller may describe, and the brokers that did
+    /// not respond.
+    ///
+    /// # Errors
+    /// A shard has stopped.
+    pub async fn lag_history(
+        self: &Rc<Self>,
+        caller: &Caller<'_>,
+    ) -> Result<(LagSamples, Vec<FailedBroker>), Refusal> {
+        let mut all = samples(&self.shard, caller).await?;
+        let asked = self.ask_all::<LagSamples>(caller, self.others(), &ClusterQuery::LagHistory);
+        let (responses, failed) = asked.await;
+        let mut pace = self.shard.pace();
+        // A group has one coordinator at a time, so its samples are not added.
+        for (group, samples) in responses.into_iter().flat_map(|(_, groups)| groups) {
+            pace.steps(samples.len()).await;
+            all.entry(group).or_default().extend(samples);
+        }
+        Ok((all, failed))
+    }
+
+    async fn largest_lags(self: &Rc<Self>) -> Result<Vec<(String, Lag)>, Refusal> {
+        let commits = groups::commits(&self.shard).await?;
+        let located = |row| Some((groups::log_of(&self.shard, &row)?, row));
+        let rows = self
+            .shard
+            .pace()
+            .filter_map(commits.progress, located)
+            .await;
+        let ends = self
+            .high_watermarks(rows.iter().map(|(log, _)| *log))
+            .await?;
+        let is_truncated = commits.omitted > 0;
+        let items = rows.len();
+        let sum = move || {
+            let mut lags = BTreeMap::<String, Lag>::new();
+            for (log, row) in rows {
+                let (lag, end) = (lags.entry(row.group).or_default(), ends.get(&log));
+                lag.records += end.map_or(0, |end| end.0.saturating_sub(row.committed));
+                lag.partial |= is_truncated || end.is_none();
+            }
+            lags.retain(|group, _| group.len() <= MAX_NAME_LEN);
+            let mut lags: Vec<_> = lags.into_iter().collect();
+            lags.sort_by_key(|(_, lag)| Reverse(lag.records));
+            lags.truncate(MAX_GROUPS);
+            lags.shrink_to_fit();
+            lags
+        };
+        Ok(beside(items, sum).await)
+    }
+
+    /// Returns the high watermarks of those logs that are open on a leader that responds.
+    async fn high_watermarks(
+        self: &Rc<Self>,
+        logs: impl Iterator<Item = LogId>,
+    ) -> Result<HashMap<LogId, Offset>, Refusal> {
+        let mut by_leader = BTreeMap::<Option<BrokerId>, BTreeSet<LogId>>::new();
+        let mut pace = self.shard.pace();
+        for log in logs {
+            if let Ok(leader) = self.leader(log) {
+                by_leader.entry(leader).or_default().insert(log);
+            }
+            pace.step().await;
+        }
+        let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
+        let mut ends = HashMap::default();
+        for (leader, logs) in by_leader {
+            for logs in Vec::from_iter(logs).chunks(PARTITIONS_A_QUERY) {
+                if let Some(leader) = leader {
+                    let query =
+                        ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());
+                    let found = self.ask::<Vec<(Partition, Figures)>>(&caller, leader, &query);
+                    let found = found.await.into_iter().flatten();
+                    ends.extend(found.map(|(log, it)| (LogId::from(log), it.high_watermark)));
+                } else {
+                    let found = figures::of_open(&self.shard, logs.to_vec()).await?;
+                    ends.extend(found.into_iter().map(|(log, it)| (log, it.high_watermark)));
+                }
+            }
+        }
+        Ok(ends)
+    }
+}

@@ -1,0 +1,143 @@
+//! The diagnostic pages that can cover several brokers: `/hist`, `/slow` and `/history`.
+//!
+//! The `brokers` parameter is `local` (the default), `all` or a broker ID.
+//!
+//! **Invariant:** a requested broker is either covered or listed as missing. If none is covered,
+//! the request fails.
+
+use std::rc::Rc;
+
+use futures_lite::future::zip;
+use millrace_latency::{Document, MissingBroker};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_replication::Refusal;
+use millrace_shard::join;
+use millrace_shard::shard::pace::beside;
+
+use super::{AT_A_TIME, ClusterQueries, parse};
+use crate::observe::{
+    self, HistReport, HistoryReport, Page, PageError, Query, Report, SlowReport, TopicFilter,
+};
+
+impl ClusterQueries {
+    /// Renders any diagnostic page. `asked` is a path with an optional query. The caller must be
+    /// allowed to describe the cluster.
+    pub async fn page(
+        self: &Rc<Self>,
+        asked: &str,
+        may_describe: TopicFilter<'_>,
+    ) -> Result<Page, PageError> {
+        // Boxing keeps the futures of all other requests small.
+        match asked.split_once('?').unwrap_or((asked, "")) {
+            ("/hist", query) => Box::pin(self.report::<HistReport>(query)).await,
+            ("/slow", query) => Box::pin(self.report::<SlowReport>(query)).await,
+            ("/history", query) => Box::pin(self.report::<HistoryReport>(query)).await,
+            _ => observe::answer_for(&self.shard, asked, may_describe).await,
+        }
+    }
+
+    /// Returns the document that `/hist` renders for a query.
+    pub async fn latencies(self: &Rc<Self>, query: &str) -> Result<Document, PageError> {
+        let query = Query::parse(query, HistReport::KEYS)?;
+        let sections = HistReport::parse(&self.shard, &query)?;
+        Box::pin(self.merged(&sections[0], &query)).await
+    }
+
+    async fn report<R: Report>(self: &Rc<Self>, query: &str) -> Result<Page, PageError> {
+        let query = Query::parse(query, R::KEYS)?;
+        let mut sections = R::parse(&self.shard, &query)?;
+        let merged = sections.iter().map(|section| self.merged(section, &query));
+        let documents = join::all(merged, AT_A_TIME).await.into_iter();
+        let documents = documents.collect::<Result<Vec<_>, _>>()?;
+        let (first, items) = (
+            sections.swap_remove(0),
+            documents.iter().map(R::items).sum(),
+        );
+        Ok(beside(items, move || first.render(&documents)).await)
+    }
+
+    /// Returns the brokers that the query selects, and all others.
+    fn selected(&self, query: &Query<'_>) -> Result<(Vec<BrokerId>, Vec<BrokerId>), PageError> {
+        let here = self.shard.broker();
+        let mut all = self.others();
+        all.push(here);
+        let only = match query.value("brokers") {
+            Some("all") => return Ok((all, Vec::new())),
+            None | Some("local") => here,
+            Some(id) => id.parse().map(BrokerId).map_err(|_| {
+                PageError::Query(format!(
+                    "brokers must be all, local or a broker ID, not `{id}`"
+                ))
+            })?,
+        };
+        match all.contains(&only) {
+            true => Ok(all.into_iter().partition(|id| *id == only)),
+            false => Err(PageError::Missing(format!("there is no broker {only}"))),
+        }
+    }
+
+    async fn merged<R: Report>(
+        self: &Rc<Self>,
+        report: &R,
+        query: &Query<'_>,
+    ) -> Result<R::Document, PageError> {
+        let (here, path) = (self.shard.broker(), &report.path(query));
+        let (selected, others) = self.selected(query)?;
+        let peers = selected.iter().copied().filter(|id| *id != here);
+        let peers = peers.map(|id| async move { (id, self.of_peer::<R>(id, path).await) });
+        let own = async {
+            match selected.contains(&here) {
+                true => report.collect(&self.shard).await.map(|it| vec![(here, it)]),
+                false => Ok(Vec::new()),
+            }
+        };
+        let (responses, own) = zip(join::all(peers, AT_A_TIME), own).await;
+        let (mut parts, mut missing) = (own?, Vec::new());
+        for (broker, response) in responses {
+            match response {
+                Ok(document) => parts.push((broker, document)),
+                // Not the peer's code, which a client would take for a fault of this broker.
+                Err(refusal) if selected.len() == 1 => {
+                    return Err(PageError::Peer(refusal.message));
+                }
+                Err(refusal) => missing.push(MissingBroker {
+                    broker: broker.0,
+                    why: refusal.message,
+                }),
+            }
+        }
+        let (report, items) = (report.clone(), parts.iter().map(|it| R::items(&it.1)).sum());
+        let merge = move || {
+            let mut parts = parts.into_iter().map(|(broker, mut document)| {
+                report.label(&mut document, broker.0);
+                document
+            });
+            let mut all = parts.next().expect("one selected broker has responded");
+            parts.for_each(|other| report.merge(&mut all, other));
+            let coverage = R::coverage(&mut all);
+            coverage.missing = missing;
+            coverage.others = others.iter().map(|id| id.0).collect();
+            all
+        };
+        Ok(beside(items, merge).await)
+    }
+
+    async fn of_peer<R: Report>(
+        self: &Rc<Self>,
+        broker: BrokerId,
+        path: &str,
+    ) -> Result<R::Document, Refusal> {
+        let is_unknown = |refusal: &Refusal| refusal.code == ErrorCode::InvalidRequest;
+        let mut response = self
+            .observed(broker, &format!("{path}&brokers=local"))
+            .await;
+        // Earlier releases reject the parameter.
+        if response.as_ref().is_err_and(is_unknown) {
+            response = self.observed(broker, path).await;
+        }
+        if response.as_ref().is_err_and(is_unknown) {
+            return Err(self.older(broker));
+        }
+        parse(response?).await.map_err(|_| self.older(broker))
+    }
+}
