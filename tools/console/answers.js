@@ -114,9 +114,11 @@ const STAGES = [
   ['receive', 'from its first byte to its last', 0.8, 1.0, 1.2, 1.3, 96], ['queue', 'waiting in the queue', 1.1, 2.4, 6.1, 12.8, 410], ['append', 'copied and checked', 8.2, 11.4, 15.6, 18.1, 730], ['device', 'until it is on the device', 902, 1052, 1720, 4254, 11_900],
   ['replicate', 'until all replicas in sync have it', 12, 16.4, 41, 96, 2_100], ['ack', 'until its acknowledgement leaves', 0.6, 0.9, 1.4, 2.2, 71], ['deliver', 'until a waiting consumer gets it', 2.1, 4.8, 9.4, 31, 1_250],
 ]
-const stage = factor => ([name, words, ...us]) => ({ stage: name, words, count: 61_240, ...Object.fromEntries(['p10_us', 'p50_us', 'p90_us', 'p99_us', 'max_us'].map((field, index) => [field, us[index] * factor])), counts: [] })
+const stage = factor => ([name, words, ...us]) => ({ stage: name, words, count: 61_240, ...Object.fromEntries(['p10_us', 'p50_us', 'p90_us', 'p99_us', 'max_us'].map((field, index) => [field, us[index] * factor])), counts: us.map((value, index) => [value * factor * 1000, [6124, 24_496, 24_496, 5512, 612][index]]) })
 export const latency = {
-  window: '1m', sentence: 'A batch is acknowledged after 1.1 ms in the median. The device takes 97 % of that. Since the start it was 0.9 ms.', stages: STAGES.map(stage(1)), total_p50_us: 1084,
+  window: '1m', sentence: 'A batch is acknowledged after 1.1 ms in the median. The device stage takes 97 % of that. Since the start it was 0.9 ms.', stages: STAGES.map(stage(1)), total_p50_us: 1084,
+  total: stage(1)(['total', 'the whole write, from receive to ack', 930, 1084, 1790, 4400, 12_300]), brokers: [{ broker: 0, stages_only: false }], requests: {},
+  breakdown: [{ name: 'median', count: 6124, total_us: 1084, stages_us: [1, 2, 11, 1052, 17, 1] }],
   before: { sentence: 'Since the start it was 0.9 ms.', stages: STAGES.map(stage(0.84)) },
 }
 

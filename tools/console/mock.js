@@ -108,7 +108,7 @@ async function api(mock, method, path, query, body, response) {
     if (found.group === 'billing') return answers.billing
     return { ...answers.billing, ...found, sentence: 'It keeps up.', members: answers.billing.members.slice(0, found.members), offsets: answers.billing.offsets.slice(2, 5) }
   }
-  if (path === 'latency') return empty ? { ...answers.latency, sentence: 'Nothing was written in this time.', stages: [], before: null } : { ...answers.latency, window: query.get('window') }
+  if (path === 'latency') return empty ? { ...answers.latency, sentence: 'Nothing was written in this time.', stages: [], total: null, breakdown: [], before: null } : { ...answers.latency, window: query.get('window') }
   if (path === 'access') return empty ? { logins: false, rules_hold: false, total_users: 0, users: [], total_rules: 0, rules: [] } : answers.access
   if (path === 'changes') return empty ? { changes: [] } : answers.changes
   if (path === 'slow') return empty ? { batches: [] } : answers.slow

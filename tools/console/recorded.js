@@ -418,8 +418,8 @@ export const recorded = require => [
     name: 'latency: a sentence, a bar, a row for each stage',
     async test({ page, base }) {
       await page.goto(`${base}latency`)
-      await says(page, 'The device takes 97 % of that')
-      equal(await rows(page, 'Stages').count(), 7)
+      await says(page, 'The device stage takes 97 % of that')
+      equal(await rows(page, 'Stages').count(), 8)
       match(await text(page, 'table[aria-label="Slowest batches"] tbody tr'), /^14:01:09.100 5.\d+ ms device/)
       await page.getByRole('link', { name: 'since the start' }).click()
       await page.waitForURL('**window=start')

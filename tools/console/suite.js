@@ -5,6 +5,7 @@ import { createRequire } from 'node:module'
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { NOW } from './answers.js'
+import { withCharts } from './charts.js'
 import { measure } from './measure.js'
 import { start } from './mock.js'
 import { overview, pictures, REAL, RECORDED } from './pictures.js'
@@ -96,6 +97,7 @@ if (options.pictures && options.overview) {
   const series = [
     ['broker', withBroker, folder => RealBroker.start(binary, folder)],
     ['strain', withStrain, folder => RealBroker.start(binary, folder)],
+    ['charts', withCharts(require), folder => RealCluster.start(binary, folder)],
     ['cluster', withCluster, folder => RealCluster.start(binary, folder)],
   ]
   const binary = options['broker-binary'] && resolve(options['broker-binary'])
@@ -105,7 +107,7 @@ if (options.pictures && options.overview) {
     const real = await begin(options.modules)
     try {
       for (const { name, test, ...more } of tests.slice(0, last + 1)) {
-        const given = async open => (kind === 'cluster' ? { cluster: real, open } : { broker: real, base: real.url, open, page: await open(new URL(real.url).origin) })
+        const given = async open => (real instanceof RealCluster ? { cluster: real, open } : { broker: real, base: real.url, open, page: await open(new URL(real.url).origin) })
         if (!await attempt(`${kind}: ${name}`, { fixed: false, ...more }, async opener => test(await given(opener)))) failed += 1
       }
     } finally {

@@ -9,6 +9,8 @@ import { overview } from './overview.js'
 import { createTopic, topics } from './topics.js'
 import { topic } from './topic.js'
 import { group, groups } from './groups.js'
+import { latencyHistory } from './history.js'
+import { shardLoad } from './shards.js'
 import { latency } from './latency.js'
 import { doctor } from './doctor.js'
 import { access } from './access.js'
@@ -22,6 +24,8 @@ const SCREENS = [
   [/^topics\/([^/]+)(?:\/(partitions|groups|settings|produce|delete))?$/, topic],
   [/^groups$/, groups],
   [/^group$/, group],
+  [/^latency\/history$/, latencyHistory],
+  [/^latency\/shards$/, shardLoad],
   [/^latency$/, latency],
   [/^doctor$/, doctor],
   [/^brokers$/, brokers],
