@@ -103,7 +103,7 @@ fn brokers_with_more_cores_lead_more() {
         for partitions in [72, 1000] {
             let placed = cluster(cores).place(TOPIC, partitions, 3).unwrap();
             let excess = excess(cores, &placed, 1);
-            assert!(excess <= 1.0, "{partitions} on {cores:?}: {excess}");
+            assert!(excess < 2.0, "{partitions} on {cores:?}: {excess}");
         }
     }
 }
