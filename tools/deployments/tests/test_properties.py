@@ -17,9 +17,16 @@ def create(engine: Engine, properties: str, name: str = "kafka", options: Option
     return engine.create(name, options)
 
 
-def test_no_configuration(engine: Engine) -> None:
-    engine.start("kafka", Options(ports={9092: 9092})).wait_for()
+@pytest.mark.parametrize("variables", [{}, {"KAFKA_HEAP_OPTS": "-Xmx512m", "KAFKA_LOG4J_ROOT_LOGLEVEL": "WARN"}])
+def test_no_configuration(engine: Engine, variables: dict[str, str]) -> None:
+    engine.start("kafka", Options(variables, ports={9092: 9092})).wait_for()
     Client("localhost:9092").check()
+
+
+def test_override_keeps_backslashes(engine: Engine) -> None:
+    options = Options(command=["kafka-server-start.sh", APACHE, "--override", r"log.dirs=/tmp/a\w"])
+    container = create(engine, "num.partitions=2\n", options=options).start().wait_for()
+    assert container.path(r"/tmp/a\w/meta.properties").exists()
 
 
 def test_sample_file_with_overrides(engine: Engine) -> None:
