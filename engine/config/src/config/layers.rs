@@ -150,6 +150,7 @@ impl Layers {
         config.derives_peer_keys = quorum.derives_peer_keys;
         config.kafka_cluster_id = quorum.kafka_cluster_id;
         let prefixed = listeners::resolve(&mut config, &layer, &table, &mut report);
+        listeners::confine_native_port(&mut config, &mut layer, &table, &mut report);
         check(&config, &layer, &mut report);
         if report.are_valid(&CLUSTER_KEYS) {
             let node_id_is_set = !layer.is_default("node.id");

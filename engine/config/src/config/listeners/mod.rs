@@ -28,7 +28,7 @@ use millrace_security::sasl::Mechanism;
 
 use super::keys::Config;
 
-pub(super) use resolve::resolve;
+pub(super) use resolve::{confine_native_port, resolve};
 pub(super) use scope::PREFIX;
 pub(super) use table::Table;
 pub(super) use tls::check_files;

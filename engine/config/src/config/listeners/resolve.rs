@@ -1,6 +1,6 @@
 //! Builds the listeners of a configuration, and rejects protection that no listener would give.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use millrace_net::tls::{ClientAuth, Password};
 
@@ -54,6 +54,35 @@ pub(in super::super) fn resolve(
     check_ports(config, report);
     check_security(config, layer, report);
     overrides.iter().map(Override::shown).collect()
+}
+
+/// Moves the native port of a standalone broker to loopback if `listeners` admits only this machine.
+/// A configuration that was written for Kafka relies on that, and does not mention the native port.
+pub(in super::super) fn confine_native_port(
+    config: &mut Config,
+    layer: &mut Layer,
+    table: &Table,
+    report: &mut Report,
+) {
+    let Some(stated) = table.clients.first().and_then(|it| it.address.as_ref()) else {
+        return;
+    };
+    let listeners = config.kafka_listeners();
+    let mut addresses = listeners.iter().flat_map(|it| &it.bind);
+    let is_local =
+        !listeners.is_empty() && addresses.all(|it| it.ip().to_canonical().is_loopback());
+    if is_local
+        && !config.quic.ip().is_loopback()
+        && layer.is_default("quic")
+        && layer.is_default("advertised.quic")
+        && is_none(&layer.winner("controller.quorum.voters").text)
+    {
+        config.quic.set_ip(Ipv4Addr::LOCALHOST.into());
+        layer.replace("quic", stated.with_text(config.quic.to_string()));
+        report.remark(
+            "all listeners are on loopback addresses, so the native port is too; set quic to serve native clients on other machines",
+        );
+    }
 }
 
 fn listener(

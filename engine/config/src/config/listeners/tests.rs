@@ -220,6 +220,48 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
 }
 
 #[test]
+fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
+    let (local, all) = ("127.0.0.1:9644", "0.0.0.0:9644");
+    let one = "listeners=PLAINTEXT://localhost:9092";
+    for (file, variables, quic) in [
+        (one, "", local),
+        (
+            one,
+            "KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9093",
+            local,
+        ),
+        (
+            "",
+            "KAFKA_LISTENERS=PLAINTEXT://[::1]:1,SSL://127.0.0.1:2",
+            local,
+        ),
+        ("", "KAFKA_LISTENERS=PLAINTEXT://[::1]:1,SSL://:2", all),
+        (
+            "",
+            "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1",
+            all,
+        ),
+        ("", "MILLRACE_KAFKA=127.0.0.1:9092", all),
+        (one, "MILLRACE_QUIC=:9644", all),
+        (one, "MILLRACE_ADVERTISED_QUIC=k1:9644", all),
+        (
+            THREE_VOTERS,
+            "KAFKA_NODE_ID=4\nKAFKA_LISTENERS=PLAINTEXT://localhost:1\nKAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k4:1",
+            all,
+        ),
+    ] {
+        let effective = built(file, variables);
+        assert_eq!(
+            effective.config.quic.to_string(),
+            quic,
+            "{file} {variables}"
+        );
+        let shown = effective.to_toml().contains("\nquic = \"127.0.0.1:9644\"");
+        assert_eq!(shown, quic == local, "{file} {variables}");
+    }
+}
+
+#[test]
 fn unprefixed_variables_apply_only_beside_kafkas() {
     let unprefixed = "CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk\nNODE_ID=7\nNODE_ROLE=combined
         CREATE_TOPICS=orders:3:1:compact\nKAFKA_PORT=tcp://10.0.0.1:9092\nKAFKA_BOOTSTRAP_SERVERS=a:1";
