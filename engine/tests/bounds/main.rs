@@ -4,6 +4,7 @@
 mod containers;
 mod listings;
 mod pressure;
+mod receive_buffer;
 
 use millrace_testkit::client;
 use millrace_testrig as rig;
