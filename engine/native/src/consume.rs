@@ -6,7 +6,8 @@
 //! stream ends with `OFFSET_OUT_OF_RANGE` if retention has deleted that.
 //!
 //! At the tail, frames are slices of the pages just written. A lagging consumer reads from the
-//! device, on the shard's catch-up queue.
+//! device, on the shard's catch-up queue. Under a memory limit, [`Delivery`] bounds the frames that
+//! all streams hold together.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,13 +26,14 @@ use millrace_operations::operations::records::Position;
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::pages::Frames;
 use millrace_shard::pages::home_bytes::share;
-use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::callers::Need;
+use super::delivery::Delivery;
 use super::forward::{self, ForwardedRun};
 use super::quotas::QuotaMeter;
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
@@ -102,7 +104,9 @@ pub(super) async fn serve(
         }
     };
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
-    let ending = serve_from(&shard, source, kind, &spending, &mut send);
+    let budget = incoming.budgets.unsent_frames.take();
+    let delivery = budget.map(|budget| Delivery::new(&shard, budget, open.log));
+    let ending = serve_from(&shard, source, kind, delivery, &spending, &mut send);
     let need = need(&open);
     // Permissions are polled first, so that no record follows a revocation.
     let ending = or(need.lost(&shard, &caller), ending).await;
@@ -146,6 +150,7 @@ async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
     kind: StreamKind,
+    delivery: Option<Delivery>,
     spending: &QuotaMeter,
     send: &mut SendStream,
 ) -> AbortReason {
@@ -156,7 +161,7 @@ async fn serve_from(
     let work = async {
         match &source {
             Source::Here(partition, opened) => {
-                let mut sink = QuicSink::new(send, spending);
+                let mut sink = QuicSink::new(send, spending, delivery);
                 push(shard, partition, opened.start, reading(kind), &mut sink).await
             }
             Source::Elsewhere(link, _) => relay(link, spending, send).await,
@@ -230,8 +235,8 @@ pub(super) trait FrameSink {
     /// Waits until the client may receive more.
     async fn ready(&mut self) -> Result<(), AbortReason>;
 
-    /// Sends runs in order, waiting while the sink is full.
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason>;
+    /// Reads the next frames and sends them, waiting while the sink is full.
+    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason>;
 
     /// Resolves when the receiver is gone.
     async fn closed(&mut self);
@@ -255,8 +260,7 @@ pub(super) async fn push(
             };
             let waited_since = or(readable, closed).await?;
             sink.ready().await?;
-            let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
-            sink.send(runs).await?;
+            sink.send_next(&mut cursor).await?;
             if let Some(since) = waited_since {
                 fetch::record_delivery(shard, partition, since);
             }
@@ -270,11 +274,12 @@ pub(super) async fn push(
 struct QuicSink<'a> {
     send: &'a mut SendStream,
     spending: &'a QuotaMeter,
+    delivery: Option<Delivery>,
     stopped: Pin<Box<dyn Future<Output = ()>>>,
 }
 
 impl<'a> QuicSink<'a> {
-    fn new(send: &'a mut SendStream, spending: &'a QuotaMeter) -> Self {
+    fn new(send: &'a mut SendStream, spending: &'a QuotaMeter, delivery: Option<Delivery>) -> Self {
         let stopped = send.stopped();
         let stopped = Box::pin(async move {
             let _ = stopped.await;
@@ -282,6 +287,7 @@ impl<'a> QuicSink<'a> {
         Self {
             send,
             spending,
+            delivery,
             stopped,
         }
     }
@@ -303,7 +309,11 @@ impl FrameSink for QuicSink<'_> {
         or(paid, gone).await
     }
 
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason> {
+    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
+        if let Some(delivery) = &mut self.delivery {
+            return delivery.send_next(cursor, self.send, self.spending).await;
+        }
+        let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
         let mut chunks: Vec<Bytes> = runs.into_iter().map(|run| share(Frames(run))).collect();
         self.spending.spend(chunks.iter().map(Bytes::len).sum());
         Ok(self.send.write_all_chunks(&mut chunks).await?)

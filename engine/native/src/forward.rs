@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::fetch::Cursor;
 use millrace_operations::operations::readers::ConsumeOptions;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
@@ -21,8 +22,8 @@ use millrace_runtime::across;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
 use millrace_shard::notice::Signal;
+use millrace_shard::pages::Frames;
 use millrace_shard::pages::home_bytes::share;
-use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::{Message, Reply};
@@ -358,8 +359,9 @@ impl FrameSink for ChannelSink {
         Ok(())
     }
 
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason> {
-        for run in runs {
+    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
+        let runs = cursor.next(consume::RUN_LEN).await;
+        for run in runs.map_err(AbortReason::Reset)? {
             for lent in self.shard.lender().lend(vec![share(Frames(run))]) {
                 let sent = across(self.runs.send_async(Ok(lent))).await;
                 sent.map_err(|_| AbortReason::Gone)?;

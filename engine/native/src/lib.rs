@@ -13,6 +13,7 @@ mod cluster;
 mod connections;
 mod consume;
 mod control;
+mod delivery;
 mod forward;
 mod frames;
 mod groups;
@@ -36,7 +37,6 @@ use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_security::requirements::NativeApi;
-use millrace_shard::budget::MemoryBudget;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::partition::replicas::serve_replica_stream;
 use millrace_shard::shard::Shard;
@@ -49,7 +49,7 @@ use allowance::StreamLimit;
 use callers::{CallerState, Need};
 use connections::NativeConnection;
 use quotas::{Direction, QuotaMeter};
-use stream::{AbortReason, Incoming, Opening, OpeningError, refuse, reset};
+use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, refuse, reset};
 
 pub use connections::NativeConnections;
 pub use windows::transport_limits;
@@ -75,7 +75,7 @@ async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint) {
 
 async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     shard.metrics().raise(Gauge::Connections, 1);
-    let begun = stream::connection_budget(&shard);
+    let budgets = ConnectionBudgets::new(&shard);
     let mut allowance = StreamLimit::new();
     let proven = shard
         .peers()
@@ -101,10 +101,10 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         let counted = allowance.opened(&connection);
         known.stream_began();
         let known = Rc::clone(&known);
-        let (serving_shard, begun) = (Rc::clone(&shard), begun.clone());
+        let (serving_shard, budgets) = (Rc::clone(&shard), budgets.clone());
         shard.spawn_session(async move {
             let _counted = counted;
-            serve_stream(serving_shard, &known, send, recv, begun).await;
+            serve_stream(serving_shard, &known, send, recv, budgets).await;
             known.stream_ended();
         });
     }
@@ -126,9 +126,9 @@ async fn serve_stream(
     known: &NativeConnection,
     mut send: SendStream,
     recv: RecvStream,
-    begun: MemoryBudget,
+    budgets: ConnectionBudgets,
 ) {
-    let mut incoming = Incoming::new(&shard, recv, begun);
+    let mut incoming = Incoming::new(&shard, recv, budgets);
     let is_strangers = callers::is_stranger(&shard, known);
     let late = async {
         match is_strangers {

@@ -333,7 +333,7 @@ impl Reader<'_> {
         if self.cutter.has(len) {
             return None;
         }
-        let begun = &self.incoming.begun;
+        let begun = &self.incoming.budgets.partial_frames;
         // Cannot fail: the queue has room for all streams of a connection.
         begun.acquire(len.min(begun.limit())).await.ok()
     }

@@ -27,16 +27,27 @@ pub(super) const READ_LEN: usize = 256 << 10;
 /// many connections to fill the budget with frames that never complete.
 const CONNECTION_SHARE: usize = 8;
 
-/// Creates a connection's budget for partially received frames. Without it, a client could announce
-/// large frames on all its streams, send nothing, and starve other clients until it times out.
-pub(super) fn connection_budget(shard: &Shard) -> MemoryBudget {
-    MemoryBudget::new(
-        shard.budget().limit() / CONNECTION_SHARE,
-        MAX_WAITING_STREAMS,
-    )
+/// The memory budgets that the streams of one connection share.
+#[derive(Clone)]
+pub(super) struct ConnectionBudgets {
+    /// For partially received frames. Without it, a client could announce large frames on all its
+    /// streams, send nothing, and starve other clients until it times out.
+    pub(super) partial_frames: MemoryBudget,
+    /// For frames that were read for consumers, if the broker has a memory limit.
+    pub(super) unsent_frames: Option<MemoryBudget>,
 }
 
-/// Maximum streams waiting for that budget: at least as many as a connection can have.
+impl ConnectionBudgets {
+    pub(super) fn new(shard: &Shard) -> Self {
+        let share = shard.budget().limit() / CONNECTION_SHARE;
+        Self {
+            partial_frames: MemoryBudget::new(share, MAX_WAITING_STREAMS),
+            unsent_frames: super::delivery::connection_budget(shard),
+        }
+    }
+}
+
+/// Maximum streams waiting to receive a frame: at least as many as a connection can have.
 const MAX_WAITING_STREAMS: usize = 64 * 1024;
 
 /// The reason why a stream ends before the client ends it.
@@ -71,17 +82,16 @@ pub(super) fn application_code(code: ErrorCode) -> VarInt {
 pub(super) struct Incoming {
     pub(super) stream: RecvStream,
     pub(super) watch: Rc<Watch>,
-    /// The connection's budget for partial frames: see [`connection_budget`].
-    pub(super) begun: MemoryBudget,
+    pub(super) budgets: ConnectionBudgets,
 }
 
 impl Incoming {
-    pub(super) fn new(shard: &Shard, stream: RecvStream, begun: MemoryBudget) -> Self {
+    pub(super) fn new(shard: &Shard, stream: RecvStream, budgets: ConnectionBudgets) -> Self {
         let watch = shard.stalls().watch();
         Self {
             stream,
             watch,
-            begun,
+            budgets,
         }
     }
 

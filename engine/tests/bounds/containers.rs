@@ -5,7 +5,11 @@ use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 
+use millrace_client::{Client, ConnectOptions, Trust};
+use millrace_net::ServerIdentity;
+
 use crate::client::{Kafka, batch, records};
+use crate::rig::consume_all;
 
 /// A control group and a data directory.
 struct Container(tempfile::TempDir);
@@ -13,6 +17,7 @@ struct Container(tempfile::TempDir);
 struct Broker {
     child: Child,
     kafka: SocketAddr,
+    quic: SocketAddr,
 }
 
 impl Container {
@@ -47,10 +52,12 @@ impl Container {
         let mut ready = String::new();
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         stdout.read_line(&mut ready).unwrap();
-        let mut words = ready.split_whitespace();
-        let kafka = words.find_map(|word| word.strip_prefix("kafka="));
-        let kafka = kafka.unwrap().parse().unwrap();
-        Broker { child, kafka }
+        let [kafka, quic] = ["kafka=", "quic="].map(|name| {
+            let mut words = ready.split_whitespace();
+            let address = words.find_map(|word| word.strip_prefix(name));
+            address.unwrap().parse().unwrap()
+        });
+        Broker { child, kafka, quic }
     }
 }
 
@@ -146,6 +153,27 @@ fn many_producers_and_consumers_stay_within_the_limit() {
             });
         }
     });
+    let peak = broker.peak_memory_mib();
+    assert!(peak < LIMIT_MIB, "{peak} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_native_consumer_of_many_partitions_stays_within_the_limit() {
+    const LIMIT_MIB: u64 = 160;
+    let container = Container::new(LIMIT_MIB);
+    let broker = container.start(&["--cores=1", "--num-partitions=200"]);
+    let mut kafka = Kafka::connect(broker.kafka);
+    kafka.topic("t");
+    let large = batch(&[&"x".repeat(1_000_000)]);
+    for partition in 0..200 {
+        kafka.produce("t", partition, large.clone());
+    }
+    let identity = ServerIdentity::in_data_dir(&container.0.path().join("data")).unwrap();
+    let mut options =
+        ConnectOptions::new(broker.quic, Trust::Fingerprint(identity.fingerprint().0));
+    options.stream_window_bytes = 256 << 10;
+    let client = Client::connect(options).await.unwrap();
+    assert_eq!(consume_all(&client, "t").await.len(), 200);
     let peak = broker.peak_memory_mib();
     assert!(peak < LIMIT_MIB, "{peak} MiB");
 }

@@ -74,7 +74,7 @@ pub enum MemoryLimit {
 /// The budgets of a shard that have no setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Budgets {
-    /// Bytes of Kafka responses that are being read or not yet written. `None`: unlimited.
+    /// Bytes of Kafka responses and native consumers' frames that are being read or not yet written. `None`: unlimited.
     pub responses: Option<ByteSize>,
     /// Bytes for TCP buffers above the minimum, and as many for native streams that wait for memory. `None`: unlimited.
     pub buffers: Option<ByteSize>,

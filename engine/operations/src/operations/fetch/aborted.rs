@@ -35,7 +35,7 @@ fn has_transactions(run: &Run) -> bool {
 }
 
 /// Returns the position and header of each batch.
-fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
+pub(super) fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
     let bytes = run.as_bytes();
     run.batches().map(|batch| {
         let header = BatchHeader::parse(&bytes[batch.clone()]);

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
 use millrace_replication::Refusal;
 use millrace_shard::pages::{Run, count_out};
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
 
-use super::aborted::without_aborted;
+use super::aborted::{headers, without_aborted};
 use super::{Source, check_offset, read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
@@ -81,6 +81,8 @@ pub struct Cursor<'a> {
     reads: ConsumeOptions,
     start: Offset,
     position: Offset,
+    /// The metrics include the frames before this offset.
+    counted: Offset,
     /// The leader epoch in which the cursor was created.
     led_in: Option<LeaderEpoch>,
     /// `Device` if a read has needed the device since the consumer was last at the end.
@@ -100,6 +102,7 @@ impl<'a> Cursor<'a> {
             reads,
             start,
             position: start,
+            counted: Offset::ZERO,
             led_in: partition.leads_in(),
             source: Source::Memory,
         }
@@ -142,13 +145,36 @@ impl<'a> Cursor<'a> {
             self.source = source;
         }
         for run in &runs {
-            count_out(self.shard.metrics(), run, self.partition.follows());
+            self.count(run);
             self.position = run.next;
         }
         match self.reads.isolation {
             Isolation::Committed => without_aborted(self.partition, runs).await,
             Isolation::Uncommitted => Ok(runs),
         }
+    }
+
+    /// Makes the next read start again with the frame at `base`, which the last read returned.
+    pub fn rewind(&mut self, base: Offset) {
+        self.position = base.max(self.start);
+    }
+
+    /// Adds the frames that are read for the first time to the metrics.
+    fn count(&mut self, run: &Run) {
+        let (metrics, follows) = (self.shard.metrics(), self.partition.follows());
+        if run.base >= self.counted {
+            count_out(metrics, run, follows);
+        } else if let Some((at, first)) =
+            headers(run).find(|(_, it)| it.base_offset >= self.counted)
+        {
+            let rest = Run {
+                range: run.range.start + at - FRAME_HEADER_LEN..run.range.end,
+                base: first.base_offset,
+                ..run.clone()
+            };
+            count_out(metrics, &rest, follows);
+        }
+        self.counted = self.counted.max(run.next);
     }
 
     fn check_replica(&self) -> Result<(), ErrorCode> {
