@@ -88,7 +88,7 @@ impl Run {
             metering: meter.start(clock.at(window.from)),
             observation: probe.start(clock.at(window.from)),
             watchdog: watchdog.abort_handle(),
-            _progress: Progress::start(clock, window, goal, Arc::clone(&live)),
+            _progress: Progress::start(clock, window, goal, Arc::clone(&live), load.progress),
             context: RunContext {
                 load: Arc::new(load.clone()),
                 clock,
@@ -133,6 +133,8 @@ impl Run {
             wall,
             usage,
             stages,
+            start: self.context.clock.wall_time(self.context.window.from),
+            activity: None,
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Runs a broker inside the benchmark process.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use millrace_client::Trust;
@@ -8,6 +7,7 @@ use millrace_engine::config::Layers;
 use millrace_engine::{Broker, RunningBroker};
 
 use crate::BenchError;
+use crate::endpoint::Endpoint;
 use crate::options::Load;
 
 /// An in-process broker. It is not pinned and shares the cores with the load generator.
@@ -40,12 +40,9 @@ impl Embedded {
         })
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.broker.quic()
-    }
-
-    pub(crate) fn trust(&self) -> Trust {
-        Trust::File(self.certificate.clone())
+    pub(crate) fn endpoint(&self, load: &Load) -> Result<Endpoint, BenchError> {
+        let trust = Trust::File(self.certificate.clone());
+        Endpoint::quic(self.broker.quic().to_string(), trust, &load.access)
     }
 
     pub(crate) fn stop(self) -> Result<(), BenchError> {

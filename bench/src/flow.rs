@@ -72,6 +72,11 @@ impl Flow {
         self.lanes.get(lane).map_or(0, VecDeque::len)
     }
 
+    /// Returns the scheduled time of the oldest batch in flight on a lane.
+    pub(crate) fn oldest_due(&self, lane: usize) -> Option<Duration> {
+        Some(self.lanes.get(lane)?.front()?.due)
+    }
+
     /// Returns the next batch to send and its lane, if one may be sent now.
     pub fn send_next(&mut self) -> Option<(usize, Parcel)> {
         if !self.has_room() {
@@ -122,7 +127,7 @@ impl Flow {
         let from = self.window.from;
         self.lose(|tally, due| {
             let waited = now.saturating_sub(due);
-            tally.acked.overdue(due - from, waited);
+            tally.acked.overdue(due - from, waited, 1);
         });
     }
 

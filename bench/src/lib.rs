@@ -1,6 +1,8 @@
 //! `millrace-bench`: generates load on a broker and reports the results.
 //!
-//! Producers send prebuilt batches over raw streams, to use as little as possible of a machine
+//! There are two kinds of clients: raw ones, and those of [`application`].
+//!
+//! Raw producers send prebuilt batches to use as little as possible of a machine
 //! shared with the broker. Latencies are recorded in one HdrHistogram for all clients and in a
 //! per-second series. In an open loop (`--rate`), latency is measured from the batch's scheduled
 //! time, so a broker stall affects every batch that it delayed. In a closed loop it is measured
@@ -13,16 +15,19 @@
 //! [`limits`] measures the limits of the machine itself, without a broker, and [`bottleneck`]
 //! compares a run with them.
 
+pub mod application;
 pub mod bottleneck;
 pub mod compare;
 pub mod consume;
 mod context;
 pub mod e2e;
 mod embedded;
+mod endpoint;
 mod fill;
 pub mod flow;
 mod follow;
 pub mod hgrm;
+pub mod hlog;
 pub mod html;
 pub mod interrupt;
 mod kafka;
@@ -38,14 +43,18 @@ pub mod ramp;
 mod read;
 pub mod report;
 pub mod search;
+mod secret;
 pub mod shape;
 pub mod sink;
 pub mod stages;
+pub mod sweep;
 mod target;
 pub mod transactions;
 mod transport;
 pub mod usage;
 pub mod window;
+pub mod workers;
+pub mod workload;
 
 pub use kafka::KafkaError;
 
@@ -84,6 +93,9 @@ pub enum BenchError {
     /// The machine's limits could not be measured.
     #[error("limits: {0}")]
     Limits(String),
+    /// A client or a worker could not start.
+    #[error("{0}")]
+    Run(String),
     /// The options conflict.
     #[error("{0}")]
     Options(String),

@@ -7,17 +7,22 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use millrace_bench::bottleneck::Around;
 use millrace_bench::interrupt::unless_interrupted;
 use millrace_bench::limits::Limits;
 use millrace_bench::options::{
-    Compare, Kind, LimitsOptions, Load, Mode, Options, Sink, TransactionsOptions,
+    Compare, Kind, LimitsOptions, Load, Mode, Options, RunOptions, Sink, TransactionsOptions,
+    WorkerOptions,
 };
 use millrace_bench::report::Report;
 use millrace_bench::sink::Delays;
+use millrace_bench::workers::Worker;
+use millrace_bench::workload::Workload;
 use millrace_bench::{
-    BenchError, compare, consume, e2e, hgrm, html, mixed, produce, ramp, sink, transactions,
+    BenchError, application, compare, consume, e2e, hgrm, html, mixed, produce, ramp, sink, sweep,
+    transactions,
 };
 use millrace_engine::device_memory::DeviceMemory;
 
@@ -29,11 +34,15 @@ static ALLOCATOR: DeviceMemory = DeviceMemory;
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
-    let done = match Options::parse().mode {
+    let matches = Options::command().get_matches();
+    let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let done = match options.mode {
         Mode::Produce(load) => run(Kind::Produce, &load),
         Mode::Consume(load) => run(Kind::Consume, &load),
         Mode::E2e(load) => run(Kind::E2e, &load),
         Mode::Mixed(load) => run(Kind::Mixed, &load),
+        Mode::Run(options) => run_file(&options, &matches),
+        Mode::Worker(options) => work(&options),
         Mode::Transactions(options) => in_transactions(&options),
         Mode::Limits(options) => limits(&options),
         Mode::Compare(reports) => lay_side_by_side(&reports),
@@ -62,9 +71,50 @@ fn runtime(threads: Option<NonZeroUsize>) -> std::io::Result<tokio::runtime::Run
 
 fn run(kind: Kind, load: &Load) -> Result<ExitCode, BenchError> {
     load.check(kind).map_err(BenchError::Options)?;
-    let report =
-        runtime(load.client_threads)?.block_on(unless_interrupted(within_limits(kind, load)))?;
-    show(load, &report)
+    show(load, &report(kind, load)?)
+}
+
+fn report(kind: Kind, load: &Load) -> Result<Report, BenchError> {
+    runtime(load.client_threads)?.block_on(unless_interrupted(within_limits(kind, load)))
+}
+
+fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, BenchError> {
+    let (_, matches) = matches.subcommand().expect("the mode was parsed");
+    let is_given = |option: &str| matches.value_source(option) == Some(ValueSource::CommandLine);
+    let Workload { kind, load, notes } =
+        Workload::read(&options.file, &options.load, &is_given).map_err(BenchError::Options)?;
+    for note in &notes {
+        eprintln!("millrace-bench: {note}");
+    }
+    if !options.dry_run {
+        return show(
+            &load,
+            &Report {
+                notes,
+                ..report(kind, &load)?
+            },
+        );
+    }
+    let (mut out, mut described) = (std::io::stdout().lock(), load.describe());
+    described.insert("mode".to_owned(), kind.to_string());
+    if load.json {
+        writeln!(out, "{:#}", serde_json::json!(described))?;
+    } else {
+        for (name, value) in described {
+            writeln!(out, "{name}: {value}")?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn work(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
+    let worker = Worker::new(options)?;
+    runtime(None)?.block_on(async {
+        let listener = tokio::net::TcpListener::bind(options.listen).await?;
+        writeln!(std::io::stdout(), "ready worker={}", listener.local_addr()?)?;
+        worker.serve(listener).await?;
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Runs the load and, with `--limits`, measures the machine's limits before and after it.
@@ -81,7 +131,11 @@ async fn measure(kind: Kind, load: &Load) -> Result<Report, BenchError> {
     if let Some(bound) = load.ramp {
         return ramp::run(kind, load, bound).await;
     }
+    if !load.sweep.is_empty() {
+        return sweep::run(kind, load).await;
+    }
     let measured = match kind {
+        _ if load.application.is_used() => application::run(kind, load).await,
         Kind::Produce => produce::run(load).await,
         Kind::Consume => consume::run(load).await,
         Kind::E2e => e2e::run(load).await,
@@ -104,6 +158,9 @@ fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
     let mut written = true;
     if let (Some(path), Some(latency)) = (&load.hgrm, report.latency()) {
         written &= wrote(path, |file| hgrm::write(file, latency));
+    }
+    if let (Some(path), Some(intervals)) = (&load.hlog, &report.intervals) {
+        written &= wrote(path, |file| intervals.write(file));
     }
     if let Some(path) = &load.html {
         let page = html::page(std::slice::from_ref(report));

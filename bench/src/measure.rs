@@ -9,9 +9,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Longer latencies are clamped to one minute in the histogram. The true maximum is stored
+/// Longer latencies are clamped to one day in the histogram. The true maximum is stored
 /// separately.
-const HIGHEST_NANOS: u64 = 60_000_000_000;
+const HIGHEST_NANOS: u64 = 86_400_000_000_000;
 
 /// Three digits: an error below 0.1 % at every latency.
 const DIGITS: u8 = 3;
@@ -55,8 +55,9 @@ impl fmt::Display for Quantile {
 }
 
 /// Latencies of one kind over all clients, in nanoseconds.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Latencies {
+    #[serde(with = "crate::hlog")]
     histogram: Histogram<u64>,
     max: u64,
 }
@@ -71,9 +72,13 @@ impl Default for Latencies {
 impl Latencies {
     /// Records one latency.
     pub fn record(&mut self, latency: Duration) {
+        self.record_n(latency, 1);
+    }
+
+    fn record_n(&mut self, latency: Duration, samples: u64) {
         let nanos = as_nanos(latency);
         self.histogram
-            .record(nanos.clamp(1, HIGHEST_NANOS))
+            .record_n(nanos.clamp(1, HIGHEST_NANOS), samples)
             .expect("the histogram grows with its values");
         self.max = self.max.max(nanos);
     }
@@ -112,13 +117,14 @@ impl Latencies {
 }
 
 /// The measurements of one time interval.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bucket {
     /// Number of records in the interval.
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
-    latencies: Histogram<u32>,
+    #[serde(with = "crate::hlog")]
+    pub(crate) latencies: Histogram<u32>,
     max: u64,
 }
 
@@ -135,10 +141,13 @@ impl Default for Bucket {
 }
 
 impl Bucket {
-    fn record(&mut self, latency: Duration) {
+    fn record(&mut self, latency: Duration, samples: u64) {
         let nanos = as_nanos(latency);
         self.latencies
-            .record(nanos.clamp(1, HIGHEST_NANOS))
+            .record_n(
+                nanos.clamp(1, HIGHEST_NANOS),
+                samples.try_into().unwrap_or(u32::MAX),
+            )
             .expect("the histogram grows with its values");
         self.max = self.max.max(nanos);
     }
@@ -168,7 +177,7 @@ impl Bucket {
 
 /// A time series with one-second buckets. For a long run the width doubles as needed to stay within
 /// [`MAX_BUCKETS`].
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Series {
     width: Duration,
     buckets: Vec<Bucket>,
@@ -209,7 +218,7 @@ impl Series {
     }
 
     fn index(&self, time: Duration) -> usize {
-        usize::try_from(time.as_nanos() / self.width.as_nanos()).unwrap_or(usize::MAX)
+        usize::try_from(time.as_secs() / self.width.as_secs()).unwrap_or(usize::MAX)
     }
 
     fn coarsen(&mut self) {
@@ -241,7 +250,7 @@ impl Series {
 }
 
 /// Measurements of the records that reached one point: acknowledgement or delivery.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Track {
     /// Latency from the send (or scheduled) time to that point.
     pub latencies: Latencies,
@@ -268,15 +277,29 @@ impl Track {
         bucket.records += records;
         bucket.bytes += bytes;
         if let Some(latency) = latency {
-            bucket.record(latency);
+            bucket.record(latency, 1);
             self.latencies.record(latency);
         }
     }
 
+    /// Like [`Track::count`], but records the latency once for each record.
+    pub(crate) fn count_each(
+        &mut self,
+        time: Duration,
+        records: u64,
+        bytes: u64,
+        latency: Option<Duration>,
+    ) {
+        self.count(time, records, bytes, None);
+        if let Some(latency) = latency {
+            self.overdue(time, latency, records);
+        }
+    }
+
     /// Records the time waited for records that never arrived, as a lower bound of their latency.
-    pub fn overdue(&mut self, time: Duration, waited: Duration) {
-        self.series.at(time).record(waited);
-        self.latencies.record(waited);
+    pub fn overdue(&mut self, time: Duration, waited: Duration, samples: u64) {
+        self.series.at(time).record(waited, samples);
+        self.latencies.record_n(waited, samples);
     }
 
     /// Adds another client's measurements.
@@ -297,8 +320,11 @@ pub struct Lost {
     pub unanswered: u64,
     /// Records scheduled but never sent.
     pub unsent: u64,
-    /// Records that should have reached a consumer but did not.
+    /// Records that consumers had not reached when the run ended.
     pub undelivered: u64,
+    /// Acknowledged records that a group did not receive although it read to the end of the log.
+    #[serde(default)]
+    pub missing: u64,
     /// Time of the first connection failure, in seconds from the start of the measurement. Negative
     /// during the warm-up.
     pub broken_at: Option<f64>,
@@ -316,6 +342,7 @@ impl Lost {
 
     fn merge(&mut self, other: &Self) {
         self.unanswered += other.unanswered;
+        self.missing += other.missing;
         self.unsent += other.unsent;
         self.undelivered += other.undelivered;
         let both = self.broken_at.into_iter().chain(other.broken_at);
@@ -324,7 +351,7 @@ impl Lost {
 }
 
 /// One client's results in the measurement window. Tallies can be merged.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Tally {
     /// Records acknowledged.
     pub acked: Track,
@@ -378,13 +405,13 @@ mod tests {
     fn clients_are_merged_not_averaged() {
         let (mut fast, mut slow) = (Latencies::default(), Latencies::default());
         (0..99).for_each(|_| fast.record(Duration::from_micros(100)));
-        slow.record(Duration::from_secs(100));
+        slow.record(Duration::from_secs(100_000));
         fast.merge(&slow);
         assert_eq!(fast.count(), 100);
         assert!(fast.quantile(0.5) < Duration::from_micros(101));
         assert_eq!(
             fast.max(),
-            Duration::from_secs(100),
+            Duration::from_secs(100_000),
             "the maximum is true beyond the range"
         );
     }

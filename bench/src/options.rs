@@ -1,6 +1,7 @@
 //! The command line of `millrace-bench`. [`values`] parses option values, and [`check`] validates
 //! their combination before anything starts.
 
+mod application;
 mod check;
 mod values;
 
@@ -14,7 +15,9 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
-pub use values::{Bound, Connections, Payload, Setting, SizeRange, Stall};
+pub use application::{Access, Application, Keys, Mechanism, WorkerOptions};
+pub(crate) use check::{MAX_CLIENTS, MAX_PLACES};
+pub use values::{Bound, Brokers, Connections, Payload, Rate, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
 
 /// Default measurement time of a run.
@@ -31,6 +34,12 @@ const FILL: u64 = 256 << 20;
 
 /// Default fetch size of a Kafka consumer, in bytes.
 const FETCH: u64 = 1 << 20;
+
+/// Default batches in flight in an open loop, enough that a producer does not wait for responses.
+const OPEN_IN_FLIGHT: usize = 1_024;
+
+/// Kafka's default for requests in flight, which is also the maximum with idempotence.
+const APPLICATION_IN_FLIGHT: usize = 5;
 
 /// Length of the scheduled-time stamp at the start of each value in `e2e`.
 pub(crate) const STAMP_LEN: usize = 8;
@@ -82,6 +91,10 @@ pub enum Mode {
     E2e(Load),
     /// Run producers and consumers concurrently, at full speed or at a set rate, and report both.
     Mixed(Load),
+    /// Run a workload file in the format of the OpenMessaging Benchmark.
+    Run(RunOptions),
+    /// Run clients for another `millrace-bench` that names this process in `--workers`.
+    Worker(WorkerOptions),
     /// Measure the cost of transactions by running a producer alternately with and without them.
     Transactions(TransactionsOptions),
     /// Measure the limits of this machine: device, QUIC, checksum, copy and mesh, each in
@@ -92,6 +105,19 @@ pub enum Mode {
     /// Serve the Kafka protocol and discard all records, until interrupted. This shows a client's
     /// own limit. With a known delay, it validates the benchmark itself.
     Sink(Sink),
+}
+
+/// Options of the `run` mode.
+#[derive(Clone, Debug, Args)]
+pub struct RunOptions {
+    /// The workload file (YAML).
+    pub file: PathBuf,
+    /// Print the load that the file describes, and do not run it.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The broker, and options that override the file.
+    #[command(flatten)]
+    pub load: Load,
 }
 
 /// Options of the sink: its address and artificial delays.
@@ -175,10 +201,10 @@ pub struct Load {
     /// MILLRACE_BROKER is set.
     #[arg(long, conflicts_with = "broker", help_heading = "Broker")]
     pub embedded: bool,
-    /// Address of a running broker. Defaults to MILLRACE_BROKER, unless an option for the embedded
+    /// Addresses of running brokers, with commas. Defaults to MILLRACE_BROKER, unless an option for the embedded
     /// broker is given.
     #[arg(long, value_parser = broker, help_heading = "Broker")]
-    pub broker: Option<SocketAddr>,
+    pub broker: Option<Brokers>,
     /// The address from MILLRACE_BROKER. It never conflicts with an explicit option.
     #[arg(
         long = "broker-of-the-environment",
@@ -186,12 +212,12 @@ pub struct Load {
         hide = true,
         value_parser = broker
     )]
-    pub named_broker: Option<SocketAddr>,
-    /// Address of any running broker, to be used over the Kafka protocol. Takes precedence over
+    pub named_broker: Option<Brokers>,
+    /// Addresses of any running brokers, to be used over the Kafka protocol. Takes precedence over
     /// `--broker`.
     #[arg(
         long,
-        value_name = "HOST:PORT",
+        value_name = "HOST:PORT,...",
         conflicts_with = "embedded",
         help_heading = "Broker"
     )]
@@ -205,13 +231,6 @@ pub struct Load {
         help_heading = "Broker"
     )]
     pub broker_pid: Vec<u32>,
-    /// The broker's certificate (PEM). Without it, the broker is trusted for this run.
-    #[arg(long, help_heading = "Broker")]
-    pub ca: Option<PathBuf>,
-    /// Log in with the name:password in this file, which only you may be able to read. Defaults to
-    /// MILLRACE_CREDENTIALS, or MILLRACE_USER and MILLRACE_PASSWORD.
-    #[arg(long, value_name = "FILE", help_heading = "Broker")]
-    pub credentials: Option<PathBuf>,
     /// Number of shards of the embedded broker.
     #[arg(
         long,
@@ -245,7 +264,8 @@ pub struct Load {
     #[arg(long, default_value = "1", help_heading = "Clients")]
     pub producers: NonZeroUsize,
     /// Number of consumers, spread over the partitions. Consumers that share a partition read the
-    /// same records. Defaults to one per partition.
+    /// same records. Defaults to one per partition. With application clients: members per group,
+    /// by default 1.
     #[arg(long, help_heading = "Clients")]
     pub consumers: Option<NonZeroUsize>,
     /// Number of shared QUIC connections to each shard in use, or `each` for one per client.
@@ -256,9 +276,10 @@ pub struct Load {
     /// handoffs between cores, which suits sending one record at a time.
     #[arg(long, value_name = "NUMBER", help_heading = "Clients")]
     pub client_threads: Option<NonZeroUsize>,
-    /// Maximum batches in flight per producer.
-    #[arg(long, default_value = "1", help_heading = "Clients")]
-    pub in_flight: NonZeroUsize,
+    /// Maximum batches in flight per producer. Defaults to 1, or to 1024 in an open loop. With
+    /// application clients: requests per broker (per partition over QUIC), by default 5.
+    #[arg(long, help_heading = "Clients")]
+    pub in_flight: Option<NonZeroUsize>,
     /// When the broker acknowledges.
     #[arg(long, value_enum, default_value = "all", help_heading = "Clients")]
     pub acks: AcksOption,
@@ -308,10 +329,14 @@ pub struct Load {
     )]
     pub payload: Payload,
 
-    /// Run an open loop at this many records per second, across all producers. Latency is measured
-    /// from the scheduled time, so stalls are not omitted. Without it, the loop is closed.
-    #[arg(long, value_name = "RECORDS", help_heading = "Time")]
-    pub rate: Option<NonZeroU32>,
+    /// Run an open loop at this many records (`5000`) or value bytes (`10MB`) per second, across
+    /// all producers. Latency is measured from the scheduled time, so stalls are not omitted.
+    /// Without it, the loop is closed.
+    #[arg(long, value_name = "RECORDS|BYTES", help_heading = "Time")]
+    pub rate: Option<Rate>,
+    /// Run an open loop at each of these rates, and report latency against throughput.
+    #[arg(long, value_name = "RATE,...", value_delimiter = ',', conflicts_with_all = ["rate", "ramp", "count"], help_heading = "Time")]
+    pub sweep: Vec<Rate>,
     /// Find the highest rate that meets a latency bound, e.g. `p99=10ms`. Runs a series of open
     /// loops, starting at `--rate` (or 1,000 records per second).
     #[arg(long, value_name = "QUANTILE=BOUND", help_heading = "Time")]
@@ -343,15 +368,30 @@ pub struct Load {
     /// format.
     #[arg(long, help_heading = "Report")]
     pub hgrm: Option<PathBuf>,
+    /// Write the latencies over time to this file, as an HdrHistogram interval log.
+    #[arg(long, value_name = "FILE", help_heading = "Report")]
+    pub hlog: Option<PathBuf>,
+    /// Interval between progress lines when standard error is not a terminal. 0 disables them.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration, help_heading = "Report")]
+    pub progress: Duration,
+
+    /// Options of the application clients.
+    #[command(flatten)]
+    pub application: Application,
+    /// Encryption and authentication.
+    #[command(flatten)]
+    pub access: Access,
 }
 
 impl Load {
-    /// Returns the QUIC address of the running broker, or `None` for an embedded broker.
+    /// Returns the QUIC addresses of the running brokers, or `None` for an embedded broker.
     #[must_use]
-    pub fn running_broker(&self) -> Option<SocketAddr> {
+    pub fn running_broker(&self) -> Option<&Brokers> {
         let is_embedded =
             self.embedded || self.cold || self.data_dir.is_some() || self.shards.get() > 1;
-        self.broker.or(self.named_broker.filter(|_| !is_embedded))
+        self.broker
+            .as_ref()
+            .or(self.named_broker.as_ref().filter(|_| !is_embedded))
     }
 
     /// Describes the target broker and the protocol.
@@ -380,6 +420,45 @@ impl Load {
         })
     }
 
+    /// Returns the records per second of an open loop.
+    #[must_use]
+    pub fn rate(&self) -> Option<NonZeroU32> {
+        self.rate?.records(self.record_size)
+    }
+
+    /// Returns whether records follow a schedule.
+    #[must_use]
+    pub fn is_open_loop(&self) -> bool {
+        self.rate.is_some() || self.ramp.is_some() || !self.sweep.is_empty()
+    }
+
+    /// Returns a producer's limit of batches or requests in flight.
+    #[must_use]
+    pub fn in_flight(&self) -> usize {
+        match self.in_flight {
+            Some(limit) => limit.get(),
+            None if self.application.is_used() => APPLICATION_IN_FLIGHT,
+            None if self.is_open_loop() => OPEN_IN_FLIGHT,
+            None => 1,
+        }
+    }
+
+    /// Returns whether application producers are idempotent.
+    #[must_use]
+    pub fn is_idempotent(&self) -> bool {
+        let is_possible = self.acks == AcksOption::All && self.in_flight() <= APPLICATION_IN_FLIGHT;
+        is_possible && self.application.idempotent != Some(false)
+    }
+
+    /// Returns the number of consumer groups per topic of the application clients.
+    #[must_use]
+    pub fn groups(&self, kind: Kind) -> usize {
+        match kind {
+            Kind::Produce => 0,
+            _ => self.application.groups.map_or(1, NonZeroUsize::get),
+        }
+    }
+
     /// Returns the warm-up time.
     #[must_use]
     pub fn warm_up(&self) -> Duration {
@@ -395,7 +474,12 @@ impl Load {
     /// Returns the number of consumers.
     #[must_use]
     pub fn consumers(&self) -> usize {
-        self.consumers.map_or(self.places(), NonZeroUsize::get)
+        let default = if self.application.is_used() {
+            1
+        } else {
+            self.places()
+        };
+        self.consumers.map_or(default, NonZeroUsize::get)
     }
 
     /// Returns the maximum records per batch. The byte limit may allow fewer.
@@ -444,14 +528,20 @@ impl Load {
             ("producers", self.producers.to_string()),
             ("consumers", self.consumers().to_string()),
             ("record size", self.record_size.to_string()),
-            ("batches in flight", self.in_flight.to_string()),
+            ("batches in flight", self.in_flight().to_string()),
             ("acks", named(&self.acks)),
             ("write caching", self.write_caching.to_string()),
             ("compression", named(&self.compression)),
             ("payload", self.payload.to_string()),
             ("warm-up", format!("{:?}", self.warm_up())),
         ];
-        if self.batch.is_some() || self.batch_bytes.is_none() {
+        if !self.application.topic.is_empty() {
+            options.retain(|(name, _)| !["topics", "partitions", "write caching"].contains(name));
+        }
+        if self.application.is_used() {
+            options.push(("idempotent", self.is_idempotent().to_string()));
+        }
+        if self.batch.is_some() || self.batch_bytes.is_none() && !self.application.is_used() {
             options.push(("records in a batch", self.batch_records().to_string()));
         }
         match self.count {
@@ -477,9 +567,12 @@ impl Load {
             ("from", self.from.map(|of| named(&of))),
             ("bytes to fill with", self.fill.map(|of| of.to_string())),
             ("bytes in a fetch", self.fetch.map(|of| of.to_string())),
-            ("rate, records/s", self.rate.map(|of| of.to_string())),
+            ("rate, records/s", self.rate().map(|of| of.to_string())),
         ];
-        let given = given.into_iter().filter_map(|(name, of)| Some((name, of?)));
+        let given = given
+            .into_iter()
+            .chain(self.application.describe())
+            .filter_map(|(name, of)| Some((name, of?)));
         let options = options.into_iter().chain(given);
         let owned = options.map(|(name, of)| (name.to_owned(), of));
         owned.collect()
@@ -487,13 +580,13 @@ impl Load {
 }
 
 /// Returns the value's command-line spelling.
-fn named(value: &impl ValueEnum) -> String {
+pub(crate) fn named(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 /// When the broker acknowledges.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum AcksOption {
     /// Never.
     #[value(name = "0")]
@@ -506,7 +599,7 @@ pub enum AcksOption {
 }
 
 /// The compression codec for batches.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum, Serialize, Deserialize)]
 pub enum CompressionOption {
     /// No compression.
     None,

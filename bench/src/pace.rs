@@ -87,7 +87,7 @@ impl Supply {
     /// Creates the supply for producer `index`.
     #[must_use]
     pub fn new(load: &Load, window: Window, shapes: Arc<Shapes>, index: usize) -> Self {
-        let rate = load.rate.map(std::num::NonZeroU32::get);
+        let rate = load.rate().map(std::num::NonZeroU32::get);
         let producers = load.producers.get() as u64;
         let share = |count: u64| count / producers + u64::from((index as u64) < count % producers);
         Self {

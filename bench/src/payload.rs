@@ -17,7 +17,7 @@ use crate::shape::Shape;
 const POOL_LEN: usize = 4 << 20;
 
 /// Maximum bytes read from a payload file. The rest is ignored.
-const MAX_FILE_LEN: u64 = 256 << 20;
+pub(crate) const MAX_FILE_LEN: u64 = 256 << 20;
 
 /// A fixed seed, so that every run sends the same bytes.
 const SEED: u64 = 0x6d69_6c6c;
@@ -75,6 +75,16 @@ impl Pool {
             Payload::Random => {
                 let mut bytes = vec![0; len];
                 random.fill(&mut bytes);
+                bytes
+            }
+            Payload::PartlyRandom {
+                random: prefix,
+                values,
+            } => {
+                let mut bytes = vec![0; load.record_size.to * values];
+                for value in bytes.chunks_mut(load.record_size.to) {
+                    random.fill(&mut value[..*prefix]);
+                }
                 bytes
             }
             Payload::Text => text(&mut random, len),
@@ -202,7 +212,7 @@ fn text(random: &mut fastrand::Rng, len: usize) -> Vec<u8> {
     text
 }
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     Timestamp(since.map_or(0, |time| {
         i64::try_from(time.as_millis()).unwrap_or(i64::MAX)

@@ -223,7 +223,7 @@ impl Producer {
             ..
         } = context;
         let shared = Arc::new(Shared {
-            flow: Mutex::new(Flow::new(window, load.in_flight.get(), self.lanes.len())),
+            flow: Mutex::new(Flow::new(window, load.in_flight(), self.lanes.len())),
             room: Notify::new(),
             clock,
             live: Arc::clone(live),
@@ -363,7 +363,13 @@ async fn take_answers(
     shared: Arc<Shared>,
 ) -> Result<(), BenchError> {
     while let Some(code) = acks.next().await? {
-        let counted = shared.flow().answered(lane, shared.clock.now(), code);
+        let counted = {
+            let (mut flow, now) = (shared.flow(), shared.clock.now());
+            shared
+                .live
+                .waited(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
+            flow.answered(lane, now, code)
+        };
         shared.freed(counted)?;
     }
     match shared.flow().in_flight_on(lane) {

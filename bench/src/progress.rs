@@ -1,4 +1,4 @@
-//! A progress bar with the current rate. Nothing is shown unless standard error is a terminal.
+//! Progress on standard error: a bar on a terminal, and otherwise a line at intervals.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +17,9 @@ const DRAW: Duration = Duration::from_millis(250);
 pub(crate) struct Live {
     acked: AtomicU64,
     delivered: AtomicU64,
+    lag: AtomicU64,
+    /// The highest acknowledgement latency since the last progress line.
+    slowest_micros: AtomicU64,
 }
 
 impl Live {
@@ -26,6 +29,18 @@ impl Live {
 
     pub(crate) fn delivered(&self, records: u64) {
         self.delivered.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(crate) fn waited(&self, latency: Duration) {
+        self.slowest_micros
+            .fetch_max(latency.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set(&self, acked: u64, delivered: u64, lag: u64) {
+        // The totals do not fall when a worker fails.
+        self.acked.fetch_max(acked, Ordering::Relaxed);
+        self.delivered.fetch_max(delivered, Ordering::Relaxed);
+        self.lag.store(lag, Ordering::Relaxed);
     }
 
     /// Returns the larger of the two counts, so that no record counts twice.
@@ -53,7 +68,13 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Starts showing the progress of a run.
-    pub(crate) fn start(clock: Clock, window: Window, goal: Goal, live: Arc<Live>) -> Self {
+    pub(crate) fn start(
+        clock: Clock,
+        window: Window,
+        goal: Goal,
+        live: Arc<Live>,
+        interval: Duration,
+    ) -> Self {
         let (whole, unit) = match (goal, window.to) {
             (Goal::Time, Some(to)) => (millis(to), Goal::Time),
             (Goal::Records(count), _) => (count, goal),
@@ -61,7 +82,9 @@ impl Progress {
         };
         let bar = bar(whole, "{elapsed_precise} {bar:30} {percent:>3} %  {msg}");
         if bar.is_hidden() {
-            return Self { bar, drawing: None };
+            let drawing = (!interval.is_zero())
+                .then(|| tokio::spawn(lines(clock, window, live, interval)).abort_handle());
+            return Self { bar, drawing };
         }
         let drawn = bar.clone();
         let drawing = tokio::spawn(async move {
@@ -94,6 +117,44 @@ impl Drop for Progress {
             drawing.abort();
         }
         self.bar.finish_and_clear();
+    }
+}
+
+/// Prints the rates of each interval.
+async fn lines(clock: Clock, window: Window, live: Arc<Live>, interval: Duration) {
+    while clock.now() + interval < window.from {
+        tokio::time::sleep(interval).await;
+        eprintln!(
+            "warming up, {:.0} s left",
+            window.from.saturating_sub(clock.now()).as_secs_f64()
+        );
+    }
+    tokio::time::sleep_until(clock.at(window.from).into()).await;
+    live.slowest_micros.store(0, Ordering::Relaxed);
+    let (mut since, mut before) = (window.from, [0, 0]);
+    loop {
+        tokio::time::sleep(interval).await;
+        let now = clock.now();
+        let counts = [&live.acked, &live.delivered].map(|count| count.load(Ordering::Relaxed));
+        let rate =
+            |index: usize| (counts[index] - before[index]) as f64 / (now - since).as_secs_f64();
+        let (slowest, lag) = (
+            live.slowest_micros.swap(0, Ordering::Relaxed),
+            live.lag.load(Ordering::Relaxed),
+        );
+        let parts = [
+            (counts[0] > 0 || counts[1] == 0).then(|| format!("{:.0} records/s produced", rate(0))),
+            (slowest > 0).then(|| format!("max ack latency {:.1} ms", slowest as f64 / 1e3)),
+            (counts[1] > 0).then(|| format!("{:.0} records/s consumed", rate(1))),
+            (lag > 0).then(|| format!("lag {lag}")),
+        ];
+        let parts: Vec<_> = parts.into_iter().flatten().collect();
+        eprintln!(
+            "{:>7.1} s: {}",
+            (now - window.from).as_secs_f64(),
+            parts.join(", ")
+        );
+        (since, before) = (now, counts);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use crate::interrupt;
-use crate::options::{Bound, Kind, Load};
+use crate::options::{Bound, Kind, Load, Rate};
 use crate::report::{Measured, Report};
 use crate::search::{Ramp, Search, Step};
 use crate::target::Target;
@@ -20,12 +20,12 @@ const FIRST_RATE: u32 = 1_000;
 /// The broker is unreachable or rejects the topic.
 pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchError> {
     let first = NonZeroU32::new(FIRST_RATE).expect("the constant is not zero");
-    let mut search = Search::new(load.rate.unwrap_or(first));
+    let mut search = Search::new(load.rate().unwrap_or(first));
     let (mut steps, mut best, mut last) = (Vec::new(), None, None);
     let mut target = Target::open(load).await?;
     while let Some(rate) = search.next() {
         let load = Load {
-            rate: Some(rate),
+            rate: Some(Rate::Records(rate)),
             ..load.clone()
         };
         let measured = once(&mut target, kind, &load).await?;
@@ -34,7 +34,9 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
         show(bound, &step);
         steps.push(step);
         search.judge(step.kept);
-        let broken = report.lost.broken_at.is_some();
+        let broken = report.lost.broken_at.is_some()
+            || report.lost.missing > 0
+            || report.application.is_some() && !report.errors.is_empty();
         if step.kept {
             best = Some(report);
         } else {
@@ -61,8 +63,14 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
     Ok(report)
 }
 
-async fn once(target: &mut Target, kind: Kind, load: &Load) -> Result<Measured, BenchError> {
+/// Runs one step on a broker that outlives it.
+pub(crate) async fn once(
+    target: &mut Target,
+    kind: Kind,
+    load: &Load,
+) -> Result<Measured, BenchError> {
     match kind {
+        _ if load.application.is_used() => crate::application::run_on(target, kind, load).await,
         Kind::Produce => produce::run_on(target, load).await,
         Kind::E2e => e2e::run_on(target, load).await,
         Kind::Mixed => mixed::run_on(target, load).await,

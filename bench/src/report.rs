@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use millrace_latency::Document;
 use serde::{Deserialize, Serialize};
 
+use crate::application::Activity;
+use crate::hlog::Intervals;
 use crate::limits::Reached;
 use crate::measure::{Latencies, Lost, Series, Step, Tally, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::search::Ramp;
-use crate::stages::Breakdown;
+use crate::stages::{Breakdown, ClusterStages};
+use crate::sweep::SweepPoint;
 use crate::usage::{Environment, Usage, file_system, is_in_memory};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
@@ -27,7 +29,11 @@ pub struct Measured {
     /// CPU and memory usage during the measurement.
     pub usage: Usage,
     /// The broker's own histograms for the measurement, if available.
-    pub stages: Option<Document>,
+    pub stages: Option<ClusterStages>,
+    /// The time of day at which the measurement started.
+    pub start: SystemTime,
+    /// The results of application clients.
+    pub activity: Option<Activity>,
 }
 
 /// The report of a run. The JSON form has the same fields.
@@ -66,12 +72,24 @@ pub struct Report {
     /// Consumed throughput, if the run has consumers.
     #[serde(default)]
     pub consumed: Option<Throughput>,
-    /// Records that were lost.
+    /// Records that did not reach their destination.
     #[serde(default)]
     pub lost: Lost,
     /// The steps of a ramp. The rest of the report describes one of them.
     #[serde(default)]
     pub ramp: Option<Ramp>,
+    /// The results of a sweep. The rest of the report describes one of them.
+    #[serde(default)]
+    pub sweep: Vec<SweepPoint>,
+    /// The results of application clients.
+    #[serde(default)]
+    pub application: Option<Activity>,
+    /// Remarks on the load, such as a workload key that was not honoured exactly.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// The histograms over time. They are not part of the JSON form.
+    #[serde(skip)]
+    pub intervals: Option<Intervals>,
     /// The machine's limits and how close the run came, with `--limits`.
     #[serde(default)]
     pub limits: Option<Reached>,
@@ -184,6 +202,8 @@ impl Report {
             wall,
             usage,
             stages,
+            start,
+            activity,
         } = measured;
         let seconds = wall.as_secs_f64();
         let counted = match mode {
@@ -192,12 +212,15 @@ impl Report {
         };
         let summary = |latencies: &Latencies| (latencies.count() > 0).then(|| latencies.into());
         let paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
-        let target_rate = load.rate.filter(|_| paced).map(Into::into);
+        let target_rate = load.rate().filter(|_| paced).map(Into::into);
         // A run that ends by count, or early, uses its elapsed time as the window.
         let window = match load.count {
             Some(_) => seconds,
             None => load.duration().as_secs_f64().min(seconds),
         };
+        let window = activity
+            .as_ref()
+            .map_or(window, |activity| activity.window_seconds);
         let achieved = match mode {
             Kind::Consume => per(counted.records as f64, seconds),
             _ => per(tally.acked.arrived as f64, window),
@@ -231,6 +254,14 @@ impl Report {
             consumed: Throughput::new(&tally.delivered, seconds),
             lost: tally.lost,
             ramp: None,
+            sweep: Vec::new(),
+            application: activity.clone(),
+            notes: Vec::new(),
+            intervals: load.hlog.is_some().then(|| Intervals {
+                start: *start,
+                acked: tally.acked.series.clone(),
+                delivered: tally.delivered.series.clone(),
+            }),
             limits: None,
             ack_series: points(&tally.acked.series, *wall),
             delivered_series: points(&tally.delivered.series, *wall),
@@ -267,6 +298,21 @@ impl Report {
     #[must_use]
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
+        for worker in self
+            .application
+            .iter()
+            .flat_map(|activity| &activity.workers)
+        {
+            if let Some(failure) = &worker.failure {
+                caveats.push(format!(
+                    "INCOMPLETE: the figures exclude worker {}, which failed: {failure}",
+                    worker.address
+                ));
+            }
+        }
+        if self.application.is_some() && !self.errors.is_empty() {
+            caveats.push("the run had ERRORS, which are listed below".to_owned());
+        }
         if let (true, Some(rate)) = (self.fell_short(), self.target_rate) {
             let reached = self.achieved_rate.unwrap_or(self.records_per_second);
             let percent = 100.0 * reached / f64::from(rate);
@@ -274,16 +320,28 @@ impl Report {
                 "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
             ));
         }
+        if self.fell_short()
+            && self
+                .load
+                .get("batches in flight")
+                .is_some_and(|limit| limit == "1")
+        {
+            caveats
+                .push("--in-flight 1 limits a producer to one request per round trip".to_owned());
+        }
         let lost = &self.lost;
+        if lost.missing > 0 {
+            caveats.push(format!("LOST: {} acknowledged records are missing from what the groups read to the end of the log", lost.missing));
+        }
         if let Some(at) = lost.broken_at {
             let last = lost.last_answer_at.unwrap_or_default();
             caveats.push(match (at < 0.0, last > at) {
-                (true, _) => "the BROKER WAS LOST in the warm-up".to_owned(),
+                (true, _) => "the BROKER FAILED in the warm-up".to_owned(),
                 (false, false) => format!(
-                    "the BROKER WAS LOST: its last response came after {last:.1} s, the connection broke after {at:.1} s"
+                    "the BROKER FAILED: its last response came after {last:.1} s, the connection broke after {at:.1} s"
                 ),
                 (false, true) => format!(
-                    "a BROKER WAS LOST: a connection broke after {at:.1} s, others received responses until {last:.1} s"
+                    "a BROKER FAILED: a connection broke after {at:.1} s, others received responses until {last:.1} s"
                 ),
             });
         }
@@ -294,10 +352,10 @@ impl Report {
         for (records, what, more) in [
             (lost.unanswered, "sent and never acknowledged", waited),
             (lost.unsent, "due and never sent", waited),
-            (lost.undelivered, "not delivered", ""),
+            (lost.undelivered, "not consumed by the end of the run", ""),
         ] {
             if records > 0 {
-                caveats.push(format!("LOST: {records} records were {what}{more}"));
+                caveats.push(format!("{records} records were {what}{more}"));
             }
         }
         if self.file_system.as_deref().is_some_and(is_in_memory) {
@@ -306,6 +364,7 @@ impl Report {
                     .to_owned(),
             );
         }
+        caveats.extend_from_slice(&self.notes);
         caveats
     }
 
@@ -409,6 +468,9 @@ impl fmt::Display for Report {
                 write!(f, "  {what:<11}{summary}")?;
             }
         }
+        if let Some(activity) = &self.application {
+            write!(f, "{activity}")?;
+        }
         if let Some(limits) = &self.limits {
             write!(f, "{limits}")?;
         }
@@ -424,6 +486,9 @@ impl fmt::Display for Report {
         writeln!(f)?;
         if let Some(ramp) = &self.ramp {
             write_ramp(f, ramp)?;
+        }
+        for point in &self.sweep {
+            writeln!(f, "{point}")?;
         }
         for (reason, count) in &self.errors {
             writeln!(f, "  {count} x {reason}")?;
@@ -573,7 +638,13 @@ pub(crate) mod tests {
             tally,
             wall: Duration::from_millis(3_500),
             usage,
-            stages: Some(crate::stages::tests::document()),
+            start: UNIX_EPOCH,
+            activity: None,
+            stages: Some(ClusterStages {
+                document: crate::stages::tests::document(),
+                covered: vec![1],
+                missing: Vec::new(),
+            }),
         }
     }
 

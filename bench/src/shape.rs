@@ -74,7 +74,7 @@ impl Shapes {
 
 /// Returns how many records of one producer fall due within the linger time, including the first.
 fn lingering(load: &Load) -> u32 {
-    let (Some(linger), Some(rate)) = (load.linger, load.rate) else {
+    let (Some(linger), Some(rate)) = (load.linger, load.rate()) else {
         return u32::MAX;
     };
     let apart = apart(rate.get(), load.producers.get());

@@ -185,7 +185,10 @@ impl Sink {
     /// Delays a batch, and with it all later requests on the same connection.
     async fn delay(&self) {
         let first = *self.first_batch.get_or_init(Instant::now);
-        tokio::time::sleep(self.delays.each).await;
+        // Even a sleep of zero waits for the timer's next millisecond.
+        if !self.delays.each.is_zero() {
+            tokio::time::sleep(self.delays.each).await;
+        }
         if let Some(stall) = self.delays.stall {
             let (begin, end) = (first + stall.after, first + stall.after + stall.length);
             if Instant::now() >= begin {

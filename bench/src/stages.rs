@@ -1,13 +1,14 @@
-//! Time per stage inside the broker during a run, computed as the difference between two readings
-//! of its histograms.
+//! Time per stage inside the brokers during a run, computed as the difference between two readings
+//! of each broker's histograms.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use millrace_client::Client;
 use millrace_latency::{Counts, Document, Stage, Summary, VERSION};
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::measure::Step;
 
@@ -17,7 +18,21 @@ const ODDS: f64 = 1.1;
 /// Timeout for reading the histograms, in case the broker has died.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reads a broker's histograms. Other brokers and older versions provide none.
+/// The name of the row for the whole write. Earlier releases of the broker do not have it.
+const TOTAL: &str = "total";
+
+/// The histograms of each broker, or `None` for one that did not respond.
+type Readings = BTreeMap<i64, Option<Document>>;
+
+/// The merged histograms of a measurement.
+#[derive(Debug)]
+pub struct ClusterStages {
+    pub(crate) document: Document,
+    pub(crate) covered: Vec<i64>,
+    pub(crate) missing: Vec<i64>,
+}
+
+/// Reads a cluster's histograms. Other brokers and older versions provide none.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe(Option<Client>);
 
@@ -27,12 +42,28 @@ impl Probe {
         Self(client)
     }
 
-    /// Reads the histograms of all shards since the broker started.
-    pub(crate) async fn read(&self) -> Option<Document> {
+    /// Reads each broker separately, so that one that fails or restarts can be left out exactly.
+    async fn read(&self) -> Option<Readings> {
         let client = self.0.as_ref()?;
-        let json = client.observe("/hist?format=json").await.ok()?;
-        let document: Document = serde_json::from_str(&json).ok()?;
-        (document.version == VERSION).then_some(document)
+        let metadata = tokio::time::timeout(ANSWER_TIMEOUT, client.metadata(Some(&[]))).await;
+        let mut readings = JoinSet::new();
+        for broker in metadata.ok()?.ok()?.brokers {
+            let client = client.clone();
+            readings.spawn(async move {
+                let json = tokio::time::timeout(
+                    ANSWER_TIMEOUT,
+                    client.observe_at(broker.id, "/hist?format=json"),
+                )
+                .await;
+                let json = json.ok().and_then(Result::ok).unwrap_or_default();
+                let document = serde_json::from_str::<Document>(&json).ok();
+                (
+                    i64::from(broker.id.0),
+                    document.filter(|document| document.version == VERSION),
+                )
+            });
+        }
+        Some(readings.join_all().await.into_iter().collect())
     }
 
     /// Takes a baseline reading at `from`. [`Observation::end`] returns the difference.
@@ -40,8 +71,7 @@ impl Probe {
         let probe = self.clone();
         let before = tokio::spawn(async move {
             tokio::time::sleep_until(from.into()).await;
-            let read = tokio::time::timeout(ANSWER_TIMEOUT, probe.read()).await;
-            read.ok().flatten()
+            Some((probe.read().await?, Instant::now()))
         });
         Observation {
             probe: self,
@@ -53,15 +83,34 @@ impl Probe {
 /// An observation of the broker's histograms during a run.
 pub(crate) struct Observation {
     probe: Probe,
-    before: JoinHandle<Option<Document>>,
+    before: JoinHandle<Option<(Readings, Instant)>>,
 }
 
 impl Observation {
-    /// Returns the counts since the baseline, or `None` if the broker does not respond.
-    pub(crate) async fn end(self) -> Option<Document> {
-        let before = self.before.await.ok()??;
-        let now = tokio::time::timeout(ANSWER_TIMEOUT, self.probe.read());
-        Some(now.await.ok()??.since(&before))
+    /// Returns the counts since the baseline, or `None` if no broker responds.
+    pub(crate) async fn end(self) -> Option<ClusterStages> {
+        let (before, read_at) = self.before.await.ok()??;
+        let elapsed = read_at.elapsed().as_secs_f64();
+        let mut now = self.probe.read().await?;
+        for broker in before.keys() {
+            now.entry(*broker).or_default();
+        }
+        let mut stages = ClusterStages {
+            document: Document::default(),
+            covered: Vec::new(),
+            missing: Vec::new(),
+        };
+        for (broker, now) in now {
+            match (now, before.get(&broker)) {
+                // A broker that has restarted has run for less than the measurement.
+                (Some(now), Some(Some(before))) if now.uptime_seconds >= elapsed => {
+                    stages.document.merge(&now.since(before));
+                    stages.covered.push(broker);
+                }
+                _ => stages.missing.push(broker),
+            }
+        }
+        (!stages.covered.is_empty()).then_some(stages)
     }
 }
 
@@ -72,6 +121,12 @@ pub struct Breakdown {
     pub stages: Vec<StageReport>,
     /// The sum of the medians of the stages that a producer waits for.
     pub produce_medians_us: Option<f64>,
+    /// The ids of the brokers that the stages cover.
+    #[serde(default)]
+    pub brokers: Vec<i64>,
+    /// The ids of the brokers that are left out, because they did not respond or restarted.
+    #[serde(default)]
+    pub missing_brokers: Vec<i64>,
 }
 
 /// The latency of one stage.
@@ -99,11 +154,41 @@ impl From<&Document> for Breakdown {
         Self {
             stages: stages.collect(),
             produce_medians_us: document.sum_of_produce_medians_us(),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<&ClusterStages> for Breakdown {
+    fn from(stages: &ClusterStages) -> Self {
+        Self {
+            brokers: stages.covered.clone(),
+            missing_brokers: stages.missing.clone(),
+            ..Self::from(&stages.document)
         }
     }
 }
 
 impl Breakdown {
+    /// Names the brokers that the stages cover.
+    pub(crate) fn coverage(&self) -> String {
+        let list = |ids: &[i64]| {
+            ids.iter()
+                .map(i64::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let covered = match self.brokers.len() {
+            0 => "one broker".to_owned(),
+            1 => format!("broker {}", list(&self.brokers)),
+            _ => format!("brokers {}", list(&self.brokers)),
+        };
+        match self.missing_brokers.is_empty() {
+            true => covered,
+            false => format!("{covered} (MISSING: {})", list(&self.missing_brokers)),
+        }
+    }
+
     /// Returns the part of the client's median that is spent outside the broker: in the network and
     /// the client.
     #[must_use]
@@ -119,10 +204,11 @@ impl Breakdown {
         f: &mut fmt::Formatter<'_>,
         client_median_us: Option<f64>,
     ) -> fmt::Result {
+        writeln!(f, "  inside {}:", self.coverage())?;
         for StageReport { stage, latency, .. } in &self.stages {
             writeln!(
                 f,
-                "  in the broker, {stage:<10}us: p50 {:.1}  p99 {:.1}  p99.9 {:.1}  max {:.1}  mean {:.1}  ({} batches)",
+                "    stage {stage:<10}us: p50 {:.1}  p99 {:.1}  p99.9 {:.1}  max {:.1}  mean {:.1}  ({} batches)",
                 latency.p50_us,
                 latency.p99_us,
                 latency.p99_9_us,
@@ -131,12 +217,16 @@ impl Breakdown {
                 latency.count
             )?;
         }
-        let (Some(sum), Some(client)) = (self.produce_medians_us, client_median_us) else {
+        let (what, median) = match self.stages.iter().find(|row| row.stage == TOTAL) {
+            Some(total) => ("the broker's median", Some(total.latency.p50_us)),
+            None => ("sum of the broker's medians", self.produce_medians_us),
+        };
+        let (Some(sum), Some(client)) = (median, client_median_us) else {
             return Ok(());
         };
         writeln!(
             f,
-            "  sum of the broker's medians {sum:.1} us, the client's median {client:.1} us: {:.1} us in the network and the client",
+            "  {what} {sum:.1} us, the client's median {client:.1} us: {:.1} us in the network and the client",
             client - sum
         )
     }

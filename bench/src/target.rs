@@ -1,15 +1,15 @@
 //! The broker under test, embedded or external, with the run's topics and the connections to their
 //! partitions.
 
-use std::net::SocketAddr;
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use millrace_client::{Acks, Client, ConnectOptions, Credentials, OffsetSpec, Trust};
+use millrace_client::{Acks, Client, ErrorCode, OffsetSpec};
 use millrace_model::{LogId, Offset, PartitionId, TopicId};
 
 use crate::BenchError;
 use crate::embedded::Embedded;
+use crate::endpoint::{Address, Endpoint};
 use crate::follow::{self, FollowingFrames};
 use crate::kafka::Cluster;
 use crate::options::{AcksOption, Connections, Load, StartFrom};
@@ -18,15 +18,12 @@ use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
 
-/// Connection timeout. It is far above loopback or data-centre latency, yet a wrong address fails
-/// quickly.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Timeout for cleaning up after a run, in case the broker has died.
+/// Timeout for deleting a topic, in case the broker has died.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A broker and its clients.
 pub(crate) struct Target {
+    endpoint: Endpoint,
     broker: BrokerClients,
     embedded: Option<Embedded>,
     scratch: tempfile::TempDir,
@@ -40,11 +37,14 @@ enum BrokerClients {
     Kafka(Cluster),
 }
 
-/// The topics created for one run.
+/// The topics of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct BenchTopics {
     topics: Vec<(String, TopicId)>,
+    /// Partitions per topic, if the run created them.
     partitions: u32,
+    /// Whether the run created the topics, and so may delete them.
+    are_own: bool,
 }
 
 /// The index of a partition across all topics of the run.
@@ -68,6 +68,10 @@ impl BenchTopics {
                 .map(PartitionIndex)
                 .collect(),
         }
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.topics.iter().map(|(name, _)| name.as_str())
     }
 
     /// Returns the name of the first topic.
@@ -121,21 +125,19 @@ impl Target {
     pub(crate) async fn open(load: &Load) -> Result<Self, BenchError> {
         millrace_engine::checks::raise_limits();
         let scratch = scratch(load)?;
-        let (broker, embedded) = match (&load.kafka, load.running_broker()) {
-            (Some(address), _) => (BrokerClients::Kafka(Cluster::reach(address).await?), None),
-            (None, Some(address)) => {
-                let first_use = || Trust::FirstUse(scratch.path().join("known_brokers"));
-                let trust = load.ca.clone().map_or_else(first_use, Trust::File);
-                (BrokerClients::quic(load, address, &trust).await?, None)
-            }
-            (None, None) => {
+        let (endpoint, embedded) = match Address::of(load) {
+            Some(address) => (
+                Endpoint::new(&address, &load.access, scratch.path()).await?,
+                None,
+            ),
+            None => {
                 let broker = Embedded::start(load, scratch.path())?;
-                let reached = BrokerClients::quic(load, broker.address(), &broker.trust()).await?;
-                (reached, Some(broker))
+                (broker.endpoint(load)?, Some(broker))
             }
         };
         Ok(Self {
-            broker,
+            broker: BrokerClients::connect(&endpoint, load).await?,
+            endpoint,
             embedded,
             scratch,
         })
@@ -155,20 +157,49 @@ impl Target {
         }
         embedded.stop()?;
         let embedded = Embedded::start(load, self.scratch.path())?;
-        self.broker = BrokerClients::quic(load, embedded.address(), &embedded.trust()).await?;
+        self.endpoint = embedded.endpoint(load)?;
+        self.broker = BrokerClients::connect(&self.endpoint, load).await?;
         self.embedded = Some(embedded);
         Ok(())
     }
 
-    /// Creates the topics, with random names.
+    /// Looks up the topics of `--topic`, or creates topics with random names.
     ///
     /// # Errors
     /// The broker rejects a topic.
     pub(crate) async fn topics(&self, load: &Load) -> Result<BenchTopics, BenchError> {
+        let existing = &load.application.topic;
+        let mut topics = BenchTopics {
+            topics: Vec::new(),
+            partitions: load.partitions.get(),
+            are_own: existing.is_empty(),
+        };
+        for name in existing {
+            let id = match &self.broker {
+                BrokerClients::Quic(clients) => clients[0].topic(name).await?.id,
+                BrokerClients::Kafka(cluster) => {
+                    cluster.leaders(name).await.map(|_| TopicId::default())?
+                }
+            };
+            topics.topics.push((name.clone(), id));
+        }
+        if topics.are_own
+            && let Err(error) = self.create(load, &mut topics).await
+        {
+            // The first error is the one to report.
+            let _ = self.delete(&topics).await;
+            return Err(error);
+        }
+        Ok(topics)
+    }
+
+    async fn create(&self, load: &Load, topics: &mut BenchTopics) -> Result<(), BenchError> {
         let (partitions, replicas) = (load.partitions.get(), load.replicas);
         let settings = load.topic_settings();
-        let mut topics = Vec::new();
         for _ in 0..load.topics.get() {
+            if crate::interrupt::is_asked() {
+                return Err(BenchError::Interrupted);
+            }
             let name = format!("bench-{:016x}", fastrand::u64(..));
             let id = match &self.broker {
                 BrokerClients::Quic(clients) => {
@@ -188,9 +219,68 @@ impl Target {
                         .await?
                 }
             };
-            topics.push((name, id));
+            topics.topics.push((name, id));
         }
-        Ok(BenchTopics { topics, partitions })
+        if let BrokerClients::Kafka(_) = self.broker {
+            // Waits for the leaders.
+            self.offsets(topics, StartFrom::Tail).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Returns the start or end offsets, by topic and partition.
+    pub(crate) async fn offsets(
+        &self,
+        topics: &BenchTopics,
+        at: StartFrom,
+    ) -> Result<Vec<Vec<u64>>, BenchError> {
+        let mut all = Vec::new();
+        for name in topics.names() {
+            all.push(match &self.broker {
+                BrokerClients::Kafka(cluster) => cluster.offsets(name, at).await?,
+                BrokerClients::Quic(clients) => {
+                    let (topic, mut offsets) = (clients[0].topic(name).await?, Vec::new());
+                    for partition in (0..topic.partitions()).map(PartitionId) {
+                        let log = LogId {
+                            topic: topic.id,
+                            partition,
+                        };
+                        offsets.push(clients[0].list_offset(log, at.into()).await?.offset.0);
+                    }
+                    offsets
+                }
+            });
+        }
+        Ok(all)
+    }
+
+    /// Returns the ids of the live brokers.
+    pub(crate) async fn brokers(&self) -> Result<Vec<i64>, BenchError> {
+        Ok(match &self.broker {
+            BrokerClients::Kafka(cluster) => cluster.brokers().await?,
+            BrokerClients::Quic(clients) => {
+                let brokers = clients[0].metadata(Some(&[])).await?.brokers.into_iter();
+                brokers
+                    .filter(|broker| broker.serves)
+                    .map(|broker| broker.id.0.into())
+                    .collect()
+            }
+        })
+    }
+
+    /// Deletes a group, if it exists.
+    pub(crate) async fn delete_group(&self, group: &str) -> Result<(), BenchError> {
+        match &self.broker {
+            BrokerClients::Kafka(cluster) => Ok(cluster.delete_group(group).await?),
+            BrokerClients::Quic(clients) => match clients[0].delete_group(group).await {
+                Err(error) if error.code() != ErrorCode::GroupIdNotFound => Err(error.into()),
+                _ => Ok(()),
+            },
+        }
     }
 
     /// Returns a usage meter for the named broker processes or the embedded broker.
@@ -287,11 +377,7 @@ impl Target {
             BrokerClients::Quic(clients) => {
                 let client = &clients[role.number(load) % clients.len()];
                 let log = topics.log(place);
-                let from = match from {
-                    StartFrom::Beginning => OffsetSpec::Earliest,
-                    StartFrom::Tail => OffsetSpec::Latest,
-                };
-                BatchReceiver::Quic(FollowingFrames::open(client, log, from).await?)
+                BatchReceiver::Quic(FollowingFrames::open(client, log, from.into()).await?)
             }
             BrokerClients::Kafka(cluster) => {
                 let (name, partition) = (topics.name(place), topics.partition(place));
@@ -326,23 +412,23 @@ impl Target {
         })
     }
 
-    /// Deletes the topics.
+    /// Deletes the topics if the run created them.
     ///
     /// # Errors
     /// The broker rejects the request or times out.
     pub(crate) async fn delete(&self, topics: &BenchTopics) -> Result<(), BenchError> {
-        let deleted = async {
-            for (name, _) in &topics.topics {
+        for name in topics.names().filter(|_| topics.are_own) {
+            let deleted = async {
                 match &self.broker {
-                    BrokerClients::Quic(clients) => clients[0].delete_topic(name).await?,
-                    BrokerClients::Kafka(cluster) => cluster.delete_topic(name).await?,
+                    BrokerClients::Quic(clients) => Ok(clients[0].delete_topic(name).await?),
+                    BrokerClients::Kafka(cluster) => Ok(cluster.delete_topic(name).await?),
                 }
-            }
-            Ok(())
-        };
-        tokio::time::timeout(CLOSE_TIMEOUT, deleted)
-            .await
-            .unwrap_or(Err(BenchError::Unanswered("the topics were not deleted")))
+            };
+            tokio::time::timeout(CLOSE_TIMEOUT, deleted)
+                .await
+                .unwrap_or(Err(BenchError::Unanswered("the topics were not deleted")))?;
+        }
+        Ok(())
     }
 
     /// Closes the clients and stops the broker if it is embedded.
@@ -385,25 +471,31 @@ fn scratch(load: &Load) -> Result<tempfile::TempDir, BenchError> {
 }
 
 impl BrokerClients {
-    async fn quic(load: &Load, address: SocketAddr, trust: &Trust) -> Result<Self, BenchError> {
+    async fn connect(endpoint: &Endpoint, load: &Load) -> Result<Self, BenchError> {
+        let quic = match endpoint {
+            Endpoint::Quic(quic) => quic,
+            Endpoint::Kafka(cluster) => return Ok(Self::Kafka(cluster.clone())),
+        };
         let all = load.producers.get() + load.consumers();
         let wanted = match load.connections {
             None => 1,
             Some(Connections::Shared(number)) => number.min(all),
             Some(Connections::Each) => all,
         };
-        let credentials = match &load.credentials {
-            Some(file) => Some(Credentials::from_file(file)?),
-            None => Credentials::from_environment()?,
-        };
         let mut clients = Vec::with_capacity(wanted);
         for _ in 0..wanted {
-            let mut options = ConnectOptions::new(address, trust.clone());
-            options.connect_timeout = CONNECT_TIMEOUT;
-            options.credentials = credentials.clone();
-            clients.push(Client::connect(options).await?);
+            clients.push(quic.connect().await?);
         }
         Ok(Self::Quic(clients))
+    }
+}
+
+impl From<StartFrom> for OffsetSpec {
+    fn from(start: StartFrom) -> Self {
+        match start {
+            StartFrom::Beginning => Self::Earliest,
+            StartFrom::Tail => Self::Latest,
+        }
     }
 }
 
@@ -424,7 +516,11 @@ mod tests {
     fn topics(topics: usize, partitions: u32) -> BenchTopics {
         let topic = |index| (format!("topic {index}"), TopicId([index; 16]));
         let topics = (0..u8::try_from(topics).unwrap()).map(topic).collect();
-        BenchTopics { topics, partitions }
+        BenchTopics {
+            topics,
+            partitions,
+            are_own: true,
+        }
     }
 
     #[test]

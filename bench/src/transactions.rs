@@ -142,7 +142,7 @@ impl Bench<'_> {
     fn options(&self) -> ProducerOptions {
         let mut options = ProducerOptions::new(self.topic);
         options.compression = self.load.compression.into();
-        options.max_in_flight = self.load.in_flight.get();
+        options.max_in_flight = self.load.in_flight();
         options.linger = self.load.linger.unwrap_or(options.linger);
         if let Some(bytes) = self.load.batch_bytes {
             options.batch_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);

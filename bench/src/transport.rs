@@ -13,7 +13,7 @@ use crate::kafka::{FetchStream, ProduceAcks, ProduceSender};
 
 /// Maximum decompressed size of a batch. It equals the largest frame, far above what the load
 /// produces.
-const BATCH_LIMIT: usize = 256 << 20;
+pub(crate) const BATCH_LIMIT: usize = 256 << 20;
 
 /// The sending half of a producer of one partition.
 pub(crate) enum BatchSender {

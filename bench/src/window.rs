@@ -1,7 +1,7 @@
 //! The clock and measurement window of a run. Times are offsets from the run's start on the
 //! monotonic clock, so wall-clock steps have no effect.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::options::Load;
 
@@ -24,10 +24,20 @@ impl Clock {
         }
     }
 
+    /// Creates a clock that reads zero until `epoch`.
+    pub(crate) fn starting_at(epoch: Instant) -> Self {
+        Self { epoch }
+    }
+
     /// Returns the time since the start.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.epoch.elapsed()
+    }
+
+    /// Converts a run time to the time of day.
+    pub(crate) fn wall_time(&self, moment: Duration) -> SystemTime {
+        SystemTime::now() + moment - self.now()
     }
 
     /// Converts a run time to an `Instant`.
@@ -38,7 +48,7 @@ impl Clock {
 }
 
 /// The measured part of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Window {
     /// The start, inclusive.
     pub from: Duration,

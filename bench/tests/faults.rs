@@ -106,7 +106,7 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
     let (code, report, complaint) = said(&load.wait_with_output().unwrap());
     assert_eq!(code, Some(1), "{report}{complaint}");
     for part in [
-        "the BROKER WAS LOST: its last response came after ",
+        "the BROKER FAILED: its last response came after ",
         "records were sent and never acknowledged",
         "records were due and never sent",
         "ack ",
@@ -133,10 +133,12 @@ fn a_rate_that_cannot_be_reached_is_said_with_the_one_that_was() {
     let sink = SinkProcess::start("--delay 20ms");
     let address = &sink.address;
     let (code, report, _) = run(&format!(
-        "produce --kafka {address} --duration 300ms --warm-up 0s --rate 4000"
+        "produce --kafka {address} --duration 300ms --warm-up 0s --rate 4000 --in-flight 1"
     ));
     assert_eq!(code, Some(1));
+    assert!(!report.contains("LOST"), "{report}");
     for part in [
+        "--in-flight 1 limits",
         "the rate of 4000 records/s was NOT reached: ",
         "records were due and never sent; their latency counts as the time that they waited",
     ] {

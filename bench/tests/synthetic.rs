@@ -78,7 +78,7 @@ fn measured(load: &Load, mut server: Server) -> Tally {
     let window = Window::new(load);
     let shapes = Arc::new(Shapes::new(load, 1));
     let mut supply = Supply::new(load, window, shapes, 0);
-    let mut flow = Flow::new(window, load.in_flight.get(), 1);
+    let mut flow = Flow::new(window, load.in_flight(), 1);
     let mut answers = VecDeque::new();
     let mut now = Duration::ZERO;
     let open_loop = supply.is_open_loop();

@@ -31,8 +31,8 @@ impl Binding {
     pub fn of(kind: Kind, load: &Load) -> Self {
         let batch = batch_bytes(load);
         let durable = !load.topic_settings().contains(&("write.caching", "true"));
-        let in_time = load.rate.is_some() || load.ramp.is_some();
-        let one_by_one = load.in_flight.get() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
+        let in_time = load.is_open_loop();
+        let one_by_one = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
         let answered = load.acks != AcksOption::None || kind == Kind::E2e;
         if kind == Kind::Consume {
             let mut probes = vec![Probe::StreamDown];
@@ -109,7 +109,7 @@ fn batch_bytes(load: &Load) -> u64 {
 /// partition's other in-flight batches accumulate for the next, so each write holds about half.
 fn mean_write(load: &Load, batch: u64) -> AppendSize {
     let producers = load.producers.get().div_ceil(load.places()) as u64;
-    let in_flight = load.in_flight.get() as u64 * producers * batch;
+    let in_flight = load.in_flight() as u64 * producers * batch;
     let mean = (in_flight / 2).max(batch);
     AppendSize::holding(mean).map_or(LARGEST, |size| size.min(LARGEST))
 }

@@ -13,6 +13,7 @@ use millrace_latency::words::{escape, grouped, micros, percentile, short};
 use crate::measure::Step;
 use crate::options::Kind;
 use crate::report::{Point, Report, Summary};
+use crate::sweep::SweepPoint;
 use crate::usage::Stretch;
 pub(crate) use rows::{Row, figure_rows};
 use rows::{limit_rows, load_rows, place_rows, ramp_rows};
@@ -39,6 +40,7 @@ pub fn page(reports: &[Report]) -> String {
         out.push_str(&figures(one));
     }
     for (heading, chart) in [
+        ("Latency against throughput", sweeps(reports)),
         ("Latency by percentile", percentiles(reports)),
         ("Throughput over time", throughput(reports)),
         ("Latency over time", latency(reports)),
@@ -152,6 +154,47 @@ const TIME: Axis = Axis {
     scale: Scale::Linear,
     label: short,
 };
+
+fn sweeps(reports: &[Report]) -> Chart {
+    type Latency = fn(&SweepPoint) -> Option<f64>;
+    let kinds: [(&str, Stroke, Latency); 3] = [
+        ("p50", Stroke::Dashed, |point| point.p50_us),
+        ("p99", Stroke::Solid, |point| point.p99_us),
+        ("p99.9", Stroke::Dotted, |point| point.p99_9_us),
+    ];
+    let mut lines = Vec::new();
+    for (colour, report) in reports
+        .iter()
+        .enumerate()
+        .filter(|(_, report)| !report.sweep.is_empty())
+    {
+        for (what, stroke, latency) in kinds {
+            let points = report
+                .sweep
+                .iter()
+                .filter_map(|point| Some((point.records_per_second, latency(point)?)));
+            let name = match reports.len() {
+                1 => what.to_owned(),
+                _ => format!("{}: {what}", report.label),
+            };
+            lines.push(Line {
+                name,
+                colour,
+                stroke,
+                points: points.collect(),
+            });
+        }
+    }
+    Chart {
+        x: Axis {
+            title: "achieved records/s",
+            scale: Scale::Linear,
+            label: short,
+        },
+        y: LATENCY,
+        lines,
+    }
+}
 
 fn percentiles(reports: &[Report]) -> Chart {
     let mut lines = Vec::new();

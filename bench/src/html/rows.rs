@@ -33,7 +33,15 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             let limits = r.limits.as_ref()?;
             Some(format!("{:.2} ({})", limits.ratio, limits.binding))
         }),
-        row("records lost", &|r| {
+        row("acknowledged records lost", &|r| {
+            (r.lost.missing > 0).then(|| grouped(r.lost.missing as f64))
+        }),
+        row("failed workers", &|r| {
+            let workers = r.application.as_ref()?.workers.iter();
+            let failed = workers.filter(|worker| worker.failure.is_some()).count();
+            (failed > 0).then(|| failed.to_string())
+        }),
+        row("records not completed", &|r| {
             let lost = r.lost.unanswered + r.lost.unsent + r.lost.undelivered;
             (!r.lost.is_none()).then(|| grouped(lost as f64))
         }),
@@ -110,6 +118,7 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
         row("stolen CPU-s", &|r| {
             Some(format!("{:.2}", r.usage.stolen_cpu_seconds))
         }),
+        row("stages cover", &|r| Some(r.broker.as_ref()?.coverage())),
         row("errors", &|r| {
             let errors = r
                 .errors

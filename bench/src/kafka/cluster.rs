@@ -1,25 +1,31 @@
-//! Admin and metadata requests sent before and after the load.
+//! Admin and metadata requests to a cluster.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU8;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use millrace_kafka::{
-    ApiKey, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteTopicsRequest,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, MetadataRequest,
-    MetadataRequestTopic, MetadataResponse, Response,
+    ApiKey, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteGroupsRequest,
+    DeleteTopicsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use millrace_model::{ErrorCode, Offset, PartitionId, TopicId};
 
 use super::connection::Connection;
-use super::{FetchStream, KafkaError, ProduceAcks, ProduceSender, accepted, produce};
-use crate::options::AcksOption;
+use super::security::Security;
+use super::{
+    Coordinator, FetchStream, KafkaError, ProduceAcks, ProduceSender, Retry, Subject, accepted,
+    address, produce,
+};
+use crate::BenchError;
+use crate::options::{Access, AcksOption, StartFrom};
 
 /// Timeout for requests that change the cluster.
 const CHANGE_MS: i32 = 30_000;
 
-/// Timeout for the partitions of a new topic to get leaders. `LEADER_POLL` is the poll interval.
-const LEADER_WAIT: Duration = Duration::from_secs(30);
-const LEADER_POLL: Duration = Duration::from_millis(20);
+/// The ListOffsets timestamp that requests the log start offset.
+const EARLIEST: i64 = -2;
 
 /// The ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
@@ -27,22 +33,70 @@ const LATEST: i64 = -1;
 /// First CreateTopics version that can use the broker's default replication factor.
 const DEFAULT_REPLICATION_SINCE: i16 = 4;
 
-/// A cluster, reached through a bootstrap broker.
+/// The address of each partition's leader, if it has one.
+pub(crate) type Leaders = Vec<Option<Arc<str>>>;
+
+/// A cluster, reached through any of its brokers.
+#[derive(Clone)]
 pub(crate) struct Cluster {
-    bootstrap: String,
+    /// The bootstrap brokers, followed by those in the first metadata.
+    addresses: Arc<[String]>,
+    /// The index of the address that responded last.
+    preferred: Arc<AtomicUsize>,
+    security: Arc<Security>,
 }
 
 impl Cluster {
-    /// Checks that a broker responds at `bootstrap`.
-    pub(crate) async fn reach(bootstrap: &str) -> Result<Self, KafkaError> {
-        Connection::open(bootstrap).await?;
-        Ok(Self {
-            bootstrap: bootstrap.to_owned(),
-        })
+    /// Discovers the cluster from a comma-separated list of brokers.
+    pub(crate) async fn reach(bootstrap: &str, access: &Access) -> Result<Self, BenchError> {
+        let listed = bootstrap
+            .split(',')
+            .map(str::trim)
+            .filter(|address| !address.is_empty());
+        let mut cluster = Self {
+            addresses: listed.map(str::to_owned).collect(),
+            preferred: Arc::default(),
+            security: Arc::new(Security::new(access).map_err(BenchError::Options)?),
+        };
+        if cluster.addresses.is_empty() {
+            return Err(BenchError::Options("--kafka names no broker".to_owned()));
+        }
+        let found = cluster.metadata(None).await.map_err(|error| match error {
+            KafkaError::Closed | KafkaError::Protocol(_) => BenchError::Run(format!(
+                "{bootstrap}: {error}; check whether the listener requires --tls or --credentials"
+            )),
+            error => error.into(),
+        })?;
+        let found = found
+            .brokers
+            .iter()
+            .map(|broker| address(&broker.host, broker.port));
+        cluster.addresses = cluster.addresses.iter().cloned().chain(found).collect();
+        Ok(cluster)
     }
 
-    /// Creates a topic and waits until its partitions have leaders. Returns the topic id, or zero
-    /// if the broker does not report one.
+    /// Connects to one broker.
+    pub(crate) async fn connect(&self, address: &str) -> Result<Connection, KafkaError> {
+        Connection::open(address, &self.security).await
+    }
+
+    /// Connects to the first broker that responds.
+    pub(super) async fn any(&self) -> Result<Connection, KafkaError> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut failure = KafkaError::Closed;
+        for index in (first..self.addresses.len()).chain(0..first) {
+            match self.connect(&self.addresses[index]).await {
+                Err(error) if error.is_retriable() => failure = error,
+                result => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return result;
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// Creates a topic. Returns its id, or zero if the broker does not report one.
     pub(crate) async fn create_topic(
         &self,
         name: &str,
@@ -50,7 +104,7 @@ impl Cluster {
         replicas: Option<NonZeroU8>,
         configs: &[(&str, &str)],
     ) -> Result<TopicId, KafkaError> {
-        let mut connection = Connection::open(&self.bootstrap).await?;
+        let mut connection = self.any().await?;
         let api = ApiKey::CreateTopics;
         let by_default = connection.version(api)? >= DEFAULT_REPLICATION_SINCE;
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
@@ -73,34 +127,114 @@ impl Cluster {
             timeout_ms: CHANGE_MS,
             ..CreateTopicsRequest::default()
         };
-        let Response::CreateTopics(mut answer) = connection.call(request).await? else {
-            unreachable!("the response was decoded for this API")
-        };
+        let mut answer = connection.call(request).await?;
         let made = answer.topics.pop();
         let made = made.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
         accepted(api, made.error_code, made.error_message)?;
-        self.await_leaders(name, partitions).await?;
         Ok(made.topic_id)
     }
 
     /// Deletes a topic.
     pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), KafkaError> {
-        let mut connection = Connection::open(&self.bootstrap).await?;
+        let mut connection = self.any().await?;
         let request = DeleteTopicsRequest {
             topic_names: vec![name.to_owned()],
             timeout_ms: CHANGE_MS,
             ..DeleteTopicsRequest::default()
         };
-        let Response::DeleteTopics(mut answer) = connection.call(request).await? else {
-            unreachable!("the response was decoded for this API")
-        };
+        let mut answer = connection.call(request).await?;
         let gone = answer.responses.pop();
         let gone = gone.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
         accepted(ApiKey::DeleteTopics, gone.error_code, gone.error_message)
+    }
+
+    /// Deletes a group, if it exists.
+    pub(crate) async fn delete_group(&self, group: &str) -> Result<(), KafkaError> {
+        let request = DeleteGroupsRequest {
+            groups_names: vec![group.to_owned()],
+        };
+        let mut coordinator = Coordinator::new(self, Subject::Group(group.to_owned()));
+        let deleted = coordinator.call(request, |response| {
+            response.results.first().map_or(0, |group| group.error_code)
+        });
+        match deleted.await {
+            Ok(_)
+            | Err(KafkaError::Refused {
+                code: ErrorCode::GroupIdNotFound,
+                ..
+            }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the ids of the live brokers.
+    pub(crate) async fn brokers(&self) -> Result<Vec<i64>, KafkaError> {
+        let brokers = self.metadata(None).await?.brokers;
+        Ok(brokers.iter().map(|broker| broker.node_id.into()).collect())
+    }
+
+    /// Returns the current leaders of a topic.
+    pub(crate) async fn leaders(&self, topic: &str) -> Result<Leaders, KafkaError> {
+        let mut found = self.metadata(Some(topic)).await?;
+        let mut described = found.topics.pop().ok_or(KafkaError::NoLeader)?;
+        accepted(
+            ApiKey::Metadata,
+            described.error_code,
+            Some(format!("topic {topic}")),
+        )?;
+        if described.partitions.is_empty() {
+            return Err(KafkaError::NoLeader);
+        }
+        described
+            .partitions
+            .sort_by_key(|partition| partition.partition_index);
+        let leaders = described.partitions.iter().map(|partition| {
+            let leader = found
+                .brokers
+                .iter()
+                .find(|broker| broker.node_id == partition.leader_id)?;
+            Some(address(&leader.host, leader.port).into())
+        });
+        Ok(leaders.collect())
+    }
+
+    /// Returns the start or end offset of every partition. Waits until all leaders serve requests,
+    /// because metadata can name a leader before that broker knows of the partition.
+    pub(crate) async fn offsets(&self, topic: &str, at: StartFrom) -> Result<Vec<u64>, KafkaError> {
+        let mut retry = Retry::new();
+        loop {
+            match self.list_offsets(topic, at).await {
+                Ok(offsets) => return Ok(offsets),
+                Err(error) => retry.after(error).await?,
+            }
+        }
+    }
+
+    async fn list_offsets(&self, topic: &str, at: StartFrom) -> Result<Vec<u64>, KafkaError> {
+        let leaders = self.leaders(topic).await?;
+        let mut offsets = vec![None; leaders.len()];
+        for leader in leaders.iter().collect::<BTreeSet<_>>() {
+            let mut connection = self
+                .connect(leader.as_ref().ok_or(KafkaError::NoLeader)?)
+                .await?;
+            let led: Vec<i32> = (0..)
+                .zip(&leaders)
+                .filter_map(|(partition, other)| (other == leader).then_some(partition))
+                .collect();
+            for (partition, offset) in offsets_at(&mut connection, topic, led, at).await? {
+                if let Some(slot) = offsets.get_mut(partition) {
+                    *slot = Some(offset);
+                }
+            }
+        }
+        offsets
+            .into_iter()
+            .collect::<Option<_>>()
+            .ok_or(MISSING_PARTITION)
     }
 
     /// Returns the offset after the last record visible to consumers.
@@ -110,31 +244,14 @@ impl Cluster {
         partition: PartitionId,
     ) -> Result<Offset, KafkaError> {
         let mut connection = self.connect_to_leader(topic, partition).await?;
-        let asked = ListOffsetsPartition {
-            partition_index: index(partition),
-            timestamp: LATEST,
-            ..ListOffsetsPartition::default()
-        };
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![ListOffsetsTopic {
-                name: topic.to_owned(),
-                partitions: vec![asked],
-            }],
-            ..ListOffsetsRequest::default()
-        };
-        let Response::ListOffsets(mut answer) = connection.call(request).await? else {
-            unreachable!("the response was decoded for this API")
-        };
-        let found = answer.topics.pop().and_then(|mut of| of.partitions.pop());
-        let found = found.ok_or(KafkaError::Protocol(
-            "the response does not contain the partition",
-        ))?;
-        accepted(ApiKey::ListOffsets, found.error_code, None)?;
-        let offset = u64::try_from(found.offset);
-        Ok(Offset(offset.map_err(|_| {
-            KafkaError::Protocol("the end offset of a partition is negative")
-        })?))
+        let found = offsets_at(
+            &mut connection,
+            topic,
+            vec![index(partition)],
+            StartFrom::Tail,
+        )
+        .await?;
+        Ok(Offset(found.first().ok_or(MISSING_PARTITION)?.1))
     }
 
     /// Opens a producer for a partition.
@@ -165,67 +282,67 @@ impl Cluster {
         topic: &str,
         partition: PartitionId,
     ) -> Result<Connection, KafkaError> {
-        let mut connection = Connection::open(&self.bootstrap).await?;
-        let found = metadata(&mut connection, topic).await?;
-        let mut partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
-        let leader = partitions
-            .find(|of| of.partition_index == index(partition))
-            .and_then(|of| found.brokers.iter().find(|to| to.node_id == of.leader_id))
-            .ok_or(KafkaError::NoLeader)?;
-        Connection::open(&format!("{}:{}", leader.host, leader.port)).await
+        let leaders = self.leaders(topic).await?;
+        let leader = leaders.get(partition.0 as usize).and_then(Option::as_ref);
+        self.connect(leader.ok_or(KafkaError::NoLeader)?).await
     }
 
-    /// Waits until every partition's leader serves requests. Metadata can name a leader before that
-    /// broker knows of the partition.
-    async fn await_leaders(&self, topic: &str, partitions: u32) -> Result<(), KafkaError> {
-        let deadline = Instant::now() + LEADER_WAIT;
-        for partition in (0..partitions).map(PartitionId) {
-            while let Err(error) = self.end(topic, partition).await {
-                if !not_yet(&error) {
-                    return Err(error);
-                }
-                if Instant::now() > deadline {
-                    return Err(KafkaError::TimedOut("leader election"));
-                }
-                tokio::time::sleep(LEADER_POLL).await;
-            }
-        }
-        Ok(())
+    async fn metadata(&self, topic: Option<&str>) -> Result<MetadataResponse, KafkaError> {
+        let mut connection = self.any().await?;
+        let topic = topic.map(|name| MetadataRequestTopic {
+            name: Some(name.to_owned()),
+            ..MetadataRequestTopic::default()
+        });
+        let request = MetadataRequest {
+            topics: Some(topic.into_iter().collect()),
+            // Versions below 4 cannot disable auto-creation.
+            allow_auto_topic_creation: connection.version(ApiKey::Metadata)? < 4,
+            ..MetadataRequest::default()
+        };
+        connection.call(request).await
     }
 }
 
-/// Returns whether the error is expected for a newly created topic.
-fn not_yet(error: &KafkaError) -> bool {
-    match error {
-        KafkaError::NoLeader => true,
-        KafkaError::Refused { code, .. } => matches!(
-            code,
-            ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition
-        ),
-        _ => false,
-    }
-}
+const MISSING_PARTITION: KafkaError =
+    KafkaError::Protocol("the response does not contain the partition");
 
-async fn metadata(
+/// Returns the offsets of partitions that one broker leads, by partition.
+async fn offsets_at(
     connection: &mut Connection,
     topic: &str,
-) -> Result<MetadataResponse, KafkaError> {
-    let asked = MetadataRequestTopic {
-        name: Some(topic.to_owned()),
-        ..MetadataRequestTopic::default()
+    partitions: Vec<i32>,
+    at: StartFrom,
+) -> Result<Vec<(usize, u64)>, KafkaError> {
+    let timestamp = match at {
+        StartFrom::Beginning => EARLIEST,
+        StartFrom::Tail => LATEST,
     };
-    // Versions below 4 cannot disable auto-creation. That is harmless because the topic already
-    // exists.
-    let allow_auto_topic_creation = connection.version(ApiKey::Metadata)? < 4;
-    let request = MetadataRequest {
-        topics: Some(vec![asked]),
-        allow_auto_topic_creation,
-        ..MetadataRequest::default()
+    let partitions = partitions
+        .into_iter()
+        .map(|partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        });
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions: partitions.collect(),
+        }],
+        ..ListOffsetsRequest::default()
     };
-    let Response::Metadata(found) = connection.call(request).await? else {
-        unreachable!("the response was decoded for this API")
-    };
-    Ok(found)
+    let topics = connection.call(request).await?.topics;
+    let offsets = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|found| {
+            accepted(ApiKey::ListOffsets, found.error_code, None)?;
+            let offset = u64::try_from(found.offset)
+                .map_err(|_| KafkaError::Protocol("an offset is negative"))?;
+            Ok((found.partition_index as usize, offset))
+        });
+    offsets.collect()
 }
 
 fn index(partition: PartitionId) -> i32 {

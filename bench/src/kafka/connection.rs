@@ -8,9 +8,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use millrace_kafka::{
     ApiKey, ApiVersionsRequest, Request, RequestHeader, Response, decode_response, encode_request,
 };
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::security::Security;
 use super::{KafkaError, accepted};
 
 /// The client id sent to the broker.
@@ -26,27 +27,85 @@ const READ_ROOM: usize = 64 << 10;
 /// broker under load.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The highest versions used. Later versions identify topics by id, which older brokers lack and
-/// which gains nothing here.
-const NAMED_BY_NAME: [(ApiKey, i16); 3] = [
+/// Timeout for a response. It exceeds the 30 seconds that requests allow the broker.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The highest versions used. Later versions identify topics by id, batch their subjects or change
+/// the transaction protocol, which older brokers lack.
+const MAX_VERSIONS: [(ApiKey, i16); 7] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
     (ApiKey::DeleteTopics, 5),
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::OffsetFetch, 7),
+    (ApiKey::LeaveGroup, 2),
+    (ApiKey::EndTxn, 3),
 ];
 
+/// A request with the type of its response.
+pub(crate) trait Call: Into<Request> {
+    const API: ApiKey;
+    type Response;
+
+    fn response(response: Response) -> Self::Response;
+}
+
+macro_rules! calls {
+    ($($api:ident: $request:ident -> $response:ident;)*) => {$(
+        impl Call for millrace_kafka::$request {
+            const API: ApiKey = ApiKey::$api;
+            type Response = millrace_kafka::$response;
+
+            fn response(response: Response) -> Self::Response {
+                match response {
+                    Response::$api(response) => response,
+                    _ => unreachable!("the response was decoded for this API"),
+                }
+            }
+        }
+    )*};
+}
+
+calls! {
+    AddPartitionsToTxn: AddPartitionsToTxnRequest -> AddPartitionsToTxnResponse;
+    ApiVersions: ApiVersionsRequest -> ApiVersionsResponse;
+    CreateTopics: CreateTopicsRequest -> CreateTopicsResponse;
+    DeleteGroups: DeleteGroupsRequest -> DeleteGroupsResponse;
+    DeleteTopics: DeleteTopicsRequest -> DeleteTopicsResponse;
+    EndTxn: EndTxnRequest -> EndTxnResponse;
+    Fetch: FetchRequest -> FetchResponse;
+    FindCoordinator: FindCoordinatorRequest -> FindCoordinatorResponse;
+    Heartbeat: HeartbeatRequest -> HeartbeatResponse;
+    InitProducerId: InitProducerIdRequest -> InitProducerIdResponse;
+    JoinGroup: JoinGroupRequest -> JoinGroupResponse;
+    LeaveGroup: LeaveGroupRequest -> LeaveGroupResponse;
+    ListOffsets: ListOffsetsRequest -> ListOffsetsResponse;
+    Metadata: MetadataRequest -> MetadataResponse;
+    OffsetCommit: OffsetCommitRequest -> OffsetCommitResponse;
+    OffsetFetch: OffsetFetchRequest -> OffsetFetchResponse;
+    Produce: ProduceRequest -> ProduceResponse;
+    SaslAuthenticate: SaslAuthenticateRequest -> SaslAuthenticateResponse;
+    SaslHandshake: SaslHandshakeRequest -> SaslHandshakeResponse;
+    SyncGroup: SyncGroupRequest -> SyncGroupResponse;
+}
+
+pub(super) type Reader = Box<dyn AsyncRead + Send + Sync + Unpin>;
+pub(super) type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
+
 /// A connection to one broker.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub(super) address: String,
-    pub(super) stream: TcpStream,
+    pub(super) reader: Reader,
+    pub(super) writer: Writer,
     versions: HashMap<i16, (i16, i16)>,
     answers: Frames,
     next_correlation: i32,
 }
 
 impl Connection {
-    /// Connects and queries the broker's supported API versions.
-    pub(super) async fn open(address: &str) -> Result<Self, KafkaError> {
-        let opened = tokio::time::timeout(CONNECT_TIMEOUT, Self::connect(address)).await;
+    /// Connects, queries the broker's API versions and logs in.
+    pub(super) async fn open(address: &str, security: &Security) -> Result<Self, KafkaError> {
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, Self::connect(address, security)).await;
         opened.unwrap_or_else(|_| {
             let why = format!("no broker answered within {CONNECT_TIMEOUT:?}");
             Err(KafkaError::Connection {
@@ -56,37 +115,54 @@ impl Connection {
         })
     }
 
-    async fn connect(address: &str) -> Result<Self, KafkaError> {
+    async fn connect(address: &str, security: &Security) -> Result<Self, KafkaError> {
         let failed = |error| KafkaError::Connection {
             address: address.to_owned(),
             error,
         };
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
+        let (reader, writer): (Reader, Writer) = match &security.tls {
+            None => {
+                let (reader, writer) = stream.into_split();
+                (Box::new(reader), Box::new(writer))
+            }
+            Some(tls) => {
+                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+                let name = rustls::pki_types::ServerName::try_from(
+                    host.trim_matches(['[', ']']).to_owned(),
+                );
+                let name = name.map_err(|error| failed(std::io::Error::other(error)))?;
+                let (reader, writer) =
+                    tokio::io::split(tls.connect(name, stream).await.map_err(failed)?);
+                (Box::new(reader), Box::new(writer))
+            }
+        };
         let api = ApiKey::ApiVersions;
         let mut connection = Self {
             address: address.to_owned(),
-            stream,
+            reader,
+            writer,
             // Every broker supports ApiVersions v0.
             versions: HashMap::from([(api.key(), (0, 0))]),
             answers: Frames::default(),
             next_correlation: 0,
         };
-        let answer = connection.call(ApiVersionsRequest::default()).await?;
-        let Response::ApiVersions(served) = answer else {
-            unreachable!("the response was decoded for this API")
-        };
+        let served = connection.call(ApiVersionsRequest::default()).await?;
         accepted(api, served.error_code, None)?;
         let ranges = served.api_keys.iter();
         connection.versions = ranges
             .map(|of| (of.api_key, (of.min_version, of.max_version)))
             .collect();
+        if let Some(login) = &security.login {
+            login.perform(&mut connection).await?;
+        }
         Ok(connection)
     }
 
     /// Returns the highest version of an API that both sides support.
     pub(super) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
-        let capped = NAMED_BY_NAME.iter().find(|(capped, _)| *capped == api);
+        let capped = MAX_VERSIONS.iter().find(|(capped, _)| *capped == api);
         let known = capped.map_or(api.max_version(), |(_, version)| *version);
         let served = self.versions.get(&api.key());
         served
@@ -97,21 +173,32 @@ impl Connection {
     }
 
     /// Sends a request and waits for its response. No other request may be in flight.
-    pub(super) async fn call(
-        &mut self,
-        request: impl Into<Request>,
-    ) -> Result<Response, KafkaError> {
-        let request = request.into();
+    pub(crate) async fn call<R: Call>(&mut self, request: R) -> Result<R::Response, KafkaError> {
+        let request: Request = request.into();
         let version = self.version(request.api())?;
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&request, version, correlation)?;
-        let address = self.address.clone();
-        let failed = |error| KafkaError::Connection { address, error };
-        self.stream.write_all_buf(&mut rope).await.map_err(failed)?;
-        let frame = self.answers.next(&mut self.stream, &self.address).await?;
-        decode(request.api(), version, correlation, frame)
+        write(&mut self.writer, &mut rope, &self.address).await?;
+        let frame = self.answers.next(&mut self.reader, &self.address);
+        let frame = tokio::time::timeout(REQUEST_TIMEOUT, frame).await;
+        let frame = frame.map_err(|_| KafkaError::TimedOut(R::API.name()))??;
+        decode(R::API, version, correlation, frame).map(R::response)
     }
+}
+
+/// Writes the rest of a frame, and flushes the TLS buffer. Cancel safe.
+pub(super) async fn write(
+    writer: &mut Writer,
+    rope: &mut Rope,
+    address: &str,
+) -> Result<(), KafkaError> {
+    let failed = |error| KafkaError::Connection {
+        address: address.to_owned(),
+        error,
+    };
+    writer.write_all_buf(rope).await.map_err(failed)?;
+    writer.flush().await.map_err(failed)
 }
 
 /// Encodes a request as a frame.
@@ -199,6 +286,10 @@ impl From<Vec<Bytes>> for Rope {
 impl Buf for Rope {
     fn remaining(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
+    }
+
+    fn has_remaining(&self) -> bool {
+        self.0.iter().any(|piece| !piece.is_empty())
     }
 
     fn chunk(&self) -> &[u8] {

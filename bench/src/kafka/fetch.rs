@@ -3,17 +3,16 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use millrace_kafka::{ApiKey, FetchPartition, FetchRequest, FetchTopic, Request, Response};
 use millrace_model::Offset;
 use millrace_model::batch::BatchHeader;
-use tokio::io::AsyncWriteExt;
 
-use super::connection::{Connection, Frames, Rope, decode, encode};
+use super::connection::{Connection, Frames, Rope, decode, encode, write};
 use super::{KafkaError, accepted};
 
 /// The default `fetch.max.wait.ms` of Kafka consumers.
-const MAX_WAIT_MS: i32 = 500;
+pub(crate) const MAX_WAIT_MS: i32 = 500;
 
 /// The broker responds as soon as any data is available.
 const MIN_BYTES: i32 = 1;
@@ -81,21 +80,17 @@ impl FetchStream {
                 Some(correlation) => correlation,
                 None => self.ask()?,
             };
-            if self.unsent.has_remaining() {
-                let stream = &mut self.connection.stream;
-                let written = stream.write_all_buf(&mut self.unsent).await;
-                written.map_err(|error| KafkaError::Connection {
-                    address: self.connection.address.clone(),
-                    error,
-                })?;
-            }
+            let Connection {
+                reader,
+                writer,
+                address,
+                ..
+            } = &mut self.connection;
+            write(writer, &mut self.unsent, address).await?;
             if let Some(batch) = self.ready.pop_front() {
                 return Ok(batch);
             }
-            let Connection {
-                stream, address, ..
-            } = &mut self.connection;
-            let frame = self.answers.next(stream, address).await?;
+            let frame = self.answers.next(reader, address).await?;
             self.asked = None;
             let answer = decode(ApiKey::Fetch, self.version, correlation, frame)?;
             self.take(answer)?;
@@ -160,7 +155,7 @@ impl FetchStream {
 }
 
 /// Returns the complete batches of a record set, omitting a truncated last batch.
-fn batches(mut records: Bytes) -> Result<Vec<FetchedBatch>, KafkaError> {
+pub(crate) fn batches(mut records: Bytes) -> Result<Vec<FetchedBatch>, KafkaError> {
     let mut found = Vec::new();
     while records.len() >= millrace_model::batch::BATCH_HEADER_LEN {
         let header = BatchHeader::parse(&records)?;

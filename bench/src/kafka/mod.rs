@@ -1,24 +1,34 @@
-//! A minimal Kafka client for load generation. It creates and deletes topics, produces and fetches
-//! over plain TCP, and works with any broker that implements the protocol.
+//! The Kafka protocol for load generation: connections, security, metadata and topics. It works
+//! with any broker that implements the protocol.
 //!
-//! Each producer and consumer has its own connection to the partition leader, as separate client
-//! processes would. A producer has many requests in flight. A consumer has one, sent as soon as the
-//! previous response arrives.
-//!
-//! Not supported: groups, transactions, idempotence, retries and leader changes during a run.
+//! `produce` and `fetch` are the raw clients, with one connection per partition and no retries.
+//! [`crate::application`] builds its clients on `pipeline` and `coordinator`.
 
 mod cluster;
 mod connection;
+mod coordinator;
 mod fetch;
+mod pipeline;
 mod produce;
+mod security;
 
-pub(crate) use cluster::Cluster;
+pub(crate) use cluster::{Cluster, Leaders};
 pub(crate) use connection::{Frames, Rope};
-pub(crate) use fetch::{FetchStream, FetchedBatch};
-pub(crate) use produce::{ProduceAcks, ProduceSender};
+pub(crate) use coordinator::{Coordinator, Subject};
+pub(crate) use fetch::{FetchStream, FetchedBatch, MAX_WAIT_MS, batches};
+pub(crate) use pipeline::pipeline;
+pub(crate) use produce::{ProduceAcks, ProduceSender, produce_request};
+
+use std::time::{Duration, Instant};
 
 use millrace_kafka::{ApiKey, DecodeError, EncodeError};
 use millrace_model::{BatchError, ErrorCode};
+
+/// The pause before a retry: Kafka's `retry.backoff.ms`.
+pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
+
+/// How long a request is retried.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error from a Kafka request or its response.
 #[derive(Debug, thiserror::Error)]
@@ -67,8 +77,52 @@ pub enum KafkaError {
     TimedOut(&'static str),
 }
 
+impl KafkaError {
+    /// Returns whether the same request can succeed later or at another broker.
+    pub(crate) fn is_retriable(&self) -> bool {
+        match self {
+            Self::Connection { .. } | Self::Closed | Self::NoLeader | Self::TimedOut(_) => true,
+            Self::Refused { code, .. } => code.is_retriable(),
+            _ => false,
+        }
+    }
+}
+
+/// The pauses between the attempts of one request.
+struct Retry {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Retry {
+    fn new() -> Self {
+        // The first pause is short because each transaction waits for the end of the previous one.
+        Self {
+            deadline: Instant::now() + RETRY_TIMEOUT,
+            pause: Duration::from_millis(2),
+        }
+    }
+
+    /// Waits for the next attempt, or returns the error if there is none.
+    async fn after(&mut self, error: KafkaError) -> Result<(), KafkaError> {
+        if !error.is_retriable() || Instant::now() > self.deadline {
+            return Err(error);
+        }
+        tokio::time::sleep(self.pause).await;
+        self.pause = BACKOFF.min(self.pause * 2);
+        Ok(())
+    }
+}
+
+fn address(host: &str, port: i32) -> String {
+    match host.contains(':') && !host.starts_with('[') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
+
 /// Converts a response's error code to a `Result`.
-fn accepted(api: ApiKey, code: i16, why: Option<String>) -> Result<(), KafkaError> {
+pub(crate) fn accepted(api: ApiKey, code: i16, why: Option<String>) -> Result<(), KafkaError> {
     match ErrorCode::from_i16(code) {
         ErrorCode::None => Ok(()),
         code => Err(KafkaError::Refused { api, code, why }),

@@ -5,11 +5,10 @@ use millrace_kafka::{
     ApiKey, PartitionProduceData, ProduceRequest, Request, Response, TopicProduceData,
 };
 use millrace_model::ErrorCode;
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::oneshot;
 
 use super::KafkaError;
-use super::connection::{Connection, Frames, decode, encode};
+use super::connection::{Connection, Frames, Reader, Writer, decode, encode, write};
 use crate::options::AcksOption;
 
 /// The Produce request's timeout for replication.
@@ -18,7 +17,7 @@ const REPLICATION_MS: i32 = 30_000;
 /// The sending half.
 pub(crate) struct ProduceSender {
     /// Always `Some` until drop.
-    stream: Option<OwnedWriteHalf>,
+    stream: Option<(Writer, oneshot::Sender<Writer>)>,
     address: String,
     topic: String,
     partition: i32,
@@ -31,11 +30,35 @@ pub(crate) struct ProduceSender {
 
 /// The receiving half.
 pub(crate) struct ProduceAcks {
-    stream: OwnedReadHalf,
+    stream: Reader,
+    /// Holds the write side after the sender is dropped.
+    _writer: oneshot::Receiver<Writer>,
     address: String,
     version: i16,
     answers: Frames,
     sent: flume::Receiver<i32>,
+}
+
+/// Builds a request with batches for partitions of one topic.
+pub(crate) fn produce_request(
+    topic: &str,
+    acks: AcksOption,
+    partition_data: Vec<PartitionProduceData>,
+) -> ProduceRequest {
+    ProduceRequest {
+        acks: match acks {
+            AcksOption::None => 0,
+            AcksOption::Leader => 1,
+            AcksOption::All => -1,
+        },
+        timeout_ms: REPLICATION_MS,
+        topic_data: vec![TopicProduceData {
+            name: topic.to_owned(),
+            partition_data,
+            ..TopicProduceData::default()
+        }],
+        ..ProduceRequest::default()
+    }
 }
 
 /// Splits the connection into the two halves of a producer.
@@ -46,11 +69,11 @@ pub(super) fn halves(
     acks: AcksOption,
 ) -> Result<(ProduceSender, ProduceAcks), KafkaError> {
     let version = connection.version(ApiKey::Produce)?;
-    let (read, write) = connection.stream.into_split();
+    let (keep, kept) = oneshot::channel();
     // The load's in-flight limit bounds the channel's length.
     let (sent, on_their_way) = flume::unbounded();
     let sender = ProduceSender {
-        stream: Some(write),
+        stream: Some((connection.writer, keep)),
         address: connection.address.clone(),
         topic: topic.to_owned(),
         partition,
@@ -60,7 +83,8 @@ pub(super) fn halves(
         sent: Some(sent),
     };
     let acks = ProduceAcks {
-        stream: read,
+        stream: connection.reader,
+        _writer: kept,
         address: connection.address,
         version,
         answers: Frames::default(),
@@ -76,20 +100,7 @@ impl ProduceSender {
             index: self.partition,
             records: Some(batch),
         };
-        let request = ProduceRequest {
-            acks: match self.acks {
-                AcksOption::None => 0,
-                AcksOption::Leader => 1,
-                AcksOption::All => -1,
-            },
-            timeout_ms: REPLICATION_MS,
-            topic_data: vec![TopicProduceData {
-                name: self.topic.clone(),
-                partition_data: vec![data],
-                ..TopicProduceData::default()
-            }],
-            ..ProduceRequest::default()
-        };
+        let request = produce_request(&self.topic, self.acks, vec![data]);
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&Request::Produce(request), self.version, correlation)?;
@@ -98,15 +109,11 @@ impl ProduceSender {
             // If the receiving half is gone, it has failed and reports the error itself.
             let _ = sent.send(correlation);
         }
-        let stream = self
+        let (writer, _) = self
             .stream
             .as_mut()
             .expect("the value is present until drop");
-        let written = stream.write_all_buf(&mut rope).await;
-        written.map_err(|error| KafkaError::Connection {
-            address: self.address.clone(),
-            error,
-        })
+        write(writer, &mut rope, &self.address).await
     }
 
     /// Signals that no more batches follow. The connection stays open for the responses.
@@ -119,8 +126,8 @@ impl ProduceSender {
 /// half-close as a disconnect and drop pending responses.
 impl Drop for ProduceSender {
     fn drop(&mut self) {
-        if let Some(stream) = self.stream.take() {
-            stream.forget();
+        if let Some((writer, keep)) = self.stream.take() {
+            let _ = keep.send(writer);
         }
     }
 }

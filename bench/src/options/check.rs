@@ -1,7 +1,8 @@
 //! Validates option combinations. It rejects only what would otherwise mislead: an option that the
 //! mode does not use, or two options that conflict.
 
-use super::{AcksOption, Kind, Load, STAMP_LEN, StartFrom, TransactionsOptions};
+use super::{AcksOption, Keys, Kind, Load, STAMP_LEN, StartFrom, TransactionsOptions};
+use crate::application::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS};
 
 /// A check: whether it failed, and its error message.
 type Refusal = (bool, &'static str);
@@ -14,7 +15,10 @@ impl TransactionsOptions {
     pub fn check(&self) -> Result<(), String> {
         let load = &self.load;
         load.check(Kind::Produce)?;
-        let shaped = load.rate.is_some() || load.ramp.is_some() || load.count.is_some();
+        if load.application.is_used() || load.hlog.is_some() || !load.sweep.is_empty() {
+            return Err("transactions has no application clients, --sweep or --hlog: use produce --transaction".to_owned());
+        }
+        let shaped = load.is_open_loop() || load.count.is_some();
         let reported = load.hgrm.is_some() || load.html.is_some() || load.limits.limits;
         let is_one = load.producers.get() == 1 && load.topics.get() == 1 && load.batch.is_none();
         match shaped || reported || !is_one || load.kafka.is_some() || load.acks != AcksOption::All
@@ -49,6 +53,11 @@ impl Load {
             .into_iter()
             .chain(self.clients(kind))
             .chain(self.time(kind))
+            .chain(
+                self.application(kind)
+                    .into_iter()
+                    .filter(|_| self.application.is_used()),
+            )
             .find(|(refused, _)| *refused);
         match refused {
             Some((_, why)) => Err(why.to_owned()),
@@ -56,10 +65,17 @@ impl Load {
         }
     }
 
-    fn sizes(&self) -> [Refusal; 4] {
-        let one = self.batch_records() == 1;
+    fn sizes(&self) -> [Refusal; 5] {
+        let one = self.batch_records() == 1 && !self.application.is_used();
         let too_small = |bytes| bytes < self.record_size.to as u64;
         [
+            (
+                self.rate
+                    .iter()
+                    .chain(&self.sweep)
+                    .any(|rate| rate.records(self.record_size).is_none()),
+                "--rate and --sweep must amount to between 1 and 4,294,967,295 records per second",
+            ),
             (
                 self.batch_bytes.is_some_and(too_small),
                 "--batch-bytes is less than the largest record of --size: no batch could hold it",
@@ -80,14 +96,22 @@ impl Load {
         ]
     }
 
-    fn clients(&self, kind: Kind) -> [Refusal; 13] {
+    fn clients(&self, kind: Kind) -> [Refusal; 15] {
         let consumes = kind != Kind::Produce;
         let filled = self.filled(kind);
         let kafka = self.kafka.is_some();
         let unanswered = self.acks == AcksOption::None;
         [
             (
-                self.ca.is_some() && self.running_broker().is_none(),
+                self.access.needs_kafka() && !kafka,
+                "--tls, --client-cert and --sasl-mechanism require --kafka",
+            ),
+            (
+                self.hlog.is_some() && (kind == Kind::Consume || unanswered && kind != Kind::E2e),
+                "this run measures no latency: --hlog would be empty",
+            ),
+            (
+                self.access.ca.is_some() && self.running_broker().is_none() && !kafka,
                 "--ca applies to a running broker: set its address with --broker",
             ),
             (
@@ -149,7 +173,7 @@ impl Load {
         let reads = kind == Kind::Consume;
         let reads_back = reads && self.start(kind) == StartFrom::Beginning;
         let nothing = |of: Option<std::time::Duration>| of.is_some_and(|of| of.is_zero());
-        let paced = self.rate.is_some() || self.ramp.is_some();
+        let paced = self.is_open_loop() || self.application.is_used();
         [
             (
                 self.linger.is_some() && !paced && !reads_back,
@@ -179,12 +203,101 @@ impl Load {
                 "consume --from tail runs for a fixed time: use --duration instead of --count",
             ),
             (
-                reads && self.ramp.is_some(),
-                "--ramp raises the rate of producers: run produce, e2e or mixed",
+                reads && (self.ramp.is_some() || !self.sweep.is_empty()),
+                "--ramp and --sweep set the rate of producers: run produce, e2e or mixed",
             ),
             (
                 self.ramp.is_some() && self.count.is_some(),
                 "each step of --ramp runs for a fixed time: use --duration instead of --count",
+            ),
+        ]
+    }
+
+    fn application(&self, kind: Kind) -> [Refusal; 14] {
+        let options = &self.application;
+        let topics = options.topic.len().max(self.topics.get() as usize);
+        let reads = kind == Kind::Consume;
+        let times = [
+            options.commit_interval,
+            options.rebalance_every,
+            options.transaction,
+        ];
+        let has_backlog = options.backlog.is_some_and(|bytes| bytes > 0);
+        let sets_groups = options.groups.is_some()
+            || options.commit_interval.is_some()
+            || options.rebalance_every.is_some();
+        let sets_producers =
+            options.keys.is_some() || options.idempotent.is_some() || options.transaction.is_some();
+        let members = self
+            .groups(kind)
+            .saturating_mul(self.consumers())
+            .saturating_mul(topics);
+        [
+            (
+                self.own_directory().is_some()
+                    && !(options.topic.is_empty() && options.workers.is_empty()),
+                "--topic and --workers require a running broker: set --broker or --kafka",
+            ),
+            (
+                options
+                    .topic
+                    .iter()
+                    .collect::<std::collections::BTreeSet<_>>()
+                    .len()
+                    < options.topic.len(),
+                "--topic names a topic twice",
+            ),
+            (
+                reads && (options.topic.is_empty() || sets_producers || self.count.is_some()),
+                "consume with application clients reads all of an existing --topic and has no producers; run e2e for both",
+            ),
+            (
+                self.from.is_some() && !self.filled(kind) && reads
+                    || self.filled(kind) && !reads
+                    || self.fill.is_some()
+                    || self.cold,
+                "application clients do not support --from, --fill or --cold: use e2e --backlog",
+            ),
+            (
+                self.connections.is_some() || self.limits.limits,
+                "application clients do not support --connections or --limits",
+            ),
+            (
+                !reads && !self.producers.get().is_multiple_of(topics),
+                "an application producer writes to one topic: --producers must be a multiple of the number of topics",
+            ),
+            (
+                kind == Kind::Produce && (sets_groups || has_backlog),
+                "produce has no consumers: --groups, --commit-interval, --rebalance-every and --backlog require e2e",
+            ),
+            (
+                has_backlog && !self.is_open_loop(),
+                "a backlog may never drain at full speed: set --rate",
+            ),
+            (
+                kind != Kind::Produce && self.record_size.from < MARK_LEN,
+                "each value carries its time and the run's id: --size must be 12 bytes or more",
+            ),
+            (
+                self.record_size.to > MAX_VALUE_LEN,
+                "--size is more than 64MiB",
+            ),
+            (
+                (options.idempotent == Some(true) || options.transaction.is_some())
+                    && !self.is_idempotent(),
+                "--transaction requires idempotence, and --idempotent requires --acks all and --in-flight 5 or less",
+            ),
+            (
+                times.iter().flatten().any(|time| time.is_zero()),
+                "--commit-interval, --rebalance-every and --transaction must be greater than zero",
+            ),
+            (
+                matches!(options.keys, Some(Keys::Zipf(_))) && options.key_count() > MAX_ZIPF_KEYS,
+                "--key-count is more than 10,000,000, the limit for Zipf keys",
+            ),
+            (
+                members > MAX_PLACES,
+                "--groups times --consumers times --topics is more than 100,000 members",
             ),
         ]
     }
@@ -198,11 +311,11 @@ impl Load {
 }
 
 /// Maximum total partitions. It exceeds what one machine can serve and only catches typos.
-const MAX_PLACES: usize = 100_000;
+pub(crate) const MAX_PLACES: usize = 100_000;
 
 /// Maximum producers that one process can reasonably drive, since each has its own streams and
 /// tasks.
-const MAX_CLIENTS: usize = 10_000;
+pub(crate) const MAX_CLIENTS: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -234,7 +347,7 @@ mod tests {
         let named = "--broker-of-the-environment 127.0.0.1:9";
         let running = |line: &str| {
             let (_, load) = parsed(&format!("produce {named} {line}")).expect(line);
-            load.running_broker().map(|broker| broker.port())
+            load.running_broker().map(|broker| broker.0[0].port())
         };
         assert_eq!(running(""), Some(9));
         assert_eq!(running("--broker 127.0.0.1:8"), Some(8));
@@ -298,6 +411,13 @@ mod tests {
             ("produce --duration 0", "--duration"),
             ("produce --duration 1s --count 5", "--count"),
             ("produce --count 0", "--count"),
+            ("produce --rate 1B", "--rate"),
+            ("produce --tls", "--kafka"),
+            ("produce --topic orders", "running broker"),
+            ("produce --groups 2", "--groups"),
+            ("produce --idempotent --acks 1", "--acks all"),
+            ("e2e --backlog 1GiB", "--rate"),
+            ("e2e --keys zipf --topics 2", "--producers"),
             ("produce --rate 0", "--rate"),
             ("consume --rate 5", "--rate"),
             ("consume --duration 5s", "--duration"),

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use crate::measure::Quantile;
 
 /// The inclusive range of record value sizes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SizeRange {
     /// The smallest size.
     pub from: usize,
@@ -99,6 +100,13 @@ pub enum Payload {
     Text,
     /// Consecutive pieces of a file.
     File(PathBuf),
+    /// Values that start with random bytes and end with zeros. Only workload files select it.
+    PartlyRandom {
+        /// The random bytes of each value.
+        random: usize,
+        /// The number of distinct values.
+        values: usize,
+    },
 }
 
 impl FromStr for Payload {
@@ -119,6 +127,9 @@ impl fmt::Display for Payload {
         match self {
             Self::Random => f.write_str("random"),
             Self::Text => f.write_str("text"),
+            Self::PartlyRandom { random, values } => {
+                write!(f, "{values} values with {random} random bytes")
+            }
             Self::File(path) => write!(f, "file:{}", path.display()),
         }
     }
@@ -203,15 +214,77 @@ impl FromStr for Stall {
     }
 }
 
-/// Resolves the first address in the list. `MILLRACE_BROKER` may name several brokers; the others
-/// are discovered through the first.
-pub(super) fn broker(text: &str) -> Result<SocketAddr, String> {
-    let first = text.split(',').next().unwrap_or_default();
-    let found = first.to_socket_addrs().map(|mut all| all.next());
-    match found {
-        Ok(Some(address)) => Ok(address),
-        Ok(None) => Err(format!("{first:?} has no address")),
-        Err(error) => Err(format!("{first:?} is not a valid host:port: {error}")),
+/// The rate of an open loop, per second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rate {
+    /// Records.
+    Records(NonZeroU32),
+    /// Value bytes.
+    Bytes(u64),
+}
+
+impl Rate {
+    /// Returns the nearest rate in records, or `None` if it is out of range.
+    #[must_use]
+    pub fn records(self, size: SizeRange) -> Option<NonZeroU32> {
+        match self {
+            Self::Records(records) => Some(records),
+            Self::Bytes(bytes) => NonZeroU32::new(
+                (bytes.saturating_add(size.mean() / 2) / size.mean())
+                    .try_into()
+                    .ok()?,
+            ),
+        }
+    }
+}
+
+impl FromStr for Rate {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid =
+            || "expected records per second (5000) or bytes per second (10MB, 1.5GiB)".to_owned();
+        let text = text.strip_suffix("/s").unwrap_or(text);
+        let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+        let unit: u32 = match &text[digits.len()..] {
+            "" => return digits.parse().map(Self::Records).map_err(|_| invalid()),
+            "B" => 1,
+            "kB" | "KB" => 1_000,
+            "MB" => 1_000_000,
+            "GB" => 1_000_000_000,
+            "KiB" => 1 << 10,
+            "MiB" => 1 << 20,
+            "GiB" => 1 << 30,
+            _ => return Err(invalid()),
+        };
+        let number: f64 = digits.trim().parse().map_err(|_| invalid())?;
+        Ok(Self::Bytes((number * f64::from(unit)) as u64))
+    }
+}
+
+/// The QUIC addresses of one or more brokers of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Brokers(pub Vec<SocketAddr>);
+
+impl fmt::Display for Brokers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses: Vec<_> = self.0.iter().map(SocketAddr::to_string).collect();
+        f.write_str(&addresses.join(","))
+    }
+}
+
+/// Resolves a comma-separated list. As in Kafka's `bootstrap.servers`, one valid entry is enough.
+pub(super) fn broker(text: &str) -> Result<Brokers, String> {
+    let (mut addresses, mut failure) = (Vec::new(), format!("{text:?} has no address"));
+    for entry in text.split(',') {
+        match entry.trim().to_socket_addrs() {
+            Ok(found) => addresses.extend(found.take(1)),
+            Err(error) => failure = format!("{entry:?} is not a valid host:port: {error}"),
+        }
+    }
+    match addresses.is_empty() {
+        true => Err(failure),
+        false => Ok(Brokers(addresses)),
     }
 }
 
@@ -269,10 +342,28 @@ mod tests {
     }
 
     #[test]
-    fn of_several_brokers_the_first_is_loaded() {
-        let first = SocketAddr::from(([127, 0, 0, 1], 9644));
-        assert_eq!(broker("127.0.0.1:9644"), Ok(first));
-        assert_eq!(broker("127.0.0.1:9644,127.0.0.1:9645"), Ok(first));
+    fn a_rate_is_in_records_or_bytes() {
+        let records = |text: &str| {
+            Some(
+                text.parse::<Rate>()
+                    .ok()?
+                    .records("500..1500".parse().ok()?)?
+                    .get(),
+            )
+        };
+        assert_eq!(records("5000"), Some(5_000));
+        assert_eq!(records("10MB"), Some(10_000));
+        assert_eq!(records("1.5MiB/s"), Some(1_573));
+        for invalid in ["0", "1B", "-1MB", "10Mb", "1.5", "MB", "99999GB"] {
+            assert_eq!(records(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn all_listed_brokers_are_kept() {
+        for list in ["127.0.0.1:9644", "127.0.0.1:9644,[::1]:9645"] {
+            assert_eq!(broker(list).unwrap().to_string(), list);
+        }
         assert!(broker("").is_err() && broker("127.0.0.1").is_err());
     }
 

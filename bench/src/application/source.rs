@@ -1,0 +1,256 @@
+//! The records of one producer: their scheduled times, keys, partitions and values. No I/O.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_model::partition_of_key;
+
+use super::Plan;
+use super::ledger::Ledger;
+use crate::options::{Keys, STAMP_LEN};
+use crate::window::DRAIN;
+
+/// The length of the scheduled time and the run's id at the start of a value.
+pub(crate) const MARK_LEN: usize = STAMP_LEN + size_of::<u32>();
+
+/// The largest value. A producer buffers at least two.
+pub(crate) const MAX_VALUE_LEN: usize = 64 << 20;
+
+/// The most Zipf keys, because their table takes eight bytes for each.
+pub(crate) const MAX_ZIPF_KEYS: u64 = 10_000_000;
+
+/// Warm-up records that are this late when the measurement starts are skipped. Otherwise a rate far
+/// above the broker's capacity would leave nothing to measure.
+const WARM_UP_ARREARS: Duration = Duration::from_secs(1);
+
+/// Unsent records are accounted in at most this many groups, because there can be billions.
+const UNSENT_GROUPS: u64 = 1_000;
+
+/// A record to send.
+pub(super) struct Record<'a> {
+    pub(super) due: Duration,
+    pub(super) partition: usize,
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) value: &'a [u8],
+}
+
+pub(super) struct Source {
+    ledger: Arc<Ledger>,
+    index: usize,
+    partitions: u32,
+    /// The number of the next record among those of all producers.
+    number: u64,
+    /// Records still to be measured, or `None` if the run ends by time.
+    left: Option<u64>,
+    random: fastrand::Rng,
+    /// The position in the round robin of keys, or of partitions without keys.
+    turn: u64,
+    /// The value bytes that the current partition has received, without keys.
+    sticky_bytes: usize,
+    pool_position: usize,
+    key: [u8; 20],
+    value: Vec<u8>,
+}
+
+impl Source {
+    pub(super) fn new(ledger: &Arc<Ledger>, index: usize) -> Self {
+        let plan = &ledger.plan;
+        let (number, producers) = (index as u64, plan.producers as u64);
+        let mut random = fastrand::Rng::with_seed(number);
+        Self {
+            ledger: Arc::clone(ledger),
+            index,
+            partitions: plan.topic(index).starts.len() as u32,
+            number,
+            left: plan
+                .count
+                .map(|count| count / producers + u64::from(number < count % producers)),
+            turn: random.u32(..).into(),
+            sticky_bytes: 0,
+            pool_position: random.usize(..plan.pool.len() / plan.size.to) * plan.size.to,
+            random,
+            key: [0; 20],
+            value: Vec::new(),
+        }
+    }
+
+    /// Returns the scheduled time of the next record, or `None` after the last.
+    pub(super) fn due(&mut self, now: Duration) -> Option<Duration> {
+        let (end, from) = (self.ledger.end(), self.ledger.plan.window.from);
+        let due = match self.scheduled(self.number) {
+            Some(due) if due < from && now >= from && due + WARM_UP_ARREARS < now => {
+                self.number += self.records_before(from) * self.ledger.plan.producers as u64;
+                self.scheduled(self.number)?
+            }
+            Some(due) => due,
+            None if self.ledger.holds_producers() => now + Duration::from_millis(5),
+            None => now,
+        };
+        (due < end && now < end + DRAIN && self.left != Some(0)).then_some(due)
+    }
+
+    /// Returns the next record if it is due.
+    pub(super) fn take(&mut self, now: Duration) -> Option<Record<'_>> {
+        let due = self.due(now).filter(|due| *due <= now)?;
+        let key = self.next_key();
+        let plan = &self.ledger.plan;
+        self.number += plan.producers as u64;
+        if let Some(left) = self.left.as_mut().filter(|_| due >= plan.window.from) {
+            *left -= 1;
+        }
+        let size = self.random.usize(plan.size.from..=plan.size.to);
+        if self.pool_position + size > plan.pool.len() {
+            self.pool_position = 0;
+        }
+        let mut value = &plan.pool[self.pool_position..][..size];
+        self.pool_position += size;
+        if plan.groups > 0 {
+            self.value.clear();
+            self.value
+                .extend_from_slice(&(due.as_nanos() as u64).to_le_bytes());
+            self.value.extend_from_slice(&plan.id.to_le_bytes());
+            self.value.extend_from_slice(&value[MARK_LEN..]);
+            value = &self.value;
+        }
+        let key = key.map(|key| decimal(key, &mut self.key));
+        let partition = match key {
+            Some(key) => partition_of_key(key, self.partitions) as usize,
+            None => {
+                // Each partition receives one batch's worth of bytes in turn (KIP-794).
+                self.sticky_bytes += size;
+                if self.sticky_bytes > plan.batch_bytes {
+                    (self.turn, self.sticky_bytes) = (self.turn + 1, size);
+                }
+                (self.turn % u64::from(self.partitions)) as usize
+            }
+        };
+        Some(Record {
+            due,
+            partition,
+            key,
+            value,
+        })
+    }
+
+    /// Accounts for the measured records that were due by `now` and never taken.
+    pub(super) fn abandon(&self, now: Duration) {
+        let first = self.records_before(self.ledger.plan.window.from);
+        let last = self.records_before(self.ledger.end().min(now));
+        let last = last.min(first.saturating_add(self.left.unwrap_or(u64::MAX)));
+        let step = last.saturating_sub(first).div_ceil(UNSENT_GROUPS).max(1);
+        for ahead in (first..last).step_by(step as usize) {
+            let due = self.scheduled(self.number + ahead * self.ledger.plan.producers as u64);
+            self.ledger
+                .unsent(self.index, due.unwrap_or(now), step.min(last - ahead), now);
+        }
+    }
+
+    fn next_key(&mut self) -> Option<u64> {
+        let count = self.ledger.plan.key_count;
+        Some(match self.ledger.plan.keys? {
+            Keys::RoundRobin => {
+                self.turn += 1;
+                self.turn % count
+            }
+            Keys::Uniform => self.random.u64(..count),
+            Keys::Zipf(_) => {
+                let weight = self.random.f64() * self.ledger.key_weights.last()?;
+                self.ledger.key_weights.partition_point(|sum| *sum < weight) as u64
+            }
+        })
+    }
+
+    fn scheduled(&self, number: u64) -> Option<Duration> {
+        Some(Duration::from_secs(number) / self.ledger.plan.rate?.get())
+    }
+
+    /// Returns how many of this producer's remaining records are scheduled before `time`.
+    fn records_before(&self, time: Duration) -> u64 {
+        let plan = &self.ledger.plan;
+        let rate = plan.rate.map_or(0, |rate| u128::from(rate.get()));
+        let all = (time.as_nanos() * rate).div_ceil(1_000_000_000) as u64;
+        all.saturating_sub(self.number)
+            .div_ceil(plan.producers as u64)
+    }
+}
+
+/// Returns the cumulative weights of Zipf keys, or nothing for other distributions.
+pub(super) fn key_weights(plan: &Plan) -> Vec<f64> {
+    let Some(Keys::Zipf(exponent)) = plan.keys else {
+        return Vec::new();
+    };
+    let sums = (1..=plan.key_count).scan(0.0, |sum, rank| {
+        *sum += (rank as f64).powf(-exponent);
+        Some(*sum)
+    });
+    sums.collect()
+}
+
+fn decimal(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
+    let mut start = buffer.len();
+    loop {
+        start -= 1;
+        buffer[start] = b'0' + (number % 10) as u8;
+        number /= 10;
+        if number == 0 {
+            return &buffer[start..];
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn key_counts(keys: &str) -> [u32; 4] {
+        let line = format!("--keys {keys} --key-count 4 --partitions 7 --count 10000");
+        let mut source = Source::new(&Ledger::new(Plan::parse(&line).0), 0);
+        let mut counts = [0; 4];
+        while let Some(record) = source.take(SECOND) {
+            let key = record.key.unwrap();
+            assert_eq!(record.partition, partition_of_key(key, 7) as usize);
+            counts[str::from_utf8(key).unwrap().parse::<usize>().unwrap()] += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn keys_follow_their_distribution() {
+        assert_eq!(key_counts("round-robin"), [2_500; 4]);
+        for (keys, expected) in [
+            ("uniform", [2_500; 4]),
+            ("zipf", [4_800, 2_400, 1_600, 1_200]),
+            ("zipf:2", [7_024, 1_756, 780, 439]),
+        ] {
+            let counts = key_counts(keys);
+            assert!(
+                counts
+                    .iter()
+                    .zip(expected)
+                    .all(|(a, b)| a.abs_diff(b) < 150),
+                "{keys}: {counts:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn late_records_keep_their_scheduled_time_and_unsent_ones_are_counted() {
+        let ledger = Ledger::new(Plan::parse("--rate 10000 --producers 2 --duration 2s").0);
+        let mut source = Source::new(&ledger, 1);
+        assert!(source.take(Duration::ZERO).is_none());
+        assert_eq!(source.take(SECOND).unwrap().due, Duration::from_micros(100));
+        assert_eq!(source.take(SECOND).unwrap().due, Duration::from_micros(300));
+        source.abandon(9 * SECOND);
+        let tally = ledger.outcome().tally;
+        assert_eq!(
+            (tally.lost.unsent, tally.acked.latencies.count()),
+            (9_998, 9_998)
+        );
+        assert_eq!(
+            tally.acked.latencies.max(),
+            9 * SECOND - Duration::from_micros(500)
+        );
+    }
+}

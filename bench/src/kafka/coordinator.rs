@@ -1,0 +1,91 @@
+//! Requests to the coordinator of a group or a transactional id, with retries.
+
+use millrace_kafka::{ApiKey, FindCoordinatorRequest};
+
+use super::connection::{Call, Connection};
+use super::{Cluster, KafkaError, Retry, accepted, address};
+
+/// What a coordinator is responsible for.
+pub(crate) enum Subject {
+    /// A consumer group.
+    Group(String),
+    /// A transactional id.
+    Transaction(String),
+    /// Producer ids, which any broker assigns.
+    ProducerId,
+}
+
+/// A connection that follows a coordinator when it moves.
+pub(crate) struct Coordinator {
+    cluster: Cluster,
+    subject: Subject,
+    connection: Option<Connection>,
+}
+
+impl Coordinator {
+    pub(crate) fn new(cluster: &Cluster, subject: Subject) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            subject,
+            connection: None,
+        }
+    }
+
+    /// Sends a request until the error code that `code` extracts is not a retriable one. Cancelling
+    /// the call closes the connection.
+    pub(crate) async fn call<R: Call + Clone>(
+        &mut self,
+        request: R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, KafkaError> {
+        let mut retry = Retry::new();
+        loop {
+            match self.attempt(request.clone(), code).await {
+                Ok(response) => return Ok(response),
+                Err(error) => retry.after(error).await?,
+            }
+        }
+    }
+
+    async fn attempt<R: Call>(
+        &mut self,
+        request: R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, KafkaError> {
+        use millrace_model::ErrorCode::{CoordinatorNotAvailable, NotCoordinator};
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.find().await?,
+        };
+        let response = connection.call(request).await?;
+        let code = code(&response);
+        if code != NotCoordinator as i16 && code != CoordinatorNotAvailable as i16 {
+            self.connection = Some(connection);
+        }
+        accepted(R::API, code, None).map(|()| response)
+    }
+
+    async fn find(&mut self) -> Result<Connection, KafkaError> {
+        let mut connection = self.cluster.any().await?;
+        let (key, key_type) = match &self.subject {
+            Subject::Group(group) => (group.clone(), 0),
+            Subject::Transaction(id) => (id.clone(), 1),
+            Subject::ProducerId => return Ok(connection),
+        };
+        let found = connection
+            .call(FindCoordinatorRequest {
+                key,
+                key_type,
+                ..Default::default()
+            })
+            .await?;
+        accepted(
+            ApiKey::FindCoordinator,
+            found.error_code,
+            found.error_message,
+        )?;
+        self.cluster
+            .connect(&address(&found.host, found.port))
+            .await
+    }
+}

@@ -1,0 +1,424 @@
+//! Workload files in the format of the OpenMessaging Benchmark: one YAML mapping of scalars.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use saphyr_parser::{Event, Parser};
+
+use crate::options::{
+    CompressionOption, Keys, Kind, Load, MAX_CLIENTS, MAX_PLACES, Payload, Rate, SizeRange,
+};
+use crate::payload::MAX_FILE_LEN;
+
+/// The largest workload file. Real ones have about a kilobyte.
+const MAX_LEN: u64 = 1 << 20;
+
+const KEYS: [&str; 17] = [
+    "name",
+    "topics",
+    "partitionsPerTopic",
+    "keyDistributor",
+    "messageSize",
+    "useRandomizedPayloads",
+    "randomBytesRatio",
+    "randomizedPayloadPoolSize",
+    "payloadFile",
+    "subscriptionsPerTopic",
+    "producersPerTopic",
+    "consumerPerSubscription",
+    "producerRate",
+    "consumerBacklogSizeGB",
+    "backlogDrainRatio",
+    "testDurationMinutes",
+    "warmupDurationMinutes",
+];
+
+const POSITIVE: &str = "a positive whole number";
+const WHOLE: &str = "a whole number of 0 or more";
+
+/// A load that a file describes.
+#[derive(Debug)]
+pub struct Workload {
+    /// `e2e`, or `produce` without subscriptions.
+    pub kind: Kind,
+    /// The load.
+    pub load: Load,
+    /// The keys that are not honoured exactly, and what is done instead.
+    pub notes: Vec<String>,
+}
+
+impl Workload {
+    /// Reads a file. The options in `load` override it; `is_given` tells for those with a default
+    /// whether the command line has them.
+    ///
+    /// # Errors
+    /// A message that names the file and the invalid key.
+    pub fn read(path: &Path, load: &Load, is_given: &dyn Fn(&str) -> bool) -> Result<Self, String> {
+        let mut workload = Self {
+            kind: Kind::E2e,
+            load: load.clone(),
+            notes: Vec::new(),
+        };
+        let applied = text(path).and_then(|text| {
+            let file = Entries::parse(&text)?;
+            workload.set_clients(&file, is_given)?;
+            workload.set_time(&file)?;
+            workload.set_keys(&file)?;
+            if !is_given("payload") {
+                workload.set_payload(&file, path)?;
+            }
+            workload.load.check(workload.kind)
+        });
+        applied.map_err(|why| format!("{}: {why}", path.display()))?;
+        Ok(workload)
+    }
+
+    fn set_clients(
+        &mut self,
+        file: &Entries,
+        is_given: &dyn Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let load = &mut self.load;
+        load.application.selected = true;
+        load.label = load.label.take().or(file.get("name", "text")?);
+        if !is_given("topics") {
+            let existing = NonZeroU32::new(load.application.topic.len() as u32);
+            load.topics = existing.unwrap_or(file.require("topics", POSITIVE)?);
+        }
+        if !is_given("partitions") {
+            load.partitions = file.require("partitionsPerTopic", POSITIVE)?;
+        }
+        if !is_given("producers") {
+            let each: NonZeroUsize = file.require("producersPerTopic", POSITIVE)?;
+            load.producers =
+                each.saturating_mul(load.topics.try_into().unwrap_or(NonZeroUsize::MAX));
+        }
+        if !is_given("record_size") {
+            let size = file.require::<NonZeroU32>("messageSize", POSITIVE)?.get() as usize;
+            load.record_size = SizeRange {
+                from: size,
+                to: size,
+            };
+        }
+        let count = |key| {
+            file.get(key, WHOLE)
+                .map(|count| count.and_then(NonZeroUsize::new))
+        };
+        let groups = load.application.groups.or(count("subscriptionsPerTopic")?);
+        let members = load.consumers.or(count("consumerPerSubscription")?);
+        match groups.and(members) {
+            Some(_) => (load.application.groups, load.consumers) = (groups, members),
+            None => self.kind = Kind::Produce,
+        }
+        if load.places() > MAX_PLACES || load.producers.get() > MAX_CLIENTS {
+            return Err(format!(
+                "topics, partitionsPerTopic and producersPerTopic amount to {} partitions and {} producers; the limits are {MAX_PLACES} and {MAX_CLIENTS}",
+                load.places(),
+                load.producers
+            ));
+        }
+        Ok(())
+    }
+
+    fn set_time(&mut self, file: &Entries) -> Result<(), String> {
+        let load = &mut self.load;
+        let minutes = |key| {
+            file.number(key, 1e6)
+                .map(|minutes| minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0)))
+        };
+        load.warm_up = load
+            .warm_up
+            .or(minutes("warmupDurationMinutes")?)
+            .or(Some(Duration::from_secs(60)));
+        let duration = minutes("testDurationMinutes")?.filter(|time| !time.is_zero());
+        if load.count.is_none() {
+            load.duration = Some(
+                load.duration
+                    .or(duration)
+                    .ok_or("testDurationMinutes is 0 or missing: set it or --duration")?,
+            );
+        }
+        let rate = file.get("producerRate", WHOLE)?.and_then(NonZeroU32::new);
+        if !load.is_open_loop() {
+            load.rate = rate.map(Rate::Records);
+        }
+        let backlog = file
+            .number("consumerBacklogSizeGB", 1e9)?
+            .filter(|size| *size > 0.0);
+        let options = &mut load.application;
+        options.backlog = options
+            .backlog
+            .or(backlog.map(|size| (size * f64::from(1 << 30)) as u64));
+        options.drain_ratio = file.number("backlogDrainRatio", 1.0)?;
+        if options.backlog.is_some_and(|bytes| bytes > 0)
+            && (!load.is_open_loop() || load.count.is_some() || self.kind == Kind::Produce)
+        {
+            return Err(
+                "consumerBacklogSizeGB requires a producerRate and consumers, and excludes --count"
+                    .to_owned(),
+            );
+        }
+        if !load.is_open_loop() {
+            self.notes.push("producerRate 0 runs as a closed loop, whose latencies include the producers' full buffers; --ramp finds the highest rate within a latency bound".to_owned());
+        }
+        Ok(())
+    }
+
+    fn set_keys(&mut self, file: &Entries) -> Result<(), String> {
+        let keys = match file.get::<String>("keyDistributor", "text")?.as_deref() {
+            None | Some("NO_KEY") => None,
+            Some("KEY_ROUND_ROBIN") => Some(Keys::RoundRobin),
+            Some("RANDOM_NANO") => Some(Keys::Uniform),
+            Some(_) => {
+                return Err(
+                    file.invalid("keyDistributor", "NO_KEY, KEY_ROUND_ROBIN or RANDOM_NANO")
+                );
+            }
+        };
+        self.load.application.keys = self.load.application.keys.or(keys);
+        Ok(())
+    }
+
+    fn set_payload(&mut self, file: &Entries, path: &Path) -> Result<(), String> {
+        let size = self.load.record_size.to;
+        if file.flag("useRandomizedPayloads")? {
+            let values = file
+                .require::<NonZeroUsize>("randomizedPayloadPoolSize", POSITIVE)?
+                .get();
+            if values.saturating_mul(size) as u64 > MAX_FILE_LEN {
+                return Err(
+                    "randomizedPayloadPoolSize times messageSize is more than 256 MiB".to_owned(),
+                );
+            }
+            let random =
+                (file.number("randomBytesRatio", 1.0)?.unwrap_or(0.0) * size as f64) as usize;
+            self.load.payload = Payload::PartlyRandom { random, values };
+            return Ok(());
+        }
+        let Some(name) = file.get::<String>("payloadFile", "text")? else {
+            return Ok(());
+        };
+        // The path is relative to the root of the benchmark's checkout, above the workload file.
+        let path = std::path::absolute(path).map_err(|error| error.to_string())?;
+        let directories = std::iter::once(Path::new("")).chain(path.ancestors().skip(1));
+        match directories
+            .map(|directory| directory.join(&name))
+            .find(|payload| payload.is_file())
+        {
+            Some(payload) => {
+                if payload
+                    .metadata()
+                    .is_ok_and(|found| found.len() != size as u64)
+                {
+                    self.notes.push(format!(
+                        "payloadFile {name:?} does not have {size} bytes: it is cut or repeated"
+                    ));
+                }
+                self.load.payload = Payload::File(payload);
+            }
+            None if matches!(self.load.compression, CompressionOption::None) => {
+                self.notes.push(format!(
+                    "payloadFile {name:?} was not found: random bytes are sent instead"
+                ));
+            }
+            None => {
+                return Err(format!(
+                    "payloadFile {name:?} was not found, and compression depends on it: set --payload"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(MAX_LEN + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? as u64 > MAX_LEN {
+        return Err("the file is larger than 1 MiB".to_owned());
+    }
+    let text = String::from_utf8_lossy(&millrace_model::text::to_utf8(bytes)).into_owned();
+    // The parser would take a NUL for the end of the file.
+    match text.contains('\0') {
+        true => Err("the file contains NUL bytes: save it as UTF-8".to_owned()),
+        false => Ok(text),
+    }
+}
+
+/// The line and the value of each key.
+struct Entries(BTreeMap<String, (usize, String)>);
+
+impl Entries {
+    fn parse(text: &str) -> Result<Self, String> {
+        let (mut entries, mut unknown) = (BTreeMap::new(), Vec::new());
+        let (mut key, mut has_mapping) = (None::<String>, false);
+        let mut anchors = BTreeMap::new();
+        for event in Parser::new_from_str(text) {
+            let (event, span) = event.map_err(|error| format!("invalid YAML: {error}"))?;
+            let line = span.start.line();
+            let scalar = match event {
+                Event::MappingStart(..) if !has_mapping => {
+                    has_mapping = true;
+                    continue;
+                }
+                Event::Scalar(text, _, anchor, _) if has_mapping => {
+                    anchors.insert(anchor, text.to_string());
+                    text.into_owned()
+                }
+                Event::Alias(anchor) if anchors.contains_key(&anchor) => anchors[&anchor].clone(),
+                Event::Scalar(..)
+                | Event::Alias(_)
+                | Event::MappingStart(..)
+                | Event::SequenceStart(..) => {
+                    return Err(match key {
+                        Some(key) => format!("line {line}: {key:?} must have a single value"),
+                        None => {
+                            format!("line {line}: expected one workload with `key: value` lines")
+                        }
+                    });
+                }
+                _ => continue,
+            };
+            match key.take() {
+                None => key = Some(scalar),
+                Some(key) if !KEYS.contains(&key.as_str()) => {
+                    unknown.push(format!("{key:?} (line {line})"))
+                }
+                Some(key) if entries.contains_key(&key) => {
+                    return Err(format!("line {line}: {key} is set twice"));
+                }
+                Some(key) => drop(entries.insert(key, (line, scalar))),
+            }
+        }
+        if !unknown.is_empty() {
+            return Err(format!(
+                "cannot honour {}; the supported keys are {}",
+                unknown.join(", "),
+                KEYS.join(", ")
+            ));
+        }
+        entries.retain(|_, (_, value)| !["", "~", "null"].contains(&value.as_str()));
+        Ok(Self(entries))
+    }
+
+    fn get<T: FromStr>(&self, key: &str, expected: &str) -> Result<Option<T>, String> {
+        let Some((_, value)) = self.0.get(key) else {
+            return Ok(None);
+        };
+        // YAML 1.1 allows underscores in numbers.
+        let parsed = value
+            .trim()
+            .parse()
+            .or_else(|_| value.replace('_', "").parse());
+        parsed.map(Some).map_err(|_| self.invalid(key, expected))
+    }
+
+    fn require<T: FromStr>(&self, key: &str, expected: &str) -> Result<T, String> {
+        self.get(key, expected)?
+            .ok_or_else(|| format!("{key} is missing"))
+    }
+
+    fn number(&self, key: &str, max: f64) -> Result<Option<f64>, String> {
+        let expected = format!("a number from 0 to {max}");
+        match self.get(key, &expected)? {
+            Some(number) if !(0.0..=max).contains(&number) => Err(self.invalid(key, &expected)),
+            number => Ok(number),
+        }
+    }
+
+    fn flag(&self, key: &str) -> Result<bool, String> {
+        match self
+            .0
+            .get(key)
+            .map(|(_, value)| value.to_lowercase())
+            .as_deref()
+        {
+            Some("true" | "yes" | "on") => Ok(true),
+            Some("false" | "no" | "off") | None => Ok(false),
+            Some(_) => Err(self.invalid(key, "true or false")),
+        }
+    }
+
+    fn invalid(&self, key: &str, expected: &str) -> String {
+        let (line, value) = &self.0[key];
+        format!("line {line}: {key} is {value:?}, but must be {expected}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::tests::load;
+
+    const FILE: &str = "topics: 2\npartitionsPerTopic: 3\nmessageSize: 100\nproducersPerTopic: 4\nproducerRate: 5_000\n\
+        subscriptionsPerTopic: 6\nconsumerPerSubscription: '7'\ntestDurationMinutes: 2 # comment\n";
+
+    fn read(text: &str, line: &[&str]) -> Result<Workload, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        Workload::read(file.path(), &load(line), &|_| false)
+    }
+
+    #[test]
+    fn clients_are_per_topic_and_the_rate_is_the_total() {
+        let windows = format!("\u{feff}{FILE}consumerBacklogSizeGB: 1\n").replace('\n', "\r\n");
+        let load = read(&windows, &["e2e"]).unwrap().load;
+        assert_eq!(
+            [
+                load.places(),
+                load.producers.get(),
+                load.groups(Kind::E2e),
+                load.consumers()
+            ],
+            [6, 8, 6, 7]
+        );
+        assert_eq!(
+            (load.warm_up().as_secs(), load.duration().as_secs()),
+            (60, 120)
+        );
+        assert_eq!(
+            (load.rate().unwrap().get(), load.application.backlog),
+            (5_000, Some(1 << 30))
+        );
+        let load = read(FILE, &["e2e", "--rate", "1MB", "--duration", "3s"])
+            .unwrap()
+            .load;
+        assert_eq!(
+            (load.rate().unwrap().get(), load.duration().as_secs()),
+            (10_000, 3)
+        );
+    }
+
+    #[test]
+    fn keys_that_cannot_be_honoured_are_named() {
+        for line in [
+            "colour: red",
+            "topics: 3",
+            "keyDistributor: HOT",
+            "name: [a]",
+            "backlogDrainRatio: 2",
+        ] {
+            let error = read(&format!("{FILE}{line}"), &["e2e"]).unwrap_err();
+            assert!(
+                error.contains("line 9") && error.contains(line.split(':').next().unwrap()),
+                "{error}"
+            );
+        }
+        let absent = format!("{FILE}payloadFile: absent.data");
+        assert!(read(&absent, &["e2e"]).unwrap().notes[0].contains("payloadFile"));
+        assert!(read(&absent, &["e2e", "--compression", "lz4"]).is_err());
+    }
+
+    #[test]
+    fn the_shipped_workloads_are_valid() {
+        for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/workloads")).unwrap() {
+            let workload = Workload::read(&file.unwrap().path(), &load(&["e2e"]), &|_| false);
+            assert_eq!(workload.unwrap().notes, [""; 0]);
+        }
+    }
+}

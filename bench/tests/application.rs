@@ -1,0 +1,260 @@
+//! Runs the application clients against a real broker, over both protocols and on workers.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use millrace_bench::report::Report;
+use millrace_client::{Client, ConnectOptions, LogId, PartitionId, Trust};
+use millrace_engine::config::Layers;
+use millrace_engine::{Broker, RunningBroker};
+use tempfile::{NamedTempFile, TempDir};
+
+struct Cluster {
+    broker: RunningBroker,
+    directory: TempDir,
+}
+
+impl Cluster {
+    fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut layers = Layers::default();
+        for (key, value) in [
+            ("data.dir", directory.path().to_str().unwrap()),
+            ("quic", "127.0.0.1:0"),
+            ("kafka", "127.0.0.1:0"),
+            ("http", "none"),
+            ("cores", "1"),
+            ("shard.pinned", "false"),
+            ("group.initial.rebalance.delay.ms", "0"),
+        ] {
+            layers = layers.flag(key, value).unwrap();
+        }
+        Self {
+            broker: Broker::start(layers.build().unwrap().config).unwrap(),
+            directory,
+        }
+    }
+
+    fn kafka(&self) -> String {
+        format!("--kafka {}", self.broker.kafka().unwrap())
+    }
+
+    fn protocols(&self) -> [String; 2] {
+        [self.kafka(), format!("--broker {}", self.broker.quic())]
+    }
+
+    async fn client(&self) -> Client {
+        let trust = Trust::File(self.directory.path().join("tls/cert.pem"));
+        Client::connect(ConnectOptions::new(self.broker.quic(), trust))
+            .await
+            .unwrap()
+    }
+}
+
+fn spawn(line: &str) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-bench"));
+    command
+        .args(line.split_whitespace())
+        .env_remove("MILLRACE_BROKER");
+    command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
+fn report(run: Child) -> Report {
+    let output = run.wait_with_output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+/// Runs a load that must complete. A busy machine may still miss its rate.
+fn complete(line: &str) -> Report {
+    let report = report(spawn(&format!("{line} --json")));
+    assert!(
+        report.errors.is_empty() && report.lost.is_none(),
+        "{line}: {report}"
+    );
+    report
+}
+
+fn counts(report: &Report) -> [u64; 2] {
+    [report.produced, report.consumed].map(|side| side.map_or(0, |side| side.records))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_group_reads_every_record_once_and_nothing_is_left_behind() {
+    let cluster = Cluster::start();
+    for protocol in cluster.protocols() {
+        let report = complete(&format!(
+            "e2e {protocol} --topics 2 --partitions 3 --producers 2 --keys zipf --groups 2 --consumers 2 \
+             --transaction 200ms --rebalance-every 800ms --rate 300 --count 600 --warm-up 0s"
+        ));
+        assert_eq!(counts(&report), [600, 1_200]);
+        assert!(report.application.unwrap().events.transactions >= 2);
+    }
+    let client = cluster.client().await;
+    assert_eq!(client.list_groups().await.unwrap(), []);
+    let topics = client.metadata(None).await.unwrap().topics;
+    assert!(topics.iter().all(|topic| topic.name.starts_with("__")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_topic_keeps_its_records() {
+    let cluster = Cluster::start();
+    cluster
+        .client()
+        .await
+        .create_topic("orders", Some(3), &[])
+        .await
+        .unwrap();
+    for protocol in cluster.protocols() {
+        let report = complete(&format!(
+            "e2e {protocol} --topic orders --count 200 --warm-up 0s --transaction 1s"
+        ));
+        assert_eq!(counts(&report), [200, 200]);
+    }
+    for protocol in cluster.protocols() {
+        assert_eq!(
+            counts(&complete(&format!("consume {protocol} --topic orders"))),
+            [0, 400]
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_vanish_from_the_log_are_lost() {
+    let cluster = Cluster::start();
+    let client = cluster.client().await;
+    let topic = client.create_topic("orders", Some(1), &[]).await.unwrap();
+    // The backlog is never reached, so the consumer stays paused until the signal.
+    let run = spawn(&format!(
+        "e2e {} --topic orders --rate 200 --backlog 1GiB --warm-up 0s --json",
+        cluster.kafka()
+    ));
+    let log = LogId {
+        topic,
+        partition: PartitionId(0),
+    };
+    for _ in 0..600 {
+        if client.delete_records(log, None).await.unwrap().0 > 600 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // SAFETY: the call takes no pointer, and the child has not been reaped.
+    assert_eq!(
+        unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) },
+        0
+    );
+    let report = report(run);
+    let [produced, consumed] = counts(&report);
+    assert!(
+        report
+            .to_string()
+            .contains(&format!("LOST: {} acknowledged", produced - consumed)),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_sweep_writes_its_chart_and_an_interval_log() {
+    let [page, log] = [(); 2].map(|()| NamedTempFile::new().unwrap());
+    let report = complete(&format!(
+        "e2e --keys uniform --size 1000 --sweep 200KB,100 --duration 500ms --warm-up 0s --html {} --hlog {}",
+        page.path().display(),
+        log.path().display()
+    ));
+    assert!(report.sweep.iter().map(|point| point.rate).eq([100, 200]));
+    assert!(
+        std::fs::read_to_string(page)
+            .unwrap()
+            .contains("Latency against throughput")
+    );
+    let log = std::fs::read(log).unwrap();
+    let tags = IntervalLogIterator::new(&log).filter_map(|entry| match entry.unwrap() {
+        LogEntry::Interval(interval) => Some(interval.tag()?.to_string()),
+        _ => None,
+    });
+    assert!(tags.eq(["ack", "e2e"]));
+}
+
+struct Worker {
+    process: Child,
+    address: String,
+}
+
+impl Worker {
+    fn start(secret: &NamedTempFile) -> Self {
+        let mut process = spawn(&format!("worker --secret-file {}", secret.path().display()));
+        let ready = BufReader::new(process.stdout.take().unwrap())
+            .lines()
+            .next()
+            .unwrap()
+            .unwrap();
+        Self {
+            process,
+            address: ready.strip_prefix("ready worker=").unwrap().to_owned(),
+        }
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn workers_need_the_secret_add_up_and_are_reported_when_they_die() {
+    let cluster = Cluster::start();
+    let [secret, other] = [b'a', b'b'].map(|byte| {
+        let mut file = NamedTempFile::new().unwrap();
+        file.write_all(&[byte; 16]).unwrap();
+        file
+    });
+    let (first, second) = (Worker::start(&secret), Worker::start(&secret));
+    let load = format!(
+        "{} --workers {},{} --partitions 4 --producers 2 --keys uniform --rate 200 --warm-up 0s --secret-file",
+        cluster.kafka(),
+        first.address,
+        second.address
+    );
+    let refused = spawn(&format!("produce {load} {}", other.path().display()))
+        .wait_with_output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("authentication failed"));
+
+    let load = format!("{load} {}", secret.path().display());
+    let whole = complete(&format!("e2e {load} --consumers 2 --count 200"));
+    assert_eq!(whole.end_to_end_latency.unwrap().count, 200);
+    let workers = whole.application.unwrap().workers;
+    assert!(
+        workers
+            .iter()
+            .all(|worker| worker.produced == 100 && worker.consumed > 0)
+    );
+
+    let mut run = spawn(&format!(
+        "produce {load} --duration 60s --progress 500ms --json"
+    ));
+    let mut progress = BufReader::new(run.stderr.take().unwrap()).lines();
+    assert!(
+        progress
+            .next()
+            .unwrap()
+            .unwrap()
+            .contains("records/s produced")
+    );
+    let caveat = format!("INCOMPLETE: the figures exclude worker {}", second.address);
+    drop(second);
+    let partial = report(run);
+    assert!(
+        !partial.is_sound() && partial.to_string().contains(&caveat),
+        "{partial}"
+    );
+}
