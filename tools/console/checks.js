@@ -1,6 +1,7 @@
 // What tests ask of a page.
 
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 
 export const { ok, equal, match, deepEqual } = assert
 
@@ -14,7 +15,8 @@ export async function says(page, what, where = 'main') {
   })
 }
 
-export const rows = (page, label) => page.locator(`table[aria-label="${label}"] tbody tr`)
+/** The data rows of a table. Record lists also have a date row as soon as midnight has passed. */
+export const rows = (page, label) => page.locator(`table[aria-label="${label}"] tbody tr:not(.date)`)
 
 /** Waits for `look` to become true. */
 export async function until(look, what) {
@@ -36,4 +38,11 @@ export async function sound(page) {
   const odd = /.{0,40}(?:undefined|NaN|\[object|Infinity|Invalid Date).{0,40}/.exec(found.text)
   ok(!odd, `${page.url()} says: ${odd?.[0]}`)
   deepEqual(found.nameless, [], 'these have no name')
+}
+
+/** Fails if axe finds an accessibility problem. */
+export async function accessible(page, require) {
+  await page.evaluate(readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'))
+  const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'best-practice'], resultTypes: ['violations'] }))
+  deepEqual(violations.map(({ id, nodes }) => `${page.url()}: ${id}: ${nodes[0].html.slice(0, 160)} ${nodes[0].failureSummary}`), [])
 }

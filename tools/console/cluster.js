@@ -13,6 +13,7 @@ export class RealCluster {
   static start(binary, folder) {
     const cluster = new RealCluster()
     cluster.data = mkdtempSync(join(folder, 'cluster-'))
+    cluster.binary = binary
     cluster.program = join(dirname(binary), 'millctl')
     cluster.environment = () => ({ ...process.env, MILLRACE_BIN: binary, ...(cluster.brokers && { MILLRACE_BROKER: cluster.brokers.map(({ quic }) => quic).join(',') }), MILLRACE_KNOWN_BROKERS: join(cluster.data, 'known') })
     cluster.millctl = (words, input = '') => execFileSync(cluster.program, words.split(' '), { input, env: cluster.environment(), encoding: 'utf8', stdio: 'pipe' })

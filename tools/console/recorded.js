@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import * as answers from './answers.js'
-import { deepEqual, equal, match, ok, rows, says, sound, text, until } from './checks.js'
+import { accessible, deepEqual, equal, match, ok, rows, says, sound, text, until } from './checks.js'
 import { LOOKS, SCREENS } from './pictures.js'
 
 const ASSETS = fileURLToPath(new URL('../../engine/console/assets/', import.meta.url))
@@ -46,8 +46,6 @@ export const recorded = require => [
     name: `every screen is whole and open to everybody, ${width} px, ${colorScheme}`,
     browser: { viewport: { width, height }, colorScheme, reducedMotion: 'reduce' },
     async test({ page, base }) {
-      const axe = readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8')
-      const found = []
       for (const path of Object.values(SCREENS)) {
         await page.goto(base + path)
         await page.locator('main h1').first().waitFor({ state: 'attached' })
@@ -55,11 +53,8 @@ export const recorded = require => [
         await sound(page)
         // A few rows are as good as a hundred.
         await page.evaluate(() => document.querySelectorAll('tbody tr:nth-child(n + 9), .setting:nth-child(n + 5)').forEach(row => row.remove()))
-        await page.evaluate(axe)
-        const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'best-practice'], resultTypes: ['violations'] }))
-        found.push(...violations.map(({ id, nodes }) => `${path}: ${id}: ${nodes[0].html.slice(0, 160)} ${nodes[0].failureSummary.replace(/\s+/g, ' ').slice(0, 200)}`))
+        await accessible(page, require)
       }
-      deepEqual(found, [])
     },
   })),
   {
@@ -351,10 +346,10 @@ export const recorded = require => [
     name: 'groups: the worst on top; offsets reset by their plan',
     async test({ page, base, mock }) {
       await page.goto(`${base}groups`)
-      match(await text(page, 'main tbody tr'), /billing 12 min .* falling back/)
+      match(await text(page, 'main tbody tr'), /billing 12 min .* lag growing/)
       await rows(page, 'Groups').first().click()
       await says(page, '12 minutes behind and falling further')
-      match(await text(page, 'main tbody tr'), /orders 3 falling back 12 min 4,104,331 87,099,800 91,204,131 billing-2 10.0.0.15/)
+      match(await text(page, 'main tbody tr'), /orders 3 lag growing 12 min 4,104,331 87,099,800 91,204,131 billing-2 10.0.0.15/)
       await page.getByRole('link', { name: 'Reset offsets' }).click()
       await says(page, 'Stop its 5 members first')
       ok(await page.getByRole('button', { name: 'Reset 12 partitions of billing' }).isDisabled())

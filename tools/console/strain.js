@@ -140,6 +140,10 @@ export const withStrain = [
         await sound(page)
         await page.goto(`${full.url}topics/logs`)
         await until(async () => await rows(page, 'Records').count() === 50, 'what is there can be read')
+        await page.clock.setSystemTime(Date.now() + 86_400_000)
+        await page.reload()
+        await page.locator('tr.date').first().waitFor()
+        equal(await rows(page, 'Records').count(), 50, 'the records on the next day')
         await page.goto(`${full.url}topics/logs/produce`)
         await page.getByLabel('Value', { exact: true }).fill('x'.repeat(60_000))
         // The last file may have room for some more.

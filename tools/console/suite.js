@@ -5,9 +5,11 @@ import { createRequire } from 'node:module'
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { NOW } from './answers.js'
+import { accessible, sound } from './checks.js'
 import { measure } from './measure.js'
 import { start } from './mock.js'
-import { overview, pictures, REAL, RECORDED } from './pictures.js'
+import { withOperations } from './operations.js'
+import { LOOKS, overview, pictures, REAL, RECORDED } from './pictures.js'
 import { RealBroker, withBroker } from './broker.js'
 import { RealCluster, withCluster } from './cluster.js'
 import { recorded } from './recorded.js'
@@ -62,6 +64,23 @@ async function attempt(name, { statuses, browser: browserOptions, fixed }, work)
   return faults.length === 0
 }
 
+function kafka(address) {
+  process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1'
+  const { Kafka, logLevel } = require('kafkajs')
+  return new Kafka({ clientId: 'checkout', brokers: [address], logLevel: logLevel.NOTHING, connectionTimeout: LONGEST_WAIT_MS, retry: { retries: 10 } })
+}
+
+/** Checks the page in both themes and widths, and saves a screenshot of each. */
+async function look(page, name) {
+  for (const [colorScheme, width, height] of LOOKS.toReversed()) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height })
+    await page.screenshot({ path: resolve(options.modules, 'pages', `${name}-${colorScheme}-${width}.png`) })
+    await sound(page)
+  }
+  await accessible(page, require)
+}
+
 let failed = 0
 if (options.pictures && options.overview) {
   await overview(more => open({ fixed: false, ...more }), options.overview, options.pictures)
@@ -97,6 +116,7 @@ if (options.pictures && options.overview) {
     ['broker', withBroker, folder => RealBroker.start(binary, folder)],
     ['strain', withStrain, folder => RealBroker.start(binary, folder)],
     ['cluster', withCluster, folder => RealCluster.start(binary, folder)],
+    ['operations', withOperations, folder => RealCluster.start(binary, folder)],
   ]
   const binary = options['broker-binary'] && resolve(options['broker-binary'])
   for (const [kind, tests, begin] of binary ? series : []) {
@@ -105,7 +125,7 @@ if (options.pictures && options.overview) {
     const real = await begin(options.modules)
     try {
       for (const { name, test, ...more } of tests.slice(0, last + 1)) {
-        const given = async open => (kind === 'cluster' ? { cluster: real, open } : { broker: real, base: real.url, open, page: await open(new URL(real.url).origin) })
+        const given = async open => (real instanceof RealCluster ? { cluster: real, open, kafka, look } : { broker: real, base: real.url, open, page: await open(new URL(real.url).origin) })
         if (!await attempt(`${kind}: ${name}`, { fixed: false, ...more }, async opener => test(await given(opener)))) failed += 1
       }
     } finally {

@@ -3,7 +3,7 @@
 import { get, topicPath } from './api.js'
 import { h } from './dom.js'
 import { bytes, lasting, many, whole } from './format.js'
-import { bar, command, missing, state, strange, table } from './parts.js'
+import { bar, clusterHead, command, missing, state, strange, table } from './parts.js'
 
 const EVERY_MS = 3000
 
@@ -20,7 +20,7 @@ export async function brokers(page) {
     const rows = cluster.brokers
     const most = Math.max(...rows.map(row => row.leaders), 1)
     page.show('Brokers',
-      h('div.head', h('h1', 'Brokers'), h('nav.tabs', { 'aria-label': 'Cluster' }, h('a', { href: 'brokers', 'aria-current': 'page' }, 'Brokers'), h('a', { href: 'access' }, 'Users and ACLs')), h('span.soft', `Cluster ${cluster.cluster_id} · this page comes from broker ${cluster.broker}, Millrace ${cluster.version}, up for ${lasting(Date.now() - cluster.started_ms)}`)),
+      clusterHead('brokers', h('span.soft', `Cluster ${cluster.cluster_id} · this page comes from broker ${cluster.broker}, Millrace ${cluster.version}, up for ${lasting(Date.now() - cluster.started_ms)}`)),
       missing(cluster, rows),
       table({
         label: 'Brokers', rows, key: row => row.id,

@@ -151,10 +151,16 @@ export function parseProtobuf(bytes, depth = 0) {
 export const hexOf = bytes => Array.from(bytes, byte => byte.toString(16).padStart(2, '0')).join('')
 
 // Control characters that indicate binary data. Short protobuf messages are often valid UTF-8.
-const BINARY = /[\u0000-\u0008\u000e-\u001a\u001c-\u001f]/
+export const BINARY = /[\u0000-\u0008\u000e-\u001a\u001c-\u001f]/
 
-/** Detects the format of a value and returns `{ name, tree, text, bytes() }`. */
-export function recognise({ value, value_hex: hex, value_cut: cut }) {
+/** Detects the format of a value and returns `{ name, tree, text, bytes(), why }`. */
+export function recognise({ value, value_hex: hex, value_cut: cut, value_schema: schema }) {
+  if (schema) {
+    const raw = typeof value === 'string' ? new TextEncoder().encode(value) : fromHex(hex)
+    if (schema.error) return binary(raw, cut, schema)
+    const tree = /^\s*[[{]/.test(schema.json) ? parseJson(schema.json, schema.cut) : null
+    return { name: `${schema.format}, schema ${schema.id}`, tree, text: schema.json, bytes: () => raw, why: schema.cut && 'The decoded value is truncated. `millctl consume --schema-registry URL` prints all of it.' }
+  }
   if (typeof value === 'string') {
     const bytes = () => new TextEncoder().encode(value)
     if (value === '') return { name: 'empty', text: '', bytes }
@@ -166,17 +172,17 @@ export function recognise({ value, value_hex: hex, value_cut: cut }) {
   return { text: null, ...binary(fromHex(hex), cut) }
 }
 
-function binary(raw, cut) {
+function binary(raw, cut, schema) {
   const bytes = () => raw
-  if (raw.length > 5 && raw[0] === 0) {
-    const schema = `schema ${new DataView(raw.buffer).getUint32(1)} of a registry`
-    const text = asText(raw.subarray(5))
-    const json = text && parseJson(text, cut)
-    if (json) return { name: `JSON, ${schema}`, tree: json, text, bytes }
-    // A protobuf message is preceded by a list of indexes, usually a single 0.
-    const tree = parseProtobuf(raw.subarray(6)) ?? parseProtobuf(raw.subarray(5))
-    return { name: tree ? `protobuf, ${schema}` : schema, tree, bytes }
+  const id = raw.length >= 5 && raw[0] === 0 ? new DataView(raw.buffer).getInt32(1) : 0
+  if (schema || id > 0) {
+    // Avro and Protobuf cannot be told apart without the schema.
+    const why = schema ? `Not decoded with schema ${schema.id}: ${schema.error}.` : `The first bytes may name schema ${id} of a registry. To decode the value, set \`schema.registry.url\` on the brokers.`
+    const text = id > 0 && asText(raw.subarray(5))
+    const tree = text && /^\s*[[{]/.test(text) && parseJson(text, cut)
+    return tree ? { name: `JSON, schema ${id} of a registry`, tree, text, bytes, why: schema && why } : { name: 'bytes', text: null, bytes, why }
   }
+  if (raw.length === 8 && raw[0] === 0) return { name: `bytes (${new DataView(raw.buffer).getBigInt64(0)} as a 64-bit integer)`, text: null, bytes }
   const tree = cut ? null : parseProtobuf(raw)
   return { name: tree ? 'protobuf, by field numbers' : 'bytes', tree, bytes }
 }

@@ -3,7 +3,8 @@
 import { at, get, send, topicPath } from './api.js'
 import { h, settled } from './dom.js'
 import { count, forField, fromField, hover, lasting, many, moment, whole, zone } from './format.js'
-import { brief } from './records.js'
+import { notRead } from './overview.js'
+import { briefly } from './records.js'
 import { go, say } from './router.js'
 import { actions, partly, refused, session } from './session.js'
 import { bar, command, empty, field, missing, naming, notice, state, strange, table } from './parts.js'
@@ -14,7 +15,7 @@ const A_PAGE = 100
 const FOLD = 8
 const WELL = ['keeps up', 'idle']
 
-const verdict = row => state(row.verdict, WELL.includes(row.verdict) ? row.verdict : row.verdict === 'never read' ? 'never read' : row.verdict)
+const verdict = ({ verdict: name, unread_partitions: unread }) => (unread && name === 'never read' ? state(name, notRead(unread)) : [state(name), unread > 0 && h('small.tag', notRead(unread))])
 const late = row => (row.verdict === 'never read' ? '–' : row.behind_ms > 0 ? lasting(row.behind_ms) : '')
 
 export async function groups(page) {
@@ -77,7 +78,7 @@ export async function group(page) {
         h('a.button', { href: at('group', { id, do: 'reset' }) }, 'Reset offsets'),
         h('a.button', { href: at('group', { id, do: 'delete' }) }, 'Delete'))),
       missing(about),
-      about.sentence && h('p.sentence', h('bdi', about.sentence)),
+      about.sentence && h('p.sentence', h('bdi', about.sentence), rows.some(row => row.verdict === 'blocked') && [' ', h('a.button.small', { href: 'transactions' }, 'View transactions')]),
       rows.length === 0 ? empty('The group has no committed offsets.') : table({
         label: 'Partitions', rows: shown, key: row => `${row.topic}/${row.partition}`, href: row => at(topicPath(row.topic), { partition: row.partition, from: row.committed === null ? 'oldest' : `${row.partition}:${row.committed}` }),
         columns: [
@@ -162,7 +163,7 @@ async function reset(page, id, head) {
           { label: 'Partition', id: true, num: true, cell: row => row.partition },
           { label: 'From', num: true, cell: row => (row.from === null ? 'none' : whole(row.from)) },
           { label: 'To', num: true, cell: row => h('b', whole(row.to)) },
-          { label: 'Reads next', wide: true, mono: true, cell: row => (row.next ? h('div.line', { title: hover(row.next.timestamp) }, h('span.soft', moment(row.next.timestamp), ' '), brief(row.next.key, row.next.key_hex, 40), ' ', brief(row.next.value, row.next.value_hex, 200)) : h('span.soft', 'what comes next')) },
+          { label: 'Reads next', wide: true, mono: true, cell: row => (row.next ? h('div.line', { title: hover(row.next.timestamp) }, h('span.soft', moment(row.next.timestamp), ' '), briefly(row.next, 'key', 40), ' ', briefly(row.next, 'value', 200)) : h('span.soft', 'what comes next')) },
         ],
       }),
       waits > 0 && notice('warn', `Stop its ${many(waits, 'member')} first: they would overwrite the new offsets.`, h('button', { onclick: () => go(location.href) }, 'Reload')),
@@ -210,7 +211,7 @@ async function remove(page, id, head) {
       }
     },
   }, 'Delete ', strange(id, 60))
-  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', `This deletes its committed offsets for ${many(about.offsets.length, 'partition')}. Consumers that use this group id later start without offsets.`),
+  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', `This deletes its committed offsets for ${many(about.offsets.filter(row => row.committed !== null).length, 'partition')}. Consumers that use this group id later start without offsets.`),
     about.members.length > 0 ? notice('warn', `Stop its ${many(about.members.length, 'member')} first.`) : [field('Type the group\u2019s name', typed)], says, command(naming('millctl group delete', id)), h('div.buttons', button))
   form.kept = true
   page.show(title, head(about), form)

@@ -11,6 +11,9 @@ import { topic } from './topic.js'
 import { group, groups } from './groups.js'
 import { latency } from './latency.js'
 import { access } from './access.js'
+import { clients } from './clients.js'
+import { disks } from './disks.js'
+import { transactions } from './transactions.js'
 import { brokers } from './brokers.js'
 import { login, session } from './session.js'
 
@@ -24,6 +27,9 @@ const SCREENS = [
   [/^latency$/, latency],
   [/^brokers$/, brokers],
   [/^access$/, access],
+  [/^clients$/, clients],
+  [/^disks$/, disks],
+  [/^transactions$/, transactions],
   [/^login$/, login],
 ]
 const content = document.getElementById('content')

@@ -40,14 +40,18 @@ function spark(values) {
 
 const figure = (label, value, more = {}) => h('div.figure', { title: more.title, key: label }, h('span', label), h('b', value), more.under && h('small', more.under), more.line && spark(more.line))
 
-export function behind({ behind_ms: ms, verdict, lag }) {
-  if (verdict === 'never read') return 'nothing committed yet'
+export const notRead = partitions => `${many(partitions, 'partition')} not read yet`
+
+export function behind({ behind_ms: ms, verdict, lag, unread_partitions: unread }) {
+  if (verdict === 'blocked') return 'waits for a transaction'
+  if (verdict === 'never read') return unread ? notRead(unread) : 'not read yet'
   const late = ms === null || ms === undefined ? (lag === null || lag === undefined ? 'behind' : `${many(lag, 'record')} behind`) : `${lasting(ms)} behind`
-  return { 'falling back': `${late}, growing`, stuck: `${late}, not advancing` }[verdict] ?? late
+  const trend = { 'falling back': `${late}, growing`, stuck: `${late}, not advancing` }[verdict] ?? late
+  return unread ? `${trend}, ${notRead(unread)}` : trend
 }
 
-function trouble({ severity, text, topic, group, broker, command: remedy }) {
-  const where = group ? at('group', { id: group }) : topic ? topicPath(topic, 'partitions') : broker !== null && broker !== undefined ? 'brokers' : null
+function trouble({ severity, text, topic, group, broker, page, command: remedy }) {
+  const where = page ? page : group ? at('group', { id: group }) : topic ? topicPath(topic, 'partitions') : broker !== null && broker !== undefined ? 'brokers' : null
   return notice(severity, h('bdi', text), where && h('a.button', { href: where }, 'View'), remedy && copies('Copy command', () => remedy, { title: remedy }))
 }
 

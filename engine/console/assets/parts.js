@@ -9,18 +9,24 @@ export function notice(kind, text, ...more) {
   return h('div.notice', { class: kind, role: kind === 'bad' ? 'alert' : 'status' }, h('div', h('p', typeof text === 'string' ? prose(text) : text), more.filter(each => typeof each === 'string' && each).map(each => h('p.soft', prose(each)))), more.filter(each => each instanceof Node))
 }
 
+const CLUSTER_PAGES = { brokers: 'Brokers', disks: 'Disks', clients: 'Clients', transactions: 'Transactions', access: 'Users and ACLs' }
+
+/** Renders the heading and tabs that the pages about the cluster share. */
+export const clusterHead = (current, ...more) => h('div.head', h('h1', CLUSTER_PAGES[current]),
+  h('nav.tabs', { 'aria-label': 'Cluster' }, Object.entries(CLUSTER_PAGES).map(([href, name]) => h('a', { href, 'aria-current': href === current && 'page' }, name))), more)
+
 /** Renders an empty state with an explanation. */
 export const empty = (text, ...more) => h('div.empty', h('p', text), more)
 
 const STATES = {
   good: ['fine', 'active', 'Stable', 'keeps up', 'stable'],
   bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline'],
-  warn: ['under-replicated', 'behind', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling'],
+  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling'],
 }
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 
 // Kafka's names for the states, so that users can search its documentation.
-const WORDS = { 'under-min-isr': 'under min ISR', 'under-replicated': 'under-replicated', leaderless: 'no leader' }
+const WORDS = { 'under-min-isr': 'under min ISR', 'under-replicated': 'under-replicated', leaderless: 'no leader', blocked: 'waits for a transaction', 'never read': 'not read yet', behind: 'lagging', 'falling back': 'lag growing' }
 
 /** Renders a state as a word and a colour, never as a colour alone. */
 export const state = (name, text = WORDS[name] ?? name) => h('span.state', { class: kinds.get(name) ?? 'plain', title: name in WORDS ? name : null }, String(text))

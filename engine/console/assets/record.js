@@ -5,7 +5,7 @@ import { address, at, piece, root, topicPath } from './api.js'
 import { recognise } from './decode.js'
 import { copies, h, seen, theirs } from './dom.js'
 import { ago, bytes, clockMs, day, hover, plurals, today, zone } from './format.js'
-import { brief } from './records.js'
+import { brief, briefly } from './records.js'
 import { facts, naming, notice, state } from './parts.js'
 
 /** The number of bytes of text to load at once. Larger chunks slow browsers down. */
@@ -22,7 +22,7 @@ const OPEN_ITEMS = 30
 export function opened(about, record, { close, to, filter }) {
   const what = recognise(record)
   const file = `${topicPath(about.name, 'records')}/${record.partition}/${record.offset}/value`
-  const views = [what.tree && ['Tree', () => tree(what.tree, 'value', filter)], what.text !== null && ['Text', () => textual(what.text, record, file)], what.text !== '' && what.name !== 'null' && ['Hex', () => hex(what.bytes())]].filter(Boolean)
+  const views = [what.tree && ['Tree', () => tree(what.tree, 'value', filter)], what.text !== null && ['Text', () => (record.value_schema ? h('pre', seen(what.text)) : textual(what.text, record, file))], what.text !== '' && what.name !== 'null' && ['Hex', () => hex(what.bytes())]].filter(Boolean)
   const body = h('div.body')
   const tabs = views.map(([name, view]) => h('button.small', {
     type: 'button', onclick: event => {
@@ -42,11 +42,13 @@ export function opened(about, record, { close, to, filter }) {
       h('h2', `${record.partition} @ ${record.offset}`), h('span.soft', { title: hover(record.timestamp) }, `${today(record.timestamp) ? '' : `${day(record.timestamp)} `}${clockMs(record.timestamp)} ${zone.name(record.timestamp)}, ${ago(record.timestamp)}`),
       h('span.buttons', beside(record.previous, 'Before'), beside(record.next, 'After'), h('button.small', { type: 'button', onclick: close, title: 'Esc' }, 'Close'))),
     facts([
-      ['Key', record.key === null && !record.key_hex ? h('i.soft', 'null') : h('span.mono', brief(record.key, record.key_hex, 1000), typeof record.key === 'string' && record.key !== '' && filtering('key', record.key, filter))],
+      ['Key', record.key === null && !record.key_hex ? h('i.soft', 'null') : h('span.mono', briefly(record, 'key', 1000), !record.key_schema && typeof record.key === 'string' && record.key !== '' && filtering('key', record.key, filter))],
       ['Value', [what.name, record.value_bytes !== null && record.value_bytes !== undefined && `, ${bytes(record.value_bytes)}`]],
       record.compression && record.compression !== 'none' && ['Compressed', record.compression],
       record.transactional && ['Written', 'in a transaction'],
     ]),
+    record.key_schema?.error && notice('plain', `The key was not decoded with schema ${record.key_schema.id}: ${record.key_schema.error}.`),
+    what.why && notice('plain', what.why),
     record.headers.length > 0 && h('div.headers', h('h3', 'Headers'), h('table', h('tbody', record.headers.map(header => h('tr', h('th.mono', { scope: 'row' }, theirs(header.name)), h('td.mono', brief(header.value, header.value_hex, 1000)))))),
     ),
     h('div.views', tabs, h('span.buttons', copies('Copy link', link), copies('Copy millctl', () => consume, { title: consume }), h('a.button.small', { href: address(file), download: `${about.name}-${record.partition}-${record.offset}` }, 'Save'))),

@@ -1,8 +1,9 @@
 // The records of a topic: the latest, from a time or offset, by search, or as a live tail.
 
 import { at, get, listen, Refusal, topicPath } from './api.js'
+import { BINARY, hexOf } from './decode.js'
 import { h, render, settled, theirs } from './dom.js'
-import { bytes, clock, clockMs, count, day, forField, fromField, hover, today, whole, zone } from './format.js'
+import { bytes, clock, clockMs, count, day, forField, fromField, hover, many, today, whole, zone } from './format.js'
 import { opened } from './record.js'
 import { empty, missing, naming, notice } from './parts.js'
 import { timeline } from './timeline.js'
@@ -23,9 +24,27 @@ const place = record => `${record.partition}:${record.offset}`
 
 /** Renders a value on one line. */
 export function brief(text, hex, most = SHORT) {
+  // Binary data is sometimes valid UTF-8, and should look the same in every row.
+  if (typeof text === 'string' && BINARY.test(text.slice(0, 8))) return brief(null, hexOf(new TextEncoder().encode(text.slice(0, 64))))
   if (typeof text === 'string') return text === '' ? h('i.soft', 'empty') : theirs(text, most)
   if (typeof hex === 'string') return h('span.hex', hex.slice(0, 64).replace(/../g, '$& ').trimEnd(), hex.length > 64 && ' …')
   return h('i.soft', 'null')
+}
+
+/** Renders the `key` or `value` of a record on one line, decoded if it has a schema. */
+export const briefly = (record, part, most) => brief(record[`${part}_schema`]?.json ?? record[part], record[`${part}_hex`], most)
+
+/** Explains which records a list or search could not read or decode. */
+const caveats = ({ held_back: held, undecoded, undecoded_why: why }) => [
+  held > 0 && notice('plain', `Not included: ${many(held, 'record')} in or after an open transaction.`, h('a.button.small', { href: 'transactions' }, 'View transactions')),
+  undecoded > 0 && notice('warn', `Some records were read as bytes, because ${why}.`),
+]
+
+/** Downloads records in the API's format, one per line. */
+function save(name, rows) {
+  const href = URL.createObjectURL(new Blob(rows.map(row => `${JSON.stringify(row)}\n`), { type: 'application/jsonl' }))
+  h('a', { href, download: `${name}.jsonl` }).click()
+  setTimeout(() => URL.revokeObjectURL(href), 60_000)
 }
 
 export async function records(page, about, frame) {
@@ -54,8 +73,8 @@ export async function records(page, about, frame) {
           },
         }, clockMs(record.timestamp))),
         h('td.mono.place', `${record.partition} @ ${record.offset}`),
-        h('td.mono.key', brief(record.key, record.key_hex, 80)),
-        h('td.mono.wide', brief(record.value, record.value_hex)))
+        h('td.mono.key', briefly(record, 'key', 80)),
+        h('td.mono.wide', briefly(record, 'value')))
       node.kept = true
       cache.set(record, node)
     }
@@ -165,7 +184,7 @@ export async function records(page, about, frame) {
       },
     }, query.from === 'newest' ? 'Older records' : 'Next records')
     more.replaceChildren(...[button].filter(Boolean))
-    render(says, missing(answer), rows.length === 0 && (answer.next ? h('p', `None in the ${whole(answer.looked_at.records)} records that were read.`) : nothing(about, answer.ends, query)))
+    render(says, missing(answer), caveats(answer), rows.length === 0 && (answer.next ? h('p', `None in the ${whole(answer.looked_at.records)} records that were read.`) : !answer.held_back && nothing(about, answer.ends, query)))
     return answer
   }
 
@@ -211,11 +230,12 @@ export async function records(page, about, frame) {
     const part = at_?.part ? ` in the ${Math.floor(at_.part * 100)} % that were read` : ''
     const goOn = ended?.cursor && h('button.small', { onclick: () => look(ended.cursor) }, 'Continue')
     const lacks = ended && missing(ended)
-    const many = `${rows.length ? found() : 'None'}${part}.`
-    if (ended?.error) tell(`${many} ${ended.error.message}`, goOn)
-    else if (ended?.why === 'all') tell(`${rows.length ? found() : 'None'}. All ${whole(ended.records)} records${lacks ? ' that could be read' : ''} were read.`, lacks)
-    else if (ended) tell(`${many} ${{ hits: 'That is as many as one search shows.', bytes: 'That is as much as one search reads.', time: 'That is as long as one search takes.' }[ended.why] ?? ''}`, goOn, lacks)
-    else tell(`Stopped. ${many}`, h('button.small', { onclick: () => { rows = []; look() } }, 'Again'))
+    more.replaceChildren(rows.length > 0 ? h('button', { onclick: () => save(about.name, rows) }, 'Save results') : '')
+    const result = `${rows.length ? found() : 'None'}${part}.`
+    if (ended?.error) tell(`${result} ${ended.error.message}`, goOn)
+    else if (ended?.why === 'all') tell(`${rows.length ? found() : 'None'}. All ${whole(ended.records)} records${lacks || ended.held_back ? ' that could be read' : ''} were read.`, lacks, caveats(ended))
+    else if (ended) tell(`${result} ${{ hits: 'That is as many as one search shows.', bytes: 'That is as much as one search reads.', time: 'That is as long as one search takes.' }[ended.why] ?? ''}`, goOn, lacks, caveats(ended))
+    else tell(`Stopped. ${result}`, h('button.small', { onclick: () => { rows = []; look() } }, 'Again'))
   }
 
   const pause = () => {
@@ -365,7 +385,7 @@ function search(page, query) {
         const { terms, error } = await get(at('query', { q: text }), page.signal).catch(() => ({ terms: [], error: null }))
         if (text !== words.value.trim()) return
         if (error) chips.replaceChildren(h('span.warn', error.message, ': ', h('code', theirs(text.slice(0, error.at)), h('mark', theirs(text.slice(error.at) || ' ')))))
-        else chips.replaceChildren(...terms.map((term, index) => h('span.chip', index > 0 && h('small', 'and '), theirs(term))))
+        else chips.replaceChildren(...terms.map((term, index) => h('span.chip', index > 0 && h('small', term.startsWith('or ') ? 'or ' : 'and '), theirs(term.replace(/^or /, '')))))
       }
       words.addEventListener('input', settled(200, ask))
       ask()

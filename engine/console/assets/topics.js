@@ -17,7 +17,7 @@ export function kept({ retention_ms: ms, cleanup_policy: policy = 'delete' }) {
   return policy.includes('compact') ? `${time}, newest of each key` : time
 }
 
-const asleep = () => h('span.soft', { title: 'Not used since the broker started; viewing statistics does not open it' }, 'not open')
+const asleep = () => h('a.soft', { href: 'disks', title: 'Not used since the broker started. The Disks page shows its size.' }, 'not open')
 
 export async function topics(page) {
   await session.known

@@ -188,6 +188,9 @@ pub struct Trouble {
     pub group: Option<String>,
     pub broker: Option<u32>,
     pub command: Option<String>,
+    /// The console page with the details, unless the topic, group or broker implies it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page: Option<&'static str>,
 }
 
 /// `GET access`.
@@ -320,6 +323,9 @@ pub struct Records {
     pub isolation: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
+    pub held_back: u64,
+    #[serde(flatten)]
+    pub undecoded: Undecoded,
 }
 
 /// The amount of data scanned.
@@ -337,6 +343,7 @@ pub struct Ends {
     pub partition: u32,
     pub log_start: Long,
     pub high_watermark: Long,
+    pub last_stable_offset: Option<Long>,
 }
 
 /// `GET topics/NAME/records/P/OFFSET`.
@@ -402,6 +409,7 @@ pub struct Group {
     pub lag: Option<u64>,
     pub behind_ms: Option<i64>,
     pub verdict: Verdict,
+    pub unread_partitions: usize,
 }
 
 /// `GET group`.
@@ -581,4 +589,26 @@ pub struct SearchEnd {
     pub records: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
+    pub held_back: u64,
+    #[serde(flatten)]
+    pub undecoded: Undecoded,
+}
+
+/// The records that name a schema, but were searched as bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undecoded {
+    /// The number of records.
+    pub undecoded: u64,
+    /// The reason for the first of them.
+    pub undecoded_why: Option<String>,
+}
+
+impl Undecoded {
+    /// Adds the records of another read.
+    pub fn add(&mut self, other: &Self) {
+        self.undecoded += other.undecoded;
+        if self.undecoded_why.is_none() {
+            self.undecoded_why.clone_from(&other.undecoded_why);
+        }
+    }
 }

@@ -108,6 +108,36 @@ pub fn describe_topic(name: &str) -> String {
     Command::new("topic describe", name).text()
 }
 
+/// Returns a command, such as `user delete`, with a name and switches.
+#[must_use]
+pub fn named(words: &str, name: &str, switches: &[&str]) -> String {
+    let switches = switches.iter().copied();
+    switches
+        .fold(Command::new(words, name), Command::option)
+        .text()
+}
+
+/// Returns the command that adds or removes an ACL, or `None` if `millctl` cannot express the ACL.
+#[must_use]
+pub fn acl(verb: &str, rule: crate::sentences::Rule<'_>) -> Option<String> {
+    rule.principal.strip_prefix("User:")?;
+    let resource = match (rule.resource, rule.name, rule.is_prefix) {
+        ("cluster", ..) => "cluster".to_owned(),
+        (kind, name, true) => format!("{kind}:{name}*"),
+        (_, name, false) if name.len() > 1 && name.ends_with('*') => return None,
+        (kind, name, false) => format!("{kind}:{name}"),
+    };
+    let command = Command::new(&format!("acl {verb}"), rule.principal);
+    let mut command = command.option(rule.operation).option(&quoted(&resource));
+    if !rule.is_allowed {
+        command = command.option("--deny");
+    }
+    if rule.host != "*" {
+        command = command.flag("--host", rule.host);
+    }
+    Some(command.text())
+}
+
 /// Returns the command that deletes a group.
 #[must_use]
 pub fn delete_group(group: &str) -> String {

@@ -114,6 +114,31 @@ pub struct Record {
     pub compression: Cow<'static, str>,
     /// Whether the record was written in a transaction.
     pub transactional: bool,
+    /// The decoded key, if it names a schema and a registry is configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_schema: Option<Box<BySchema>>,
+    /// The same for the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_schema: Option<Box<BySchema>>,
+}
+
+/// The result of decoding a key or value with its schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BySchema {
+    /// The schema's ID or GUID.
+    pub id: String,
+    /// `Avro`, `Protobuf` or `JSON Schema`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
+    /// The data as JSON text, which keeps its numbers exact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub json: Option<String>,
+    /// Whether the JSON was truncated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut: bool,
+    /// The reason why the data was not decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// A header of a record.
@@ -162,6 +187,8 @@ impl Record {
             headers: headers.collect(),
             compression: batch.compression.name().into(),
             transactional: batch.attributes.is_transactional(),
+            key_schema: None,
+            value_schema: None,
         }
     }
 
@@ -172,7 +199,14 @@ impl Record {
         let headers = self.headers.iter();
         let headers = headers.map(|it| it.name.len() + len(&it.value) + len(&it.value_hex));
         let own = [&self.key, &self.key_hex, &self.value, &self.value_hex];
-        200 + own.into_iter().map(len).sum::<usize>() + headers.sum::<usize>()
+        let decoded = self.key_schema.iter().chain(&self.value_schema);
+        let decoded = decoded.map(|it| 100 + len(&it.json) + len(&it.error));
+        200 + own
+            .into_iter()
+            .map(len)
+            .chain(headers)
+            .chain(decoded)
+            .sum::<usize>()
     }
 }
 

@@ -57,6 +57,13 @@ pub fn ill(topic: &str, ill: PartitionProblem, count: u32, partitions: u32) -> S
     }
 }
 
+/// Formats a number with a noun in the singular or plural.
+#[must_use]
+pub fn counted(count: u64, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{} {noun}{plural}", grouped(count as f64))
+}
+
 /// The partition in which a group has the worst verdict.
 #[derive(Clone, Copy, Debug)]
 pub struct Worst<'a> {
@@ -70,6 +77,8 @@ pub struct Worst<'a> {
     pub behind_ms: Option<i64>,
     /// Records per second produced and consumed.
     pub speeds: Option<(f64, f64)>,
+    /// The transactional ID that blocks the partition, if it is known.
+    pub transaction: Option<&'a str>,
 }
 
 /// Describes whether a group keeps up and, if not, where and why.
@@ -100,6 +109,13 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
         Verdict::Idle => "The group has no members and no lag.".to_owned(),
         Verdict::KeepsUp => "It keeps up.".to_owned(),
         Verdict::NeverRead => format!("It has never read {place}."),
+        Verdict::Blocked => match worst.transaction {
+            Some(id) => format!(
+                "The group waits for transaction {} in {place}.",
+                visible(id, NAME)
+            ),
+            None => format!("The group waits for an open transaction in {place}."),
+        },
         Verdict::Stuck => format!("{late}, and not advancing in {place}."),
         Verdict::FallingBack => match speeds {
             Some(speeds) => format!("{late} and falling further: {speeds}."),
@@ -327,6 +343,7 @@ mod tests {
             verdict,
             behind_ms: Some(720_000),
             speeds,
+            transaction: None,
         };
         assert_eq!(
             group(5, Some(worst(Verdict::FallingBack, Some((5_700.0, 400.0))))),

@@ -27,6 +27,8 @@ pub enum Verdict {
     FallingBack,
     /// Records are waiting, but the committed offset does not advance.
     Stuck,
+    /// The group has reached the first record of an open transaction.
+    Blocked,
 }
 
 /// A sample of a group's position in a partition.
@@ -36,18 +38,37 @@ pub struct Sample {
     pub at: i64,
     /// The committed offset, if any.
     pub committed: Option<u64>,
-    /// The offset after the partition's last committed record.
+    /// The log start offset.
+    pub start: u64,
+    /// The last stable offset.
+    pub stable_end: u64,
+    /// The high watermark.
     pub end: u64,
     /// The age of the next unread record: 0 if there is no such record, `None` if unknown.
     pub behind_ms: Option<i64>,
 }
 
 impl Sample {
-    /// Returns the number of unread records.
+    /// Returns the number of unread records. Without a committed offset, all retained records count.
     #[must_use]
-    pub fn lag(&self) -> Option<u64> {
-        self.committed
-            .map(|committed| self.end.saturating_sub(committed))
+    pub fn lag(&self) -> u64 {
+        self.end.saturating_sub(self.position())
+    }
+
+    /// Returns whether the partition has records but no committed offset.
+    #[must_use]
+    pub fn is_unread(&self) -> bool {
+        self.committed.is_none() && self.lag() > 0
+    }
+
+    fn position(&self) -> u64 {
+        self.committed.unwrap_or(self.start)
+    }
+
+    fn is_blocked(&self) -> bool {
+        // Some clients do not commit past the marker of the previous transaction.
+        let distance = self.stable_end.checked_sub(self.position());
+        self.stable_end < self.end && matches!(distance, Some(0 | 1))
     }
 
     const fn keeps_up(&self) -> bool {
@@ -62,17 +83,18 @@ pub fn judge(looks: &[Sample], has_members: bool) -> Verdict {
     let Some(now) = looks.last() else {
         return Verdict::Idle;
     };
-    let Some(lag) = now.lag() else {
-        return match now.end {
-            0 => Verdict::KeepsUp,
-            _ => Verdict::NeverRead,
-        };
-    };
+    let lag = now.lag();
     if lag == 0 && !has_members {
         return Verdict::Idle;
     }
     if lag == 0 || now.keeps_up() {
         return Verdict::KeepsUp;
+    }
+    if now.is_blocked() {
+        return Verdict::Blocked;
+    }
+    if now.committed.is_none() {
+        return Verdict::NeverRead;
     }
     let pairs = || looks.iter().zip(looks.iter().skip(1));
     // A group without members is not stuck just because it does not commit.
@@ -111,6 +133,8 @@ mod tests {
         let look = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
+            start: 0,
+            stable_end: *end,
             end: *end,
             behind_ms: Some(*behind),
         };
@@ -154,14 +178,26 @@ mod tests {
         ] {
             assert_eq!(judge(&looks(&rows), members), verdict, "{rows:?}");
         }
+        let mut waiting = looks(&[(40, 141, 9_000)]);
+        for (stable_end, verdict) in [
+            (40, Verdict::Blocked),
+            (41, Verdict::Blocked),
+            (90, Verdict::Behind),
+            (10, Verdict::Behind),
+        ] {
+            waiting[0].stable_end = stable_end;
+            assert_eq!((judge(&waiting, true), waiting[0].lag()), (verdict, 101));
+        }
         let never = Sample {
             at: 0,
             committed: None,
+            start: 2,
+            stable_end: 7,
             end: 7,
             behind_ms: None,
         };
         assert_eq!(judge(&[never], true), Verdict::NeverRead);
-        assert_eq!(never.lag(), None);
+        assert_eq!(never.lag(), 5);
     }
 
     #[test]

@@ -54,6 +54,17 @@ rules that map certificates | engine/security/src/certificate/mapping.rs | MAX_R
 keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
 wrong HTTP passwords | engine/http/src/http/sessions.rs | WRONG_A_MINUTE
 size of `otlp.headers.file` | engine/http/src/otlp/headers.rs | MAX_FILE_LEN
+size of a key or value to decode | engine/schema/src/lib.rs | MAX_INPUT_LEN
+size of the decoded JSON | engine/schema/src/output.rs | MAX_OUTPUT_LEN
+nesting of decoded Avro and Protobuf | engine/schema/src/output.rs | MAX_DEPTH
+length of a full type name | engine/schema/src/lib.rs | MAX_NAME_LEN
+size of a registry response | engine/schema/src/source.rs | MAX_RESPONSE_LEN
+size of a schema with its references | engine/schema/src/source.rs | MAX_TOTAL_LEN
+references of a schema | engine/schema/src/source.rs | MAX_REFERENCES
+time for a registry request | engine/schema/src/source.rs | TIMEOUT
+size of the registry's credentials file | engine/schema/src/source.rs | MAX_CREDENTIALS_LEN
+failed lookups per subject in 10 s | engine/schema/src/registry.rs | MAX_FAILURES
+time to decode one read of a partition | engine/operations/src/operations/decoding.rs | MAX_TIME
 rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS

@@ -240,6 +240,12 @@ settings! {
     /// Comma-separated host names that browsers use to reach the console, for example
     /// console.example.com behind a proxy. IP addresses and localhost are always allowed.
     http_hosts: Hosts = "console.hosts", "none", Live;
+    /// URL of a Confluent-compatible schema registry with which the console decodes records, or
+    /// none.
+    schema_registry: OptionalUrl = "schema.registry.url", "none", Live;
+    /// File with the credentials for the schema registry, as name:password or Bearer TOKEN, or
+    /// none.
+    schema_registry_credentials: OptionalPath = "schema.registry.credentials.file", "none", Live;
     /// Number of shards, one per core: 1 to 255, or all for as many as the process's CPU set, CPU
     /// quota and memory limit allow.
     cores: Cores = "cores", "all", Restart;

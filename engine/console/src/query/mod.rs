@@ -1,4 +1,5 @@
 //! The record search language. A query is a list of terms, all of which must match.
+//! `or` separates alternative lists.
 //!
 //! | term | matches records |
 //! | --- | --- |
@@ -8,6 +9,7 @@
 //! | `value.items[0].id=42` | whose value is JSON with this value at the path |
 //! | `header.source=web` | with this header |
 //! | `partition:3`, `size>1MB` | in this partition; with a value of this size |
+//! | `offset>5` | at such an offset |
 //! | `null` | without a value |
 //! | `-word` | that the term does not match |
 //!
@@ -41,6 +43,7 @@ pub const MAX_TERMS: usize = 32;
 pub struct Query {
     terms: Vec<Term>,
     text: String,
+    has_newer_syntax: bool,
 }
 
 /// A syntax error in a query.
@@ -54,6 +57,8 @@ pub struct Fault {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Term {
+    /// Whether `or` precedes the term.
+    starts_alternative: bool,
     is_negated: bool,
     test: Test,
 }
@@ -63,6 +68,7 @@ enum Test {
     Anywhere(String),
     Null,
     Partition(Comparison, u64),
+    Offset(Comparison, u64),
     Size(Comparison, u64),
     Key(Comparison, String),
     Header(String, Comparison, String),
@@ -104,14 +110,36 @@ impl Query {
     /// Returns whether a record in `partition` matches.
     #[must_use]
     pub fn matches(&self, partition: u32, record: &Record<'_>) -> bool {
-        let mut terms = self.terms.iter();
-        terms.all(|term| term.test.holds(partition, record) != term.is_negated)
+        self.matches_decoded(partition, record, record)
+    }
+
+    /// Like [`Query::matches`], with the key and value of `decoded`. Sizes refer to `stored`.
+    #[must_use]
+    pub fn matches_decoded(
+        &self,
+        partition: u32,
+        stored: &Record<'_>,
+        decoded: &Record<'_>,
+    ) -> bool {
+        self.any_alternative(|term| {
+            let record = match term.test {
+                Test::Size(..) => stored,
+                _ => decoded,
+            };
+            term.test.holds(partition, record) != term.is_negated
+        })
+    }
+
+    /// Returns whether earlier releases would search for `and`, `or` or `offset` as text.
+    #[must_use]
+    pub const fn has_newer_syntax(&self) -> bool {
+        self.has_newer_syntax
     }
 
     /// Returns whether any record in `partition` can match.
     #[must_use]
     pub fn may_match_in(&self, partition: u32) -> bool {
-        self.terms.iter().all(|term| match &term.test {
+        self.any_alternative(|term| match &term.test {
             Test::Partition(comparison, number) => {
                 comparison.holds(u64::from(partition).cmp(number)) != term.is_negated
             }
@@ -122,7 +150,7 @@ impl Query {
     /// Returns whether a batch can contain a match, judging by the raw bytes of its records.
     #[must_use]
     pub fn may_match(&self, records: &[u8]) -> bool {
-        self.terms.iter().all(|term| match &term.test {
+        self.any_alternative(|term| match &term.test {
             _ if term.is_negated => true,
             Test::Anywhere(text)
             | Test::Key(Comparison::Is | Comparison::Contains, text)
@@ -139,6 +167,9 @@ impl Query {
     /// Returns the exact key that the query requires, if any.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
+        if self.terms.iter().any(|term| term.starts_alternative) {
+            return None;
+        }
         self.terms.iter().find_map(|term| match &term.test {
             Test::Key(Comparison::Is, key) if !term.is_negated => Some(key.as_str()),
             _ => None,
@@ -149,6 +180,11 @@ impl Query {
     #[must_use]
     pub fn terms(&self) -> Vec<String> {
         self.terms.iter().map(ToString::to_string).collect()
+    }
+
+    fn any_alternative(&self, holds: impl Fn(&Term) -> bool) -> bool {
+        let mut alternatives = self.terms.chunk_by(|_, next| !next.starts_alternative);
+        self.is_empty() || alternatives.any(|terms| terms.iter().all(&holds))
     }
 }
 
@@ -168,6 +204,7 @@ impl Test {
             Self::Partition(comparison, number) => {
                 comparison.holds(u64::from(partition).cmp(number))
             }
+            Self::Offset(comparison, number) => comparison.holds(record.offset.0.cmp(number)),
             Self::Size(comparison, size) => {
                 let len = value.map_or(0, <[u8]>::len) as u64;
                 comparison.holds(len.cmp(size))
@@ -267,6 +304,9 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.starts_alternative {
+            write!(f, "or ")?;
+        }
         if self.is_negated {
             write!(f, "not: ")?;
         }
@@ -274,6 +314,7 @@ impl fmt::Display for Term {
             Test::Anywhere(text) => write!(f, "contains {text}"),
             Test::Null => write!(f, "has no value"),
             Test::Partition(how, number) => write!(f, "partition {} {number}", how.words()),
+            Test::Offset(how, number) => write!(f, "offset {} {number}", how.words()),
             Test::Size(how, size) => write!(f, "size {} {size} bytes", how.words()),
             Test::Key(how, text) => write!(f, "key {} {text}", how.words()),
             Test::Header(name, how, text) => write!(f, "header {name} {} {text}", how.words()),

@@ -39,18 +39,36 @@ pub(super) fn parse(text: &str) -> Result<Query, Fault> {
     if text.len() > MAX_LEN {
         return Err(reader.fault(0, format!("a query has at most {MAX_LEN} bytes")));
     }
-    let mut terms = Vec::new();
+    let (mut terms, mut has_newer_syntax) = (Vec::<Term>::new(), false);
+    let mut parenthesis = None;
     loop {
         reader.skip_spaces();
         if reader.rest().is_empty() {
+            if let Some(at) = parenthesis.filter(|_| terms.iter().any(|it| it.starts_alternative)) {
+                return Err(reader.fault(
+                    at,
+                    "parentheses are not supported; repeat the common terms on both sides of `or`",
+                ));
+            }
             let text = text.to_owned();
-            return Ok(Query { terms, text });
+            return Ok(Query {
+                terms,
+                text,
+                has_newer_syntax,
+            });
         }
         if terms.len() == MAX_TERMS {
             let message = format!("a query has at most {MAX_TERMS} words");
             return Err(reader.fault(reader.at, message));
         }
-        terms.push(reader.term()?);
+        let is_or = !terms.is_empty() && reader.conjunction("or");
+        let is_and = !terms.is_empty() && !is_or && reader.conjunction("and");
+        if reader.rest().trim_start_matches('-').starts_with('(') {
+            parenthesis.get_or_insert(reader.at);
+        }
+        let term = reader.term(is_or)?;
+        has_newer_syntax |= is_or || is_and || matches!(term.test, Test::Offset(..));
+        terms.push(term);
     }
 }
 
@@ -77,7 +95,19 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn term(&mut self) -> Result<Term, Fault> {
+    /// Skips `word`, in any case, if another term follows it.
+    fn conjunction(&mut self, word: &str) -> bool {
+        let mut words = self.rest().split_whitespace();
+        let is_there =
+            words.next().is_some_and(|it| it.eq_ignore_ascii_case(word)) && words.next().is_some();
+        if is_there {
+            self.at += word.len();
+            self.skip_spaces();
+        }
+        is_there
+    }
+
+    fn term(&mut self, starts_alternative: bool) -> Result<Term, Fault> {
         let begin = self.at;
         let is_negated = self.skip("-");
         if is_negated && self.rest().starts_with(|c: char| c.is_whitespace())
@@ -86,7 +116,11 @@ impl<'a> Reader<'a> {
             return Err(self.fault(begin, "`-` must be followed by the term to exclude"));
         }
         let test = self.test()?;
-        Ok(Term { is_negated, test })
+        Ok(Term {
+            starts_alternative,
+            is_negated,
+            test,
+        })
     }
 
     fn test(&mut self) -> Result<Test, Fault> {
@@ -119,7 +153,9 @@ impl<'a> Reader<'a> {
             }
             _ => {}
         }
-        if !["key", "value", "partition", "size"].contains(&name) || self.comparison().is_none() {
+        if !["key", "value", "partition", "offset", "size"].contains(&name)
+            || self.comparison().is_none()
+        {
             return self.word(begin);
         }
         let (comparison, text) = self.compared(begin, name)?;
@@ -134,6 +170,10 @@ impl<'a> Reader<'a> {
             "partition" => match whole(&text) {
                 Some(number) => Ok(Test::Partition(comparison, number)),
                 None => Err(self.fault(begin, "a partition is a number: partition:3")),
+            },
+            "offset" => match whole(&text) {
+                Some(number) => Ok(Test::Offset(comparison, number)),
+                None => Err(self.fault(begin, "an offset is a number: offset>5")),
             },
             _ => match size(&text) {
                 Some(size) => Ok(Test::Size(comparison, size)),

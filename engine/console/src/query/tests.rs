@@ -160,3 +160,22 @@ fn no_bytes_bring_it_down() {
         fuzz(text.as_bytes());
     }
 }
+
+#[test]
+fn or_separates_alternatives() {
+    for (query, expected) in [
+        ("key:x or key:a", true),
+        ("key:x OR key:y", false),
+        ("partition:0 key:a or partition:3 and offset<1", true),
+        ("key:a offset>0 or key:x", false),
+    ] {
+        assert_eq!(finds(query, Some("a"), None), expected, "{query}");
+        assert!(Query::parse(query).unwrap().has_newer_syntax());
+    }
+    assert!(
+        !Query::parse("or a \"or\" order or")
+            .unwrap()
+            .has_newer_syntax()
+    );
+    assert_eq!(Query::parse("null (key:a or key:b)").unwrap_err().at, 5);
+}

@@ -20,7 +20,8 @@ use super::question::{
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
-    Caller, CallerIdentity, Protocol, Rights, browse, figures, produce, progress, records, timeline,
+    Caller, CallerIdentity, Protocol, Rights, browse, disk, figures, open_transactions, produce,
+    progress, records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -30,7 +31,7 @@ pub(super) const PART: usize = 1 << 20;
 const MAX_TOPICS: usize = 30_000;
 
 /// Maximum group partitions per response. Further groups are listed without their partitions.
-const MAX_PLACES: usize = 20_000;
+const MAX_PLACES: usize = 15_000;
 
 /// The listener name logged for forwarded queries.
 const LISTENER: &str = "HTTP";
@@ -145,6 +146,10 @@ async fn respond(
             let codes = progress::set_offsets(shard, caller, group, offsets).await?;
             told(codes.iter().map(|code| *code as i16).collect::<Vec<_>>())
         }
+        ClusterQuery::Transactions(producers) => {
+            told(open_transactions::list(shard, caller, &producers).await?)
+        }
+        ClusterQuery::Disk => told(disk::describe(shard, caller).await?),
         ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
         ClusterQuery::Produce(partition, record) => {
             let Offset(offset) = produce::produce(shard, caller, partition.into(), &record).await?;

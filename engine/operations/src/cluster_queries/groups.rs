@@ -163,7 +163,7 @@ impl ClusterQueries {
         for (broker, told) in heard {
             let places = asked.get_mut(&broker).into_iter().flatten();
             for (place, told) in places.zip(told) {
-                (place.end, place.next_at) = (told.end, told.next_at);
+                (place.end, place.next_at, place.log) = (told.end, told.next_at, told.log);
             }
         }
         unheard

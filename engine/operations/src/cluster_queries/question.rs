@@ -68,6 +68,10 @@ pub enum ClusterQuery {
     Changes,
     /// Sets the offsets of an empty group. Returns the error codes, in order.
     Commit(String, Vec<(String, u32, u64)>),
+    /// The open transactions of these producers, or of all. Returns `OpenTransactions`.
+    Transactions(Vec<i64>),
+    /// The sizes of the replicas. Returns a `DiskUse`.
+    Disk,
     /// Deletes a group.
     DeleteGroup(String),
     /// Appends a record. Returns its offset.

@@ -2,7 +2,7 @@
 //!
 //! The shard that owns the partition reads it on the catch-up queue, in stints, and returns only
 //! the displayed part of each record. Batches that are large, or may be large after decompression,
-//! are scanned on a blocking thread.
+//! are scanned on a blocking thread. With a schema registry, `decoding` scans all batches.
 //!
 //! Backward reads go block by block: each block is read forward and then reversed.
 
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_console::answers::LookedAt;
+use millrace_console::answers::{LookedAt, Undecoded};
 use millrace_console::query::Query;
 use millrace_console::record::Record;
 use millrace_model::batch::{self, BatchHeader, RecordBatch};
@@ -27,6 +27,7 @@ use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, ReadError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::decoding::Decoder;
 use super::owners::ask_owner;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, names};
@@ -41,7 +42,7 @@ const LONG: usize = 256 << 10;
 const LONG_PACKED: usize = 32 << 10;
 
 /// Maximum decompressed size of a batch.
-const UNPACKED_LIMIT: usize = 256 << 20;
+pub(super) const UNPACKED_LIMIT: usize = 256 << 20;
 
 /// Approximate limit on the response bytes of one page; the last record may exceed it. Even with
 /// every character escaped, the page fits in a message between brokers.
@@ -89,13 +90,26 @@ pub struct RecordRange {
     pub shown: usize,
 }
 
+/// A query between brokers. Earlier releases reject the second form, whose text they would misread.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum QueryText {
+    Original(String),
+    Newer { text: String },
+}
+
 fn write_query<S: Serializer>(query: &Arc<Query>, serializer: S) -> Result<S::Ok, S::Error> {
-    query.text().serialize(serializer)
+    let text = query.text().to_owned();
+    match query.has_newer_syntax() {
+        true => QueryText::Newer { text }.serialize(serializer),
+        false => QueryText::Original(text).serialize(serializer),
+    }
 }
 
 fn read_query<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Query>, D::Error> {
-    let query = Query::parse(&String::deserialize(deserializer)?);
-    query
+    let (QueryText::Original(text) | QueryText::Newer { text }) =
+        QueryText::deserialize(deserializer)?;
+    Query::parse(&text)
         .map(Arc::new)
         .map_err(|fault| serde::de::Error::custom(fault.message))
 }
@@ -116,6 +130,8 @@ pub struct RecordPage {
     /// Whether there are currently no further records.
     pub is_end: bool,
     pub looked_at: LookedAt,
+    #[serde(default)]
+    pub undecoded: Undecoded,
     /// The timestamp that the read has reached.
     #[serde(with = "as_text::option")]
     pub reached: Option<Timestamp>,
@@ -128,6 +144,9 @@ pub struct Ends {
     pub log_start: Offset,
     #[serde(with = "as_text")]
     pub high_watermark: Offset,
+    /// Earlier releases do not report this.
+    #[serde(default, with = "as_text::option")]
+    pub last_stable: Option<Offset>,
     /// The largest timestamp of its records.
     #[serde(with = "as_text")]
     pub latest: Timestamp,
@@ -147,7 +166,13 @@ pub async fn read(
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
-        let reading = async move { Reader::begin(&partition, wanted).await?.run().await };
+        let decoder = Decoder::of(&shard, log);
+        let reading = async move {
+            Reader::begin(&partition, wanted, decoder)
+                .await?
+                .run()
+                .await
+        };
         shard.spawn_catch_up(reading).await
     };
     ask_owner(shard, log, read).await
@@ -164,6 +189,7 @@ pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<
         Ok(Ends {
             log_start: partition.log().log_start(),
             high_watermark: partition.high_watermark(),
+            last_stable: Some(ISOLATION.end(&partition)),
             latest: partition.log().max_timestamp(),
         })
     };
@@ -218,7 +244,7 @@ fn no_record(offset: Offset) -> Refusal {
     Refusal::new(ErrorCode::OffsetOutOfRange, message)
 }
 
-fn unreadable(error: &batch::BatchError) -> Refusal {
+pub(super) fn unreadable(error: &batch::BatchError) -> Refusal {
     Refusal::new(
         ErrorCode::CorruptMessage,
         format!("a batch cannot be read: {error}"),
@@ -248,10 +274,15 @@ struct Reader {
     /// The response bytes still available for records.
     room: usize,
     stint: Stint,
+    decoder: Option<Decoder>,
 }
 
 impl Reader {
-    async fn begin(partition: &Rc<Partition>, wanted: RecordRange) -> Result<Self, Refusal> {
+    async fn begin(
+        partition: &Rc<Partition>,
+        wanted: RecordRange,
+        decoder: Option<Decoder>,
+    ) -> Result<Self, Refusal> {
         let (log, end) = (partition.log(), ISOLATION.end(partition));
         let first_since = async |time| {
             let found = log.find_timestamp(time).await;
@@ -286,6 +317,7 @@ impl Reader {
                 ..RecordPage::default()
             },
             stint: Stint::default(),
+            decoder,
         })
     }
 
@@ -298,6 +330,9 @@ impl Reader {
             match self.wanted.way {
                 Direction::Forward => self.step_forward().await?,
                 Direction::Back => self.step_back().await?,
+            }
+            if self.decoder.as_ref().is_some_and(Decoder::is_page_due) {
+                break;
             }
         }
         Ok(self.found)
@@ -371,7 +406,7 @@ impl Reader {
         };
         let next = last.next;
         let aborted = self.aborted(&runs, range.start..next).await?;
-        let mut found = Vec::new();
+        let (mut found, mut to_decode) = (Vec::new(), Vec::new());
         for run in &runs {
             for place in run.batches() {
                 let bytes = &run.as_bytes()[place];
@@ -386,6 +421,11 @@ impl Reader {
                     continue;
                 }
                 self.note_time(&header);
+                if self.decoder.is_some() {
+                    to_decode.push(bytes.to_vec());
+                    self.stint.go_on().await;
+                    continue;
+                }
                 let look = BatchFilter {
                     partition: self.partition.id().partition.0,
                     range: range.clone(),
@@ -405,6 +445,13 @@ impl Reader {
                 found.extend(records);
                 self.stint.go_on().await;
             }
+        }
+        if let Some(decoder) = self.decoder.clone().filter(|_| !to_decode.is_empty()) {
+            let scan = decoder.scan(to_decode, range, self.wanted.clone());
+            let scan = self.stint.awaiting(scan).await?;
+            self.found.looked_at.records += scan.seen;
+            self.found.undecoded.add(&scan.undecoded);
+            found = scan.records;
         }
         Ok((found, next))
     }

@@ -22,6 +22,7 @@
 //! | `groups` | call group coordinators |
 //! | `transactions` | call transaction coordinators and write markers |
 //! | `rules` | list and change ACLs |
+//! | `open_transactions`, `disk` | list open transactions; report disk use |
 //! | `quotas` | list and change quotas |
 //! | `users` | set and remove passwords |
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
@@ -30,7 +31,7 @@
 //! may be served, `logins` authenticates
 //! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
 //! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
-//! callers.
+//! callers. `decoding` applies schemas for `browse`.
 //!
 //! **Invariant:** every operation takes a [`Caller`] and no protocol type.
 //! **Invariant:** every operation first authorizes the caller ([`Caller::may`]), and records its
@@ -41,6 +42,8 @@ pub mod bootstrap;
 pub mod browse;
 mod caller;
 pub mod cluster;
+mod decoding;
+pub mod disk;
 pub mod fetch;
 pub mod figures;
 mod group_rights;
@@ -49,6 +52,7 @@ pub mod layers;
 pub mod listing;
 pub mod logins;
 pub mod names;
+pub mod open_transactions;
 pub mod owners;
 pub mod produce;
 pub mod producers;

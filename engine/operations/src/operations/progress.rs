@@ -33,6 +33,9 @@ const MAX_GROUPS: usize = 2_000;
 /// keep the device busy.
 const MAX_DEVICE_READS: usize = 128;
 
+/// Maximum partitions that one query adds to groups without members.
+const MAX_UNREAD: usize = 10_000;
+
 /// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionProgress {
@@ -47,6 +50,33 @@ pub struct PartitionProgress {
     /// The timestamp of the next unread record, if there is one.
     #[serde(with = "as_text::option")]
     pub next_at: Option<Timestamp>,
+    /// Earlier releases do not report this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogRange>,
+}
+
+impl PartitionProgress {
+    const fn new(topic: String, partition: u32, committed: Option<Offset>) -> Self {
+        Self {
+            topic,
+            partition,
+            committed,
+            end: None,
+            next_at: None,
+            log: None,
+        }
+    }
+}
+
+/// The offsets of a partition, including those of open transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogRange {
+    pub start: u64,
+    /// The high watermark.
+    pub end: u64,
+    /// The producer ID of the oldest open transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub producer: Option<i64>,
 }
 
 /// A group and its progress.
@@ -76,6 +106,7 @@ pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSumm
         other => return Err(refusal(other)),
     };
     let (mut all, mut pace) = (Vec::with_capacity(listed.len()), shard.pace());
+    let mut room = MAX_UNREAD;
     for (at, group) in listed.into_iter().enumerate() {
         let known = match at < MAX_GROUPS {
             true => look(shard, caller, &group.group).await.ok(),
@@ -83,6 +114,7 @@ pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSumm
         };
         let mut known = known.unwrap_or_else(|| by_name(group));
         known.members.clear();
+        room -= add_unread(shard, &mut known, room).await;
         pace.steps(1 + known.places.len()).await;
         all.push(known);
     }
@@ -100,6 +132,7 @@ pub async fn one(
     group: &str,
 ) -> Result<GroupSummary, Refusal> {
     let mut reading = look(shard, caller, group).await?;
+    add_unread(shard, &mut reading, MAX_UNREAD).await;
     find_ends(shard, reading.places.iter_mut()).await;
     Ok(reading)
 }
@@ -249,15 +282,40 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSum
         partitions.map(move |partition| (topic.clone(), partition))
     });
     let places: BTreeSet<(String, u32)> = committed.keys().cloned().chain(read).collect();
-    let places = places.into_iter().map(|place| PartitionProgress {
-        committed: committed.get(&place).copied(),
-        topic: place.0,
-        partition: place.1,
-        end: None,
-        next_at: None,
+    let places = places.into_iter().map(|place| {
+        let committed = committed.get(&place).copied();
+        PartitionProgress::new(place.0, place.1, committed)
     });
     let places = places.collect();
     told(described, places)
+}
+
+/// Adds up to `room` partitions without a committed offset to a group that has no assignment to name
+/// them. Returns their number.
+async fn add_unread(shard: &Shard, group: &mut GroupSummary, room: usize) -> usize {
+    if group.size > 0 {
+        return 0;
+    }
+    let (mut unread, mut pace) = (Vec::new(), shard.pace());
+    for known in group.places.chunk_by(|a, b| a.topic == b.topic) {
+        let topic = &known[0].topic;
+        let count = shard
+            .metadata()
+            .cluster()
+            .topic_named(topic)
+            .map_or(0, partition_count);
+        let others =
+            (0..count).filter(|at| known.binary_search_by_key(at, |it| it.partition).is_err());
+        let others = others.take(room - unread.len());
+        pace.for_each(others, |at| {
+            unread.push(PartitionProgress::new(topic.clone(), at, None))
+        })
+        .await;
+        pace.steps(known.len()).await;
+    }
+    let added = unread.len();
+    group.places.append(&mut unread);
+    added
 }
 
 /// Fills in the end offset and next timestamp of the partitions on this broker. Opens their logs.
@@ -278,16 +336,24 @@ pub(crate) async fn find_ends<'a>(
     let end = |shard: Rc<Shard>, log, (committed, reads): (Option<Offset>, Arc<AtomicUsize>)| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let end = Isolation::Committed.end(&partition);
-        let next_at = match committed.filter(|committed| *committed < end) {
+        // Finding the transaction visits all producers, so it is skipped where it cannot matter.
+        let may_wait = end < partition.high_watermark() && committed.is_none_or(|it| it <= end);
+        let transaction = may_wait.then(|| partition.log().oldest_transaction());
+        let range = LogRange {
+            start: partition.log().log_start().0,
+            end: partition.high_watermark().0,
+            producer: transaction.flatten().map(|it| it.id.0),
+        };
+        let next_at = match committed.filter(|committed| committed.0 < range.end) {
             Some(next) => time_at(&partition, next, &reads).await,
             None => None,
         };
-        Ok((end, next_at))
+        Ok((end, next_at, range))
     };
     let answers = ask_owners(shard, questions, end).await;
     for (place, answer) in asked.into_iter().zip(answers) {
-        if let Ok((end, next_at)) = answer {
-            (place.end, place.next_at) = (Some(end), next_at);
+        if let Ok((end, next_at, range)) = answer {
+            (place.end, place.next_at, place.log) = (Some(end), next_at, Some(range));
         }
     }
 }
@@ -308,7 +374,7 @@ pub(crate) fn log_of(shard: &Shard, place: &PartitionProgress) -> Option<LogId> 
 async fn time_at(partition: &Partition, offset: Offset, reads: &AtomicUsize) -> Option<Timestamp> {
     let log = partition.log();
     let offset = offset.max(log.log_start());
-    let mut reading = pin!(log.read(offset, 0, Isolation::Committed.end(partition)));
+    let mut reading = pin!(log.read(offset, 0, partition.high_watermark()));
     let read = match poll_once(reading.as_mut()).await {
         None if reads.fetch_add(1, Ordering::Relaxed) < MAX_DEVICE_READS => Some(reading.await),
         in_memory => in_memory,

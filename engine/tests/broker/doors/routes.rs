@@ -59,6 +59,12 @@ fn request(browser: &Browser, route: &str, topic_id: &str, flags: &str) -> (u16,
         "PATCH /api/v1/topics/{topic}" => json!({"id": topic_id, "partitions": 2}),
         "DELETE /api/v1/topics/{topic}" => json!({"id": topic_id, "name": TOPIC}),
         "POST /api/v1/group/reset" => json!({"topic": TOPIC, "to": "earliest"}),
+        "POST /api/v1/users" | "PATCH /api/v1/users" => json!({"name": "new", "password": SECRET}),
+        "DELETE /api/v1/users" => json!({"name": "alice"}),
+        "POST /api/v1/acls" | "DELETE /api/v1/acls" => json!({
+            "principal": "User:alice", "permission": "Allow", "operation": "All", "host": "*",
+            "resource_type": "topic", "resource_name": "*", "pattern_type": "literal",
+        }),
         _ => json!({}),
     };
     let body = if route.starts_with("GET ") {

@@ -1,4 +1,4 @@
-//! `millctl consume`: writes a topic's records unmodified to standard output, standalone or as a
+//! `millctl consume`: writes a topic's records to standard output, standalone or as a
 //! group member.
 
 use std::fs::File;
@@ -18,6 +18,7 @@ use millrace_model::text::hex;
 use serde::Serialize;
 
 use super::connect::failure;
+use super::decoder::{Decoder, RegistryOptions, Schemas};
 use super::exit::Failure;
 use super::interrupt::Interrupt;
 use super::output::{Output, json, note};
@@ -80,6 +81,8 @@ pub(super) struct Consume {
     #[arg(long, value_parser = Template::parse, conflicts_with = "json")]
     #[arg(long_help = format_help())]
     format: Option<Template>,
+    #[command(flatten)]
+    registry: RegistryOptions,
 }
 
 /// The output format of a record.
@@ -99,6 +102,7 @@ enum Until {
 
 struct Printer<'a> {
     form: Form,
+    decoder: Option<Decoder>,
     topic: &'a str,
     buffer: Vec<u8>,
     /// Standard output without the standard library's line buffering.
@@ -118,6 +122,8 @@ struct JsonRecord<'a> {
     #[serde(flatten)]
     value: JsonValue<'a>,
     headers: Vec<JsonHeader<'a>>,
+    #[serde(flatten)]
+    schemas: Schemas,
 }
 
 #[derive(Serialize)]
@@ -169,6 +175,7 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
     );
     let mut printing = Printer {
         form,
+        decoder: Decoder::new(&consume.registry),
         topic: &consume.topic,
         buffer: Vec::new(),
         stdout,
@@ -178,6 +185,7 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
     let outcome = outcome.map_err(|failure| topic::named(&topic, failure));
     // Print the buffered records before reporting an error.
     printing.write()?;
+    let outcome = outcome.and(printing.decoder.map_or(Ok(()), Decoder::finish));
     if let Source::Member(member) = source {
         let left = member.close().await;
         return outcome.and(left.map_err(|error| failure(&error)));
@@ -276,7 +284,7 @@ async fn print_records(
         if records.is_empty() {
             return Ok(());
         }
-        for record in &records {
+        for record in &mut records {
             printing.print(record)?;
         }
         left -= records.len() as u64;
@@ -330,12 +338,13 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 impl Printer<'_> {
-    fn print(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
+    fn print(&mut self, record: &mut ConsumerRecord) -> Result<(), Failure> {
+        let schemas = self.decoder.as_mut().map(|it| it.apply(self.topic, record));
         match &self.form {
             Form::Template(template) => template.render(self.topic, record, &mut self.buffer),
             Form::Json => {
-                self.buffer
-                    .extend_from_slice(json(&JsonRecord::of(self.topic, record)).as_bytes());
+                let record = JsonRecord::of(self.topic, record, schemas.unwrap_or_default());
+                self.buffer.extend_from_slice(json(&record).as_bytes());
                 self.buffer.push(b'\n');
             }
         }
@@ -354,7 +363,7 @@ impl Printer<'_> {
 }
 
 impl<'a> JsonRecord<'a> {
-    fn of(topic: &'a str, record: &'a ConsumerRecord) -> Self {
+    fn of(topic: &'a str, record: &'a ConsumerRecord, schemas: Schemas) -> Self {
         let header = |header: &'a RecordHeader| JsonHeader {
             key: String::from_utf8_lossy(&header.key).into_owned(),
             value: JsonValue::of(header.value.as_deref()),
@@ -372,6 +381,7 @@ impl<'a> JsonRecord<'a> {
             key,
             value: JsonValue::of(record.value.as_deref()),
             headers: record.headers.iter().map(header).collect(),
+            schemas,
         }
     }
 }

@@ -12,6 +12,7 @@ mod connect;
 mod connections;
 mod console_link;
 mod consume;
+mod decoder;
 pub mod encoding;
 pub mod exit;
 mod group;

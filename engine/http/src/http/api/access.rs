@@ -1,31 +1,73 @@
-//! `GET access`: the authentication mode, the users and the access rules.
+//! `GET access`, and changes to users and ACLs.
+//!
+//! A dry run checks the permission and the input. The operations check the rest, such as the
+//! protection of the last user, when the change is applied.
+
+use std::num::NonZeroU32;
 
 use millrace_console::answers::{Access, Rule, User};
-use millrace_console::sentences;
-use millrace_operations::operations::{rules, users};
-use millrace_replication::cluster::{Acl, AclFilter, PatternFilter, PatternType, Permission};
+use millrace_console::{commands, sentences};
+use millrace_model::ErrorCode;
+use millrace_operations::operations::users::Role;
+use millrace_operations::operations::{Intent, logins, rules, users};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{
+    Acl, AclFilter, CredentialChange, Operation, PatternType, Permission, ResourceType,
+};
+use millrace_runtime::blocking;
+use millrace_security::Secret;
+use millrace_security::credentials::{DEFAULT_ITERATIONS, for_every_mechanism};
+use millrace_security::native::{asked_rule, told_rule};
+use millrace_security::rules::Resource;
 use millrace_security::sasl::Mechanism;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use super::{ApiResult, Request, json};
+use super::changes::{done, intent};
+use super::problem::Problem;
+use super::{ApiResult, Request, body, json};
 
 /// Maximum number of users, and of rules, in a response.
 const MAX_TOLD: usize = 1_000;
 
-/// A filter that matches all rules.
-const EVERY: AclFilter = AclFilter {
-    resource: None,
-    name: None,
-    pattern: PatternFilter::Any,
-    principal: None,
-    host: None,
-    operation: None,
-    permission: None,
-};
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewUser {
+    name: String,
+    password: String,
+    #[serde(default)]
+    admin: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewPassword {
+    name: String,
+    password: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UserName {
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AclFields {
+    principal: String,
+    permission: String,
+    operation: String,
+    resource_type: String,
+    resource_name: String,
+    pattern_type: String,
+    host: String,
+}
 
 pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let names = users::names(shard, &caller)?;
-    let found = rules::find(shard, &caller, &EVERY)?;
+    let found = rules::find(shard, &caller, &AclFilter::ALL)?;
     let user = |name: &String| {
         let logins = users::logins(shard, &caller, name)?;
         Ok(User {
@@ -38,7 +80,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         })
     };
     let known = names.iter().take(MAX_TOLD).map(user);
-    let known: Result<_, millrace_replication::Refusal> = known.collect();
+    let known: Result<_, Refusal> = known.collect();
     Ok(json(&Access {
         logins: shard.access().asks_for_logins(),
         rules_hold: shard.access().rules().is_some(),
@@ -49,18 +91,145 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     }))
 }
 
+/// `POST users`.
+pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
+    let NewUser {
+        name,
+        password,
+        admin,
+    } = authorized_body(request)?;
+    let (role, switches): (_, &[&str]) = match admin {
+        true => (Role::Administrator, &["--admin"]),
+        false => (Role::Ordinary, &[]),
+    };
+    // Basic authentication and credentials files separate the name from the password by a colon.
+    if name.is_empty() || name.contains(|c: char| c == ':' || c.is_control()) {
+        return Err(Problem::query(
+            "a user name must not be empty or contain colons or control characters",
+        ));
+    }
+    let password = secret(password)?;
+    if intent(request) == Intent::Make {
+        let credentials = credentials(password).await;
+        users::create(request.shard, &request.caller(), &name, credentials, role).await?;
+    }
+    let command = commands::named("user create", &name, switches);
+    Ok(json(&done(request, Some(command))))
+}
+
+/// `PATCH users`.
+pub(super) async fn change_password(request: &Request<'_>) -> ApiResult {
+    let NewPassword { name, password } = authorized_body(request)?;
+    let password = secret(password)?;
+    if intent(request) == Intent::Make {
+        let credentials = credentials(password).await;
+        users::change_password(request.shard, &request.caller(), &name, credentials).await?;
+    }
+    let command = commands::named("user password", &name, &[]);
+    Ok(json(&done(request, Some(command))))
+}
+
+/// `DELETE users`.
+pub(super) async fn delete_user(request: &Request<'_>) -> ApiResult {
+    let UserName { name } = authorized_body(request)?;
+    if intent(request) == Intent::Make {
+        users::delete(request.shard, &request.caller(), &name).await?;
+    }
+    let command = commands::named("user delete", &name, &[]);
+    Ok(json(&done(request, Some(command))))
+}
+
+/// `POST acls`.
+pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
+    // This applies the validation of the other protocols.
+    let acl = asked_rule(&told_rule(&parse_acl(authorized_body(request)?)?))?;
+    let command = commands::acl("add", in_words(&acl));
+    if intent(request) == Intent::Make {
+        rules::exchange(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;
+    }
+    Ok(json(&done(request, command)))
+}
+
+/// `DELETE acls`.
+pub(super) async fn remove_acl(request: &Request<'_>) -> ApiResult {
+    let acl = parse_acl(authorized_body(request)?)?;
+    if intent(request) == Intent::Make {
+        let filters = vec![AclFilter::exactly(&acl)];
+        let removed =
+            rules::exchange(request.shard, &request.caller(), filters, Vec::new()).await?;
+        if removed.iter().all(Vec::is_empty) {
+            return Err(Refusal::new(ErrorCode::ResourceNotFound, "there is no such ACL").into());
+        }
+    }
+    Ok(json(&done(
+        request,
+        commands::acl("remove", in_words(&acl)),
+    )))
+}
+
+/// Authorizes the caller before the operation does, so that dry runs and hashing need permission too.
+fn authorized_body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
+    request.caller().may(Operation::Alter, Resource::CLUSTER)?;
+    body(request)
+}
+
+fn secret(password: String) -> Result<Secret, Problem> {
+    match password.is_empty() || password.contains(char::is_control) {
+        true => Err(Problem::query(
+            "a password must not be empty or contain control characters",
+        )),
+        false => Ok(Secret::new(password.into_bytes())),
+    }
+}
+
+/// Derives the stored credentials on a blocking thread.
+async fn credentials(password: Secret) -> Result<Vec<CredentialChange>, Refusal> {
+    let [Ok(one), Ok(other)] = [logins::nonce(), logins::nonce()] else {
+        let message = "cannot obtain random bytes from the system";
+        return Err(Refusal::new(ErrorCode::UnknownServerError, message));
+    };
+    let iterations = NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default is not zero");
+    Ok(blocking(move || for_every_mechanism(&password, [one, other], iterations)).await)
+}
+
+fn parse_acl(fields: AclFields) -> Result<Acl, Problem> {
+    Ok(Acl {
+        resource: one_of(ResourceType::ALL, "resource_type", &fields.resource_type)?,
+        pattern: one_of(PatternType::ALL, "pattern_type", &fields.pattern_type)?,
+        operation: one_of(Operation::ALL, "operation", &fields.operation)?,
+        permission: one_of(Permission::ALL, "permission", &fields.permission)?,
+        name: fields.resource_name,
+        principal: fields.principal,
+        host: fields.host,
+    })
+}
+
+fn one_of<T: Copy + ToString>(all: &[T], field: &str, text: &str) -> Result<T, Problem> {
+    let names: Vec<String> = all.iter().map(T::to_string).collect();
+    match names.iter().position(|it| it.eq_ignore_ascii_case(text)) {
+        Some(at) => Ok(all[at]),
+        None => Err(Problem::query(format!(
+            "`{field}` must be one of {}",
+            names.join(", ")
+        ))),
+    }
+}
+
+fn in_words(acl: &Acl) -> sentences::Rule<'_> {
+    sentences::Rule {
+        principal: &acl.principal,
+        is_allowed: acl.permission == Permission::Allow,
+        operation: acl.operation.name(),
+        resource: acl.resource.name(),
+        name: &acl.name,
+        is_prefix: acl.pattern == PatternType::Prefixed,
+        host: &acl.host,
+    }
+}
+
 fn rule(acl: &Acl) -> Rule {
-    let is_prefix = acl.pattern == PatternType::Prefixed;
     Rule {
-        text: sentences::rule(sentences::Rule {
-            principal: &acl.principal,
-            is_allowed: acl.permission == Permission::Allow,
-            operation: acl.operation.name(),
-            resource: acl.resource.name(),
-            name: &acl.name,
-            is_prefix,
-            host: &acl.host,
-        }),
+        text: sentences::rule(in_words(acl)),
         principal: acl.principal.clone(),
         permission: acl.permission.name(),
         operation: acl.operation.name(),

@@ -80,11 +80,11 @@ struct ResetTo {
     plan: Option<String>,
 }
 
-fn intent(request: &Request<'_>) -> Intent {
+pub(super) fn intent(request: &Request<'_>) -> Intent {
     Intent::of(request.query.has("plan"))
 }
 
-fn done(request: &Request<'_>, command: Option<String>) -> Done {
+pub(super) fn done(request: &Request<'_>, command: Option<String>) -> Done {
     Done {
         done: intent(request) == Intent::Make,
         command,

@@ -4,34 +4,30 @@ use std::collections::BTreeMap;
 
 use millrace_config::config::{KafkaListener, ListenerProtocol};
 use millrace_console::answers::{
-    Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates, Severity, Trouble,
+    Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates,
 };
-use millrace_console::{commands, sentences};
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
-use millrace_latency::{Counts, TroubleEntry};
+use millrace_latency::Counts;
 use millrace_model::BrokerId;
 use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
-use millrace_operations::observe::{self, ClusterSummary};
+use millrace_operations::observe;
 use millrace_operations::operations;
+use millrace_operations::operations::disk::{self, DiskUse};
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::audit::Change;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
-use millrace_wire::Trouble as PartitionProblem;
 
-use super::{ApiResult, Request, json};
+use super::{ApiResult, Request, json, troubles};
 use crate::http::console::Brokers;
-
-/// Maximum number of problems in a response. The most severe are kept.
-const MAX_TROUBLES: usize = 50;
 
 pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let (shard, console) = (request.shard, request.console);
     let status = operations::cluster::status(shard, &request.caller()).await?;
     let glance = console.glance().await;
     let heard = console.all_brokers(&request.caller()).await?;
-    let cluster = shard.metadata().cluster();
+    let cluster = shard.metadata().cluster().clone();
     let voters = &status.quorum.membership.voters;
     let broker = |broker: &cluster::Broker| {
         let address = |listener| {
@@ -74,7 +70,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         quic: own.and_then(|own| own.address.clone()),
         topics: cluster.topics().len(),
         partitions: cluster.partitions(),
-        troubles: all_troubles(&brokers, &glance, &heard),
+        troubles: troubles::all(request, &brokers, &glance, &heard).await,
         moving: glance.moving,
         moves: glance.moves.iter().map(told_move).collect(),
         brokers,
@@ -262,66 +258,22 @@ fn told_change(broker: BrokerId, change: Change) -> millrace_console::answers::C
     }
 }
 
-/// Returns the cluster's problems, most severe first.
-fn all_troubles(brokers: &[Broker], glance: &ClusterSummary, heard: &Brokers) -> Vec<Trouble> {
-    let gone = brokers.iter().filter(|broker| !broker.answers);
-    let gone = gone.map(|broker| Trouble {
-        severity: Severity::Warn,
-        text: format!(
-            "Broker {} is unavailable. Its {} replicas are offline.",
-            broker.id, broker.replicas
-        ),
-        topic: None,
-        group: None,
-        broker: Some(broker.id),
-        command: Some("millctl cluster describe".to_owned()),
-    });
-    let is_warning =
-        |ill: &&observe::UnhealthyTopic| ill.trouble == PartitionProblem::UnderReplicated;
-    let bad = glance.ill.iter().filter(|ill| !is_warning(ill));
-    let ill = bad.chain(glance.ill.iter().filter(is_warning));
-    let ill = ill.take(MAX_TROUBLES).map(|ill| {
-        let (severity, kind) = match ill.trouble {
-            PartitionProblem::Leaderless => {
-                (Severity::Bad, sentences::PartitionProblem::Leaderless)
-            }
-            PartitionProblem::UnderMinInSync => {
-                (Severity::Bad, sentences::PartitionProblem::UnderMinInSync)
-            }
-            PartitionProblem::UnderReplicated => {
-                (Severity::Warn, sentences::PartitionProblem::UnderReplicated)
-            }
-        };
-        Trouble {
-            severity,
-            text: sentences::ill(&ill.name, kind, ill.count, ill.partitions),
-            topic: Some(ill.name.to_string()),
-            group: None,
-            broker: None,
-            command: Some(commands::describe_topic(&ill.name)),
-        }
-    });
-    let logs = heard.now.iter().flat_map(|(id, about)| {
-        let logs = about.troubles.iter().take(MAX_TROUBLES);
-        logs.map(|log: &TroubleEntry| Trouble {
-            severity: Severity::Bad,
-            text: format!("{}-{}: {}", log.topic, log.partition, log.message),
-            command: Some(commands::describe_topic(&log.topic)),
-            topic: Some(log.topic.clone()),
-            group: None,
-            broker: Some(id.0),
-        })
-    });
-    let single = glance.single_replicas.iter().map(|single| Trouble {
-        severity: Severity::Warn,
-        text: format!("{single}."),
-        topic: None,
-        group: None,
-        broker: None,
-        command: Some(single.command()),
-    });
-    let mut all: Vec<Trouble> = logs.chain(ill).chain(gone).chain(single).collect();
-    all.sort_by_key(|trouble| trouble.severity);
-    all.truncate(MAX_TROUBLES);
-    all
+/// `GET disks`: the disk use of all brokers.
+pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
+    #[derive(serde::Serialize)]
+    struct Disks {
+        disks: Vec<DiskUse>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        missing: Vec<Missing>,
+    }
+
+    let (queries, caller) = (&request.console.cluster_queries, request.caller());
+    let _turn = request.console.turn().await?;
+    let mut disks = vec![disk::describe(request.shard, &caller).await?];
+    let asked = queries.ask_all::<DiskUse>(&caller, queries.others(), &ClusterQuery::Disk);
+    let (heard, unheard) = asked.await;
+    disks.extend(heard.into_iter().map(|(_, disk)| disk));
+    disks.sort_by_key(|disk| disk.broker);
+    let missing = missing(request.shard, &unheard);
+    Ok(json(&Disks { disks, missing }))
 }

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use millrace_shard::clock;
 use millrace_shard::shard::pace::{Pace, beside, discard};
 
 use super::problem::Problem;
-use super::{ApiResult, Request, cluster, json};
+use super::{ApiResult, Request, cluster, json, transactions};
 use crate::http::visitors::HttpClient;
 
 /// Maximum age of the cached list of groups.
@@ -74,14 +74,17 @@ impl AllGroups {
 impl SeenGroups {
     /// Records a lag sample for a group's partition and returns the recent samples.
     fn look(&self, group: &str, place: &PartitionProgress, now: i64) -> Vec<Sample> {
-        let Some(end) = place.end else {
+        let Some(stable_end) = place.end else {
             return Vec::new();
         };
-        let waits = place.committed.is_some_and(|committed| committed < end);
+        let end = place.log.map_or(stable_end.0, |log| log.end);
+        let waits = place.committed.is_some_and(|committed| committed.0 < end);
         let look = Sample {
             at: now,
             committed: place.committed.map(|offset| offset.0),
-            end: end.0,
+            start: place.log.map_or(0, |log| log.start),
+            stable_end: stable_end.0,
+            end,
             behind_ms: match waits {
                 true => place.next_at.map(|made| now.saturating_sub(made.0).max(0)),
                 false => place.committed.map(|_| 0),
@@ -230,7 +233,8 @@ async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut P
         kind: group.kind.clone(),
         protocol: group.protocol.clone(),
         members: group.size,
-        lag: last().filter_map(Sample::lag).reduce(|sum, lag| sum + lag),
+        lag: last().map(Sample::lag).reduce(|sum, lag| sum + lag),
+        unread_partitions: last().filter(|look| look.is_unread()).count(),
         behind_ms: last().filter_map(|look| look.behind_ms).max(),
         verdict: verdicts.max().unwrap_or(Verdict::Idle),
     }
@@ -250,10 +254,19 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let now = clock::timestamp().0;
     let look = |place| request.console.groups.look(name, place, now);
     let looks = request.shard.pace().map(&group.places, look).await;
+    let blocker = |(place, looks): (&PartitionProgress, &Vec<Sample>)| {
+        place
+            .log?
+            .producer
+            .filter(|_| judge(looks, group.size > 0) == Verdict::Blocked)
+    };
+    let places = group.places.iter().zip(&looks);
+    let blockers = request.shard.pace().filter_map(places, blocker).await;
+    let transactions = transactions::ids_of(request, blockers).await;
     let missing = cluster::missing(request.shard, &unheard);
     let items = group.places.len() + group.members.len();
     let text = beside(items, move || {
-        let described = described(group, looks, coordinator, missing);
+        let described = described(group, looks, &transactions, coordinator, missing);
         serde_json::to_string(&described).expect("all map keys are strings")
     });
     Ok(Reply::new(StatusCode::OK, "application/json", text.await))
@@ -264,6 +277,7 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
 fn described(
     group: GroupSummary,
     looks: Vec<Vec<Sample>>,
+    transactions: &BTreeMap<i64, String>,
     coordinator: BrokerId,
     missing: Vec<Missing>,
 ) -> OneGroup {
@@ -289,8 +303,22 @@ fn described(
         verdict: *verdict,
         behind_ms: looks.last().and_then(|look| look.behind_ms),
         speeds: speeds(looks),
+        transaction: place
+            .log
+            .and_then(|log| transactions.get(&log.producer?))
+            .map(String::as_str),
     });
-    let sentence = sentences::group(group.size, worst);
+    let mut sentence = sentences::group(group.size, worst);
+    let latest = looked.iter().filter_map(|(_, looks, _)| looks.last());
+    let unread: Vec<u64> = latest
+        .filter(|it| it.is_unread())
+        .map(Sample::lag)
+        .collect();
+    if !unread.is_empty() {
+        let records = sentences::counted(unread.iter().sum(), "record");
+        let partitions = sentences::counted(unread.len() as u64, "partition");
+        sentence += &format!(" The lag includes {records} in {partitions} not read yet.");
+    }
     let offsets = looked.iter().map(|(verdict, looks, place)| {
         let reader = readers.get(&(place.topic.as_str(), place.partition));
         let look = looks.last();
@@ -298,8 +326,8 @@ fn described(
             topic: place.topic.clone(),
             partition: place.partition,
             committed: place.committed.map(|offset| Long(offset.0)),
-            high_watermark: place.end.map(|offset| Long(offset.0)),
-            lag: look.and_then(Sample::lag),
+            high_watermark: look.map(|look| Long(look.end)),
+            lag: look.map(Sample::lag),
             behind_ms: look.and_then(|look| look.behind_ms),
             verdict: *verdict,
             member: reader.map(|(member, _)| (*member).to_owned()),

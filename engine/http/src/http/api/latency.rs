@@ -131,6 +131,9 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
     for (broker, mut told) in told {
         if let Some(Value::Array(own)) = told.remove(list) {
             rows.extend(own.into_iter().map(|mut row| {
+                if let Some(peer) = row.get("broker").filter(|_| list == "connections").cloned() {
+                    row["peer_broker"] = peer;
+                }
                 row["broker"] = broker.0.into();
                 row
             }));

@@ -5,7 +5,9 @@
 //! | `routes` | the routing table |
 //! | `guards` | rejects requests from foreign pages |
 //! | `session` | login and logout |
-//! | `cluster` | the cluster, its problems and recent changes |
+//! | `cluster` | the cluster, its disks and recent changes |
+//! | `troubles` | the problems on the overview page |
+//! | `transactions` | open transactions and the partitions that they block |
 //! | `access` | users and access rules |
 //! | `topics` | topics, their settings and partitions |
 //! | `records` | record listings and single records |
@@ -34,6 +36,8 @@ mod search;
 mod session;
 mod timeline;
 mod topics;
+mod transactions;
+mod troubles;
 
 use std::rc::Rc;
 
@@ -141,6 +145,13 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Query => Ok(json(&understood(request))),
         Endpoint::Cluster => cluster::answer(request).await,
         Endpoint::Access => access::answer(request).await,
+        Endpoint::CreateUser => access::create_user(request).await,
+        Endpoint::ChangePassword => access::change_password(request).await,
+        Endpoint::DeleteUser => access::delete_user(request).await,
+        Endpoint::AddAcl => access::add_acl(request).await,
+        Endpoint::RemoveAcl => access::remove_acl(request).await,
+        Endpoint::Transactions => transactions::answer(request).await,
+        Endpoint::Disks => cluster::disks(request).await,
         Endpoint::Changes => cluster::changes(request).await,
         Endpoint::Topics => topics::list(request).await,
         Endpoint::CreateTopic => changes::create(request).await,

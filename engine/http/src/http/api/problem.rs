@@ -107,9 +107,12 @@ fn status(code: ErrorCode) -> StatusCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
+        | ErrorCode::ResourceNotFound
         | ErrorCode::GroupIdNotFound
         | ErrorCode::OffsetOutOfRange => StatusCode::NOT_FOUND,
-        ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup => StatusCode::CONFLICT,
+        ErrorCode::TopicAlreadyExists | ErrorCode::DuplicateResource | ErrorCode::NonEmptyGroup => {
+            StatusCode::CONFLICT
+        }
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => StatusCode::FORBIDDEN,

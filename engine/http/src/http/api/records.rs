@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::StatusCode;
-use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records};
+use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records, Undecoded};
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Long, OPENED_BYTES, Record};
 use millrace_console::time;
@@ -33,6 +34,9 @@ const LEAST_AHEAD: usize = 8;
 
 /// Maximum log bytes read per request. The last batch may exceed it.
 const MAX_READ: u64 = 16 << 20;
+
+/// Time after which a request starts no further read. Decoding can be slower than reading.
+const MAX_TIME: Duration = Duration::from_secs(30);
 
 /// Approximate maximum response size in bytes. The last record may exceed it.
 const MAX_TOLD: usize = 2 << 20;
@@ -97,7 +101,8 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let (mut heads, ends, missing) = begin(request, &topic, &course, only, &query).await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let (mut told, mut looked_at) = (Vec::new(), LookedAt::default());
-    let mut cost = 0;
+    let (mut cost, mut undecoded) = (0, Undecoded::default());
+    let begun = millrace_runtime::now();
     while told.len() < limit && cost < MAX_TOLD {
         // A partition with nothing buffered may hold the next record, so read it first.
         let unread = heads.iter().position(|head| match course.way {
@@ -113,7 +118,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             told.push(record);
             continue;
         }
-        if looked_at.bytes >= MAX_READ {
+        if looked_at.bytes >= MAX_READ || millrace_runtime::elapsed(begun) >= MAX_TIME {
             break;
         }
         let wanted = RecordRange {
@@ -128,16 +133,29 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
         let stretch = cluster_queries.read(&caller, heads[at].log, wanted).await?;
         looked_at.records += stretch.looked_at.records;
         looked_at.bytes += stretch.looked_at.bytes;
+        undecoded.add(&stretch.undecoded);
         heads[at].take(stretch);
     }
     Ok(json(&Records {
         records: told,
         next: cursor(&heads, course.way),
         looked_at,
+        undecoded,
+        held_back: held_back(&ends),
         ends,
         isolation: "read_committed",
         missing,
     }))
+}
+
+/// Returns the number of offsets that cannot be read because of open transactions.
+pub(super) fn held_back(ends: &[Ends]) -> u64 {
+    let of = |ends: &Ends| {
+        ends.high_watermark
+            .0
+            .checked_sub(ends.last_stable_offset?.0)
+    };
+    ends.iter().filter_map(of).sum()
 }
 
 impl PartitionCursor {
@@ -227,6 +245,7 @@ pub(super) async fn begin(
             partition: log.partition.0,
             log_start: Long(known.log_start.0),
             high_watermark: Long(known.high_watermark.0),
+            last_stable_offset: known.last_stable.map(|offset| Long(offset.0)),
         });
         heads.push(PartitionCursor {
             log,

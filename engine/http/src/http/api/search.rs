@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::stream::unfold;
 use hyper::StatusCode;
-use millrace_console::answers::{Following, Missing, Progress, SearchEnd};
+use millrace_console::answers::{Following, Missing, Progress, SearchEnd, Undecoded};
 use millrace_console::keys::likely_partitions;
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Record};
@@ -35,7 +35,9 @@ use millrace_shard::clock;
 use serde::Serialize;
 
 use super::problem::Problem;
-use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query, readable};
+use super::records::{
+    PartitionCursor, ReadPlan, begin, cursor, going_on, held_back, query, readable,
+};
 use super::{ApiResult, Request};
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
@@ -72,6 +74,7 @@ struct Watch {
     heads: Vec<PartitionCursor>,
     query: Arc<Query>,
     missing: Vec<Missing>,
+    held_back: u64,
     told: Instant,
     /// The permit that limits the number of concurrent streams.
     _turn: Permit,
@@ -82,6 +85,7 @@ struct Search {
     since: Option<Timestamp>,
     begun: Instant,
     progress: Progress,
+    undecoded: Undecoded,
     /// Events waiting to be sent.
     events: VecDeque<Bytes>,
     is_over: bool,
@@ -130,6 +134,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
         since,
         begun: millrace_runtime::now(),
         progress: Progress::default(),
+        undecoded: Undecoded::default(),
         events: VecDeque::new(),
         is_over: false,
     };
@@ -146,7 +151,7 @@ async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<W
     let only = request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
     let turn = request.console.long_turn().await?;
-    let (mut heads, _, missing) = begin(request, &topic, course, only, &query).await?;
+    let (mut heads, ends, missing) = begin(request, &topic, course, only, &query).await?;
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
@@ -161,6 +166,7 @@ async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<W
         heads,
         query,
         missing,
+        held_back: held_back(&ends),
         told: millrace_runtime::now(),
         _turn: turn,
     })
@@ -233,6 +239,7 @@ impl Search {
         };
         self.progress.records += stretch.looked_at.records;
         self.progress.bytes += stretch.looked_at.bytes;
+        self.undecoded.add(&stretch.undecoded);
         self.progress.hits += stretch.records.len() as u64;
         let read = usize::try_from(stretch.looked_at.bytes).unwrap_or(usize::MAX);
         for hit in std::mem::take(&mut stretch.records) {
@@ -275,6 +282,8 @@ impl Search {
             cursor: cursor(&self.watch.heads, Direction::Back).filter(|_| why != "all"),
             records: self.progress.records,
             missing: std::mem::take(&mut self.watch.missing),
+            held_back: self.watch.held_back,
+            undecoded: std::mem::take(&mut self.undecoded),
         };
         self.events.push_back(event("end", None, &end));
     }

@@ -1,6 +1,7 @@
-//! The HTTP and HTTPS client for outside services: the token issuer and the OTLP collector.
+//! The HTTP and HTTPS client for outside services: token issuers, OTLP collectors and schema
+//! registries.
 //!
-//! Requests block, so shards run them with [`detached`]. Redirects are followed here instead of in
+//! Requests block, so they must not run on a shard. Redirects are followed here instead of in
 //! ureq, because the proxy and the credentials have to be chosen again for each URL.
 //!
 //! **Invariant:** a request is bounded in time, redirects and response size.
@@ -115,8 +116,21 @@ impl HttpClient {
     /// # Errors
     /// See [`RequestError`].
     pub fn get(&self, url: &str, max_len: usize) -> Result<Vec<u8>, RequestError> {
+        self.get_with(url, &[], max_len)
+    }
+
+    /// Like [`HttpClient::get`], with headers that are treated as credentials.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub fn get_with(
+        &self,
+        url: &str,
+        headers: &[(String, String)],
+        max_len: usize,
+    ) -> Result<Vec<u8>, RequestError> {
         let deadline = Instant::now() + self.timeout;
-        let response = self.follow(url, &[], None, deadline);
+        let response = self.follow(url, headers, None, deadline);
         let response = response.inspect_err(|_| self.agents().clear())?;
         self.read(response, max_len, deadline)
     }
@@ -279,17 +293,6 @@ impl std::fmt::Debug for HttpClient {
             .field("timeout", &self.timeout)
             .finish_non_exhaustive()
     }
-}
-
-/// Runs requests on their own thread, for which a shutdown does not wait.
-///
-/// # Errors
-/// The thread cannot be started, or `work` has panicked.
-pub async fn detached<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, RequestError> {
-    let result = millrace_runtime::detached(work).await;
-    result.map_err(|error| RequestError::Transport(error.to_string()))
 }
 
 /// Returns a URL for the log, without the user, password and query.

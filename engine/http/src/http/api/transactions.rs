@@ -1,0 +1,154 @@
+//! `GET transactions`: open transactions, and the partitions in which they block `read_committed`
+//! consumers.
+
+use std::collections::BTreeMap;
+
+use millrace_console::answers::Missing;
+use millrace_console::record::Long;
+use millrace_latency::{HeldBackDocument, HeldBackEntry};
+use millrace_model::BrokerId;
+use millrace_operations::cluster_queries::{ClusterQuery, FailedBroker};
+use millrace_operations::observe;
+use millrace_operations::operations::open_transactions::{self, OpenTransactions};
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
+use millrace_shard::join;
+use millrace_shard::shard::pace::beside;
+use serde::Serialize;
+
+use super::{ApiResult, Request, cluster, json};
+
+/// The page on which a broker lists its longest blocked partitions. Earlier releases have it too.
+const HELD_BACK: &str = "/held-back?format=json&limit=500";
+
+/// Maximum brokers queried concurrently.
+const AT_A_TIME: usize = 32;
+
+#[derive(Serialize)]
+struct Transactions {
+    #[serde(flatten)]
+    open: OpenTransactions,
+    blocked: Vec<BlockedPartition>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<Missing>,
+}
+
+#[derive(Serialize)]
+struct BlockedPartition {
+    topic: String,
+    partition: u32,
+    transactional_id: Option<String>,
+    producer_id: String,
+    since_ms: i64,
+    is_late: bool,
+    last_stable_offset: Long,
+    high_watermark: Long,
+}
+
+pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+    request
+        .caller()
+        .may(Operation::Describe, Resource::CLUSTER)?;
+    let limit = request.limit()?;
+    let (mut entries, mut unheard) = held_back(request).await;
+    entries.truncate(limit);
+    let ids = ids_of(request, entries.iter().map(|it| it.producer_id).collect()).await;
+    let (mut open, failed) = open(request, Vec::new()).await;
+    unheard.extend(failed);
+    let oldest = beside(open.transactions.len(), move || {
+        open.transactions.sort_by_key(|it| it.started_ms);
+        open.transactions.truncate(limit);
+        open
+    });
+    let blocked = entries.into_iter().map(|entry| BlockedPartition {
+        transactional_id: ids.get(&entry.producer_id).cloned(),
+        producer_id: entry.producer_id.to_string(),
+        topic: entry.topic,
+        partition: entry.partition,
+        since_ms: entry.since_ms,
+        is_late: entry.is_late,
+        last_stable_offset: Long(entry.last_stable_offset),
+        high_watermark: Long(entry.high_watermark),
+    });
+    Ok(json(&Transactions {
+        open: oldest.await,
+        blocked: blocked.collect(),
+        missing: cluster::missing(request.shard, &unheard),
+    }))
+}
+
+/// Returns the blocked partitions of the topics that the caller may describe, oldest first.
+pub(super) async fn held_back(request: &Request<'_>) -> (Vec<HeldBackEntry>, Vec<FailedBroker>) {
+    let (shard, caller) = (request.shard, request.caller());
+    let mut brokers = request.console.cluster_queries.others();
+    brokers.push(shard.broker());
+    let asked = brokers.into_iter().map(|broker| async move {
+        held_back_on(request, broker)
+            .await
+            .map_err(|why| failed(broker, why))
+    });
+    let visible = |entry: HeldBackEntry| {
+        caller
+            .can(Operation::Describe, Resource::topic(&entry.topic))
+            .then_some(entry)
+    };
+    let (mut entries, mut unheard, mut pace) = (Vec::new(), Vec::new(), shard.pace());
+    for result in join::all(asked, AT_A_TIME).await {
+        match result {
+            Ok(page) => entries.extend(pace.filter_map(page.partitions, visible).await),
+            Err(failure) => unheard.push(failure),
+        }
+    }
+    let sorted = beside(entries.len(), move || {
+        entries.sort_by_key(|entry| entry.since_ms);
+        entries
+    });
+    (sorted.await, unheard)
+}
+
+async fn held_back_on(request: &Request<'_>, broker: BrokerId) -> Result<HeldBackDocument, String> {
+    let text = if broker == request.shard.broker() {
+        let page = observe::answer(request.shard, HELD_BACK).await;
+        page.map_err(|error| error.to_string())?.text
+    } else {
+        let page = request.console.cluster_queries.observed(broker, HELD_BACK);
+        page.await.map_err(|refusal| refusal.message)?
+    };
+    serde_json::from_str(&text).map_err(|error| error.to_string())
+}
+
+/// Returns the transactional IDs of producers, where they are known and the caller may describe them.
+pub(super) async fn ids_of(request: &Request<'_>, producers: Vec<i64>) -> BTreeMap<i64, String> {
+    if producers.is_empty() {
+        return BTreeMap::new();
+    }
+    let found = open(request, producers).await.0.transactions.into_iter();
+    found
+        .map(|it| (it.producer_id, it.transactional_id))
+        .collect()
+}
+
+async fn open(request: &Request<'_>, producers: Vec<i64>) -> (OpenTransactions, Vec<FailedBroker>) {
+    let (queries, caller) = (&request.console.cluster_queries, request.caller());
+    let own = open_transactions::list(request.shard, &caller, &producers).await;
+    let query = ClusterQuery::Transactions(producers);
+    let asked = queries.ask_all::<OpenTransactions>(&caller, queries.others(), &query);
+    let (heard, mut unheard) = asked.await;
+    let mut all = own.unwrap_or_else(|refusal| {
+        unheard.push(failed(request.shard.broker(), refusal.message));
+        OpenTransactions::default()
+    });
+    for (_, more) in heard {
+        all.total += more.total;
+        all.transactions.extend(more.transactions);
+    }
+    (all, unheard)
+}
+
+const fn failed(broker: BrokerId, why: String) -> FailedBroker {
+    FailedBroker {
+        broker,
+        why,
+        is_away: false,
+    }
+}

@@ -1,0 +1,175 @@
+//! The problems on the overview page. Causes come before their effects, and an effect on many topics
+//! is reported once.
+
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_console::answers::{Broker, Severity, Trouble};
+use millrace_console::commands;
+use millrace_console::sentences::{self, PartitionProblem, counted};
+use millrace_latency::HeldBackEntry;
+use millrace_latency::words::visible;
+use millrace_operations::observe::{ClusterSummary, UnhealthyTopic};
+use millrace_runtime::sleep;
+use millrace_shard::clock;
+
+use super::{Request, transactions};
+use crate::http::console::Brokers;
+
+/// Maximum number of problems in a response. The most severe are kept.
+const MAX_TROUBLES: usize = 50;
+
+/// Maximum topics, or logs of one broker, that are reported individually.
+const MAX_NAMED: usize = 3;
+
+/// A transaction is reported when it has blocked a partition for this long. It is half of the
+/// clients' default timeout.
+const LONG_TRANSACTION_MS: i64 = 30_000;
+
+/// Timeout for finding such transactions, which may read from a slow disk.
+const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum characters shown of a transactional ID.
+const ID_LEN: usize = 100;
+
+/// Returns the cluster's problems, most severe first.
+pub(super) async fn all(
+    request: &Request<'_>,
+    brokers: &[Broker],
+    glance: &ClusterSummary,
+    heard: &Brokers,
+) -> Vec<Trouble> {
+    let mut others = of_logs(heard);
+    others.extend(of_topics(&glance.ill));
+    let timeout = async {
+        sleep(TRANSACTIONS_TIMEOUT).await;
+        let text = "The check for hanging transactions timed out.".to_owned();
+        Some(about_transactions(Severity::Warn, text))
+    };
+    others.extend(or(of_transactions(request), timeout).await);
+    let single = glance.single_replicas.iter();
+    others.extend(single.map(|it| trouble(Severity::Warn, format!("{it}."), it.command())));
+    others.sort_by_key(|trouble| trouble.severity);
+    let severity = others
+        .first()
+        .map_or(Severity::Warn, |worst| worst.severity);
+    let gone = brokers
+        .iter()
+        .filter(|broker| !broker.answers)
+        .map(|broker| {
+            let Broker { id, replicas, .. } = broker;
+            let text = format!("Broker {id} is unavailable. Its {replicas} replicas are offline.");
+            Trouble {
+                broker: Some(*id),
+                ..trouble(severity, text, "millctl cluster describe")
+            }
+        });
+    gone.chain(others).take(MAX_TROUBLES).collect()
+}
+
+fn of_logs(heard: &Brokers) -> Vec<Trouble> {
+    let mut all = Vec::new();
+    for (id, about) in heard.now.iter() {
+        for log in about.troubles.iter().take(MAX_NAMED) {
+            let text = format!("{}-{}: {}", log.topic, log.partition, log.message);
+            all.push(Trouble {
+                topic: Some(log.topic.clone()),
+                broker: Some(id.0),
+                ..trouble(Severity::Bad, text, commands::describe_topic(&log.topic))
+            });
+        }
+        if about.troubles.len() > MAX_NAMED {
+            let more = counted((about.troubles.len() - MAX_NAMED) as u64, "more partition");
+            let text = format!("Broker {id} has storage problems in {more}.");
+            all.push(Trouble {
+                broker: Some(id.0),
+                ..trouble(Severity::Bad, text, "millctl cluster health")
+            });
+        }
+    }
+    all.sort_by_key(|trouble| trouble.broker);
+    all
+}
+
+fn of_topics(unhealthy: &[UnhealthyTopic]) -> Vec<Trouble> {
+    use millrace_wire::Trouble::{Leaderless, UnderMinInSync, UnderReplicated};
+    let mut all = Vec::new();
+    for (kind, severity, problem) in [
+        (Leaderless, Severity::Bad, PartitionProblem::Leaderless),
+        (
+            UnderMinInSync,
+            Severity::Bad,
+            PartitionProblem::UnderMinInSync,
+        ),
+        (
+            UnderReplicated,
+            Severity::Warn,
+            PartitionProblem::UnderReplicated,
+        ),
+    ] {
+        let topics: Vec<_> = unhealthy.iter().filter(|it| it.trouble == kind).collect();
+        if topics.len() > MAX_NAMED {
+            let others = counted(topics.len() as u64 - 1, "other topic");
+            let names = format!("{} and {others}", topics[0].name);
+            let count = topics.iter().map(|it| it.count).sum();
+            let partitions = topics.iter().map(|it| it.partitions).sum();
+            let text = sentences::ill(&names, problem, count, partitions);
+            all.push(Trouble {
+                page: Some("topics"),
+                ..trouble(severity, text, "millctl cluster health")
+            });
+            continue;
+        }
+        for topic in topics {
+            let text = sentences::ill(&topic.name, problem, topic.count, topic.partitions);
+            all.push(Trouble {
+                topic: Some(topic.name.to_string()),
+                ..trouble(severity, text, commands::describe_topic(&topic.name))
+            });
+        }
+    }
+    all
+}
+
+async fn of_transactions(request: &Request<'_>) -> Option<Trouble> {
+    let (mut blocked, _) = transactions::held_back(request).await;
+    let age = |entry: &HeldBackEntry| clock::timestamp().0.saturating_sub(entry.since_ms);
+    blocked.truncate(blocked.partition_point(|entry| age(entry) >= LONG_TRANSACTION_MS));
+    let oldest = blocked.first()?;
+    let ids = transactions::ids_of(request, vec![oldest.producer_id]).await;
+    let name = match ids.get(&oldest.producer_id) {
+        Some(id) => format!("Transaction {}", visible(id, ID_LEN)),
+        None => format!("A transaction of producer {}", oldest.producer_id),
+    };
+    let text = format!(
+        "{name} has been open in {} for {}. Consumers with read_committed cannot read {} in {}.",
+        oldest.topic,
+        sentences::time(age(oldest)),
+        counted(blocked.iter().map(HeldBackEntry::lag).sum(), "record"),
+        counted(blocked.len() as u64, "partition"),
+    );
+    let severity = match oldest.is_late {
+        true => Severity::Bad,
+        false => Severity::Warn,
+    };
+    Some(about_transactions(severity, text))
+}
+
+fn about_transactions(severity: Severity, text: String) -> Trouble {
+    Trouble {
+        page: Some("transactions"),
+        ..trouble(severity, text, "millctl transactions hanging")
+    }
+}
+
+fn trouble(severity: Severity, text: String, command: impl Into<String>) -> Trouble {
+    Trouble {
+        severity,
+        text,
+        topic: None,
+        group: None,
+        broker: None,
+        command: Some(command.into()),
+        page: None,
+    }
+}

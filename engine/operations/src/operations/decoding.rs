@@ -1,0 +1,227 @@
+//! Scans batches for [`super::browse`] when a schema registry is configured.
+//!
+//! Each scan has its own thread. The shard's blocking pool also creates segment files, so it must
+//! not wait for a registry.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use millrace_console::answers::Undecoded;
+use millrace_console::record::{BySchema, DisplayBytes, LISTED_BYTES, Record};
+use millrace_model::batch::{self, BatchError, BatchHeader, RecordBatch};
+use millrace_model::{Decompressor, ErrorCode, LogId, Offset};
+use millrace_replication::Refusal;
+use millrace_schema::{Decoded, Error, Framed, Part, Registry, SchemaId};
+use millrace_shard::shard::Shard;
+
+use super::browse::{Direction, RecordRange, UNPACKED_LIMIT, unreadable};
+
+/// Time after which a page ends early. The next page continues from there.
+const PAGE_TIME: Duration = Duration::from_secs(2);
+
+/// Time after which the remaining records of a page are not decoded. With one more download, it
+/// stays below the timeout of a read from another broker.
+const MAX_TIME: Duration = Duration::from_secs(12);
+
+/// Maximum concurrent scans in the process. A scan continues after its client has disconnected.
+const MAX_SCANS: usize = 32;
+
+static SCANS: AtomicUsize = AtomicUsize::new(0);
+
+/// The schema cache that all shards share. It is replaced when the settings change.
+static REGISTRY: Mutex<Option<Arc<Registry>>> = Mutex::new(None);
+
+/// Decodes the records of one page.
+#[derive(Clone)]
+pub(super) struct Decoder {
+    registry: Arc<Registry>,
+    topic: String,
+    partition: u32,
+    begun: Instant,
+}
+
+/// The result of a scan.
+#[derive(Default)]
+pub(super) struct Scan {
+    /// The matches in offset order. One more than requested shows that there are further matches.
+    pub(super) records: Vec<Record>,
+    pub(super) seen: u64,
+    pub(super) undecoded: Undecoded,
+}
+
+impl Decoder {
+    /// Returns `None` if no registry is configured.
+    pub(super) fn of(shard: &Shard, log: LogId) -> Option<Self> {
+        let config = shard.config();
+        let url = config.schema_registry.0.as_deref()?;
+        let credentials = config.schema_registry_credentials.0.as_deref();
+        let topic = shard.metadata().name(log.topic).to_string();
+        // Their keys and values start with a version number, which resembles a schema ID.
+        if millrace_model::is_internal_topic(&topic) {
+            return None;
+        }
+        let mut shared = REGISTRY.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.take_if(|registry| !registry.is_for(url, credentials));
+        let registry = shared.get_or_insert_with(|| Arc::new(Registry::new(url, credentials)));
+        Some(Self {
+            registry: Arc::clone(registry),
+            topic,
+            partition: log.partition.0,
+            begun: millrace_runtime::now(),
+        })
+    }
+
+    pub(super) fn is_page_due(&self) -> bool {
+        millrace_runtime::elapsed(self.begun) >= PAGE_TIME
+    }
+
+    /// Finds the matching records of `batches` within `range`.
+    pub(super) async fn scan(
+        self,
+        batches: Vec<Vec<u8>>,
+        range: Range<Offset>,
+        wanted: RecordRange,
+    ) -> Result<Scan, Refusal> {
+        let permit = ScanPermit::acquire()?;
+        let scan = millrace_runtime::detached(move || {
+            let _permit = permit;
+            self.scan_here(batches, &range, &wanted)
+        });
+        match scan.await {
+            Ok(scan) => scan.map_err(|error| unreadable(&error)),
+            Err(error) => Err(Refusal::new(
+                ErrorCode::UnknownServerError,
+                format!("cannot decode records: {error}"),
+            )),
+        }
+    }
+
+    fn scan_here(
+        &self,
+        batches: Vec<Vec<u8>>,
+        range: &Range<Offset>,
+        wanted: &RecordRange,
+    ) -> Result<Scan, BatchError> {
+        let (mut scan, mut scratch) = (Scan::default(), Decompressor::new());
+        'batches: for bytes in in_order(batches, wanted.way) {
+            let batch = RecordBatch::check(&bytes)?;
+            let header = *batch.header();
+            let records = batch.records(&mut scratch, UNPACKED_LIMIT)?;
+            let records = in_order(records.collect::<Result<Vec<_>, _>>()?, wanted.way);
+            for record in records.iter().filter(|it| range.contains(&it.offset)) {
+                if scan.records.len() > wanted.records {
+                    break 'batches;
+                }
+                self.look_at(&header, record, wanted, &mut scan);
+            }
+        }
+        scan.records = in_order(scan.records, wanted.way);
+        Ok(scan)
+    }
+
+    fn look_at(
+        &self,
+        header: &BatchHeader,
+        record: &batch::Record<'_>,
+        wanted: &RecordRange,
+        scan: &mut Scan,
+    ) {
+        let parts = [(Part::Key, record.key), (Part::Value, record.value)];
+        let [key, value] = parts.map(|(part, bytes)| {
+            let headers = record.headers().map(|header| (header.key, header.value));
+            let framed = Framed::find(part, bytes?, headers)?;
+            let result = self
+                .registry
+                .decode(&self.topic, &framed, Some(self.begun + MAX_TIME));
+            Some(Outcome {
+                id: framed.id,
+                result,
+            })
+        });
+        scan.seen += 1;
+        if let Some(error) = value
+            .iter()
+            .chain(&key)
+            .find_map(|it| it.result.as_ref().err())
+        {
+            scan.undecoded.undecoded += 1;
+            scan.undecoded
+                .undecoded_why
+                .get_or_insert_with(|| error.to_string());
+        }
+        let [key_text, value_text] = [&key, &value].map(|it| it.as_ref()?.searched());
+        let mut decoded = *record;
+        decoded.key = key_text.as_deref().map(str::as_bytes).or(record.key);
+        decoded.value = value_text.as_deref().map(str::as_bytes).or(record.value);
+        if wanted
+            .query
+            .matches_decoded(self.partition, record, &decoded)
+        {
+            scan.records.push(Record {
+                key_schema: key.as_ref().map(|it| it.shown(LISTED_BYTES).into()),
+                value_schema: value.as_ref().map(|it| it.shown(wanted.shown).into()),
+                ..Record::of(self.partition, header, record, wanted.shown)
+            });
+        }
+    }
+}
+
+fn in_order<T>(mut items: Vec<T>, way: Direction) -> Vec<T> {
+    if way == Direction::Back {
+        items.reverse();
+    }
+    items
+}
+
+/// An attempt to decode a key or value.
+struct Outcome {
+    id: SchemaId,
+    result: Result<Decoded, Error>,
+}
+
+impl Outcome {
+    /// Returns the text that a query sees. A string has no quotes, so that `key:user-17` matches.
+    fn searched(&self) -> Option<Cow<'_, str>> {
+        let json = &self.result.as_ref().ok()?.json;
+        match json.starts_with('"') {
+            true => serde_json::from_str(json).ok().map(Cow::Owned),
+            false => Some(Cow::Borrowed(json)),
+        }
+    }
+
+    fn shown(&self, most: usize) -> BySchema {
+        let decoded = self.result.as_ref().ok();
+        let json = decoded
+            .map(|it| DisplayBytes::of(it.json.as_bytes(), most))
+            .unwrap_or_default();
+        BySchema {
+            id: self.id.to_string(),
+            format: decoded.map(|it| it.format.to_owned()),
+            json: json.text,
+            cut: json.is_cut,
+            error: self.result.as_ref().err().map(ToString::to_string),
+        }
+    }
+}
+
+struct ScanPermit;
+
+impl ScanPermit {
+    fn acquire() -> Result<Self, Refusal> {
+        let (running, permit) = (SCANS.fetch_add(1, Ordering::Relaxed), Self);
+        let message = "too many concurrent reads are decoding records; try again";
+        match running < MAX_SCANS {
+            true => Ok(permit),
+            false => Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)),
+        }
+    }
+}
+
+impl Drop for ScanPermit {
+    fn drop(&mut self) {
+        SCANS.fetch_sub(1, Ordering::Relaxed);
+    }
+}

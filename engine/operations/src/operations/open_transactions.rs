@@ -1,0 +1,100 @@
+//! Lists the open transactions that this broker coordinates.
+
+use std::rc::Rc;
+
+use millrace_replication::Refusal;
+use millrace_shard::join;
+use millrace_shard::shard::Shard;
+use millrace_transactions::{ListFilter, Request, Response};
+use serde::{Deserialize, Serialize};
+
+use super::{Caller, as_text, transactions};
+
+/// Maximum transactions that a broker describes.
+const MAX_DESCRIBED: usize = 500;
+
+/// Maximum topics named for a transaction.
+const MAX_TOPICS: usize = 5;
+
+/// Maximum concurrent requests to coordinators.
+const AT_A_TIME: usize = 32;
+
+const OPEN_STATES: [&str; 4] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+];
+
+/// Some open transactions, and the number of all.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct OpenTransactions {
+    pub total: usize,
+    pub transactions: Vec<OpenTransaction>,
+}
+
+/// An open transaction. `docs/api.md` describes the fields.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    pub transactional_id: String,
+    #[serde(with = "as_text")]
+    pub producer_id: i64,
+    pub started_ms: i64,
+    state: String,
+    timeout_ms: u32,
+    coordinator: u32,
+    partition_count: usize,
+    topics: Vec<String>,
+}
+
+/// Lists the open transactions of `producers`, or of all producers if it is empty. Omits those that
+/// the caller may not describe.
+///
+/// # Errors
+/// A coordinator cannot be loaded.
+pub async fn list(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    producers: &[i64],
+) -> Result<OpenTransactions, Refusal> {
+    let filter = ListFilter::new(&OPEN_STATES.map(str::to_owned), producers, -1, None);
+    let (filter, _) = filter.expect("only a pattern can be invalid");
+    let listed = transactions::list(shard, caller, &filter).await?;
+    let total = listed.len();
+    let describing = listed.into_iter().take(MAX_DESCRIBED);
+    let describing = describing.map(|it| describe(shard, caller, it.transactional_id));
+    let described = join::all(describing, AT_A_TIME).await;
+    let ended = described.iter().filter(|it| it.is_none()).count();
+    Ok(OpenTransactions {
+        total: total - ended,
+        transactions: described.into_iter().flatten().collect(),
+    })
+}
+
+/// Returns `None` if the transaction has ended, or moved to another broker, since it was listed.
+async fn describe(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    transactional_id: String,
+) -> Option<OpenTransaction> {
+    let request = Request::Describe { transactional_id };
+    let Response::Described(found) = transactions::ask_here(shard, caller, request).await else {
+        return None;
+    };
+    let topics = || found.partitions.topics();
+    OPEN_STATES
+        .contains(&found.state.name())
+        .then(|| OpenTransaction {
+            transactional_id: found.transactional_id.clone(),
+            producer_id: found.producer.id.0,
+            started_ms: found.started.0,
+            state: found.state.name().to_owned(),
+            timeout_ms: found.timeout_ms,
+            coordinator: shard.broker().0,
+            partition_count: topics().map(|(_, partitions)| partitions.len()).sum(),
+            topics: topics()
+                .take(MAX_TOPICS)
+                .map(|(name, _)| name.to_owned())
+                .collect(),
+        })
+}

@@ -1,0 +1,200 @@
+// A real cluster with an open transaction, records with schemas, and users that are edited in the browser.
+// `look(page, name)` checks a page in both themes and widths.
+
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { RealBroker } from './broker.js'
+import { deepEqual, equal, match, ok, rows, says, text, until } from './checks.js'
+
+/** The overview reports a transaction after 30 s. */
+const PROBLEM_WAIT_MS = 60_000
+const SCHEMAS = {
+  8: { schema: JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: 'id', type: 'int' }, { name: 'qty', type: 'int' }] }) },
+  9: { schemaType: 'PROTOBUF', schema: 'syntax = "proto3"; message Order { int32 qty = 1; string note = 2; }' },
+  10: { schema: '"string"' },
+  11: { schema: '{"type":"array","items":"null"}' },
+}
+
+const framed = (id, ...bytes) => Buffer.from([0, 0, 0, 0, id, ...bytes])
+const click = (page, role, name) => page.getByRole(role, { name, exact: true }).click()
+const fill = (page, label, value) => page.getByLabel(label, { exact: true }).fill(value)
+
+async function produce(kafka, topic, messages) {
+  const producer = kafka.producer()
+  await producer.connect()
+  await producer.send({ topic, messages })
+  await producer.disconnect()
+}
+
+export const withOperations = [
+  {
+    name: 'an open transaction is named wherever it has an effect',
+    async test({ cluster, open, kafka, look }) {
+      const [base, client] = [cluster.url(0), kafka(cluster.brokers[0].kafka)]
+      const each = (count, value) => Array.from({ length: count }, (_, index) => ({ partition: index % 3, value, timestamp: String(Date.now() - 420_000) }))
+      cluster.millctl('topic create payments --partitions 3 --replication-factor 1 --config min.insync.replicas=1')
+      await produce(client, 'payments', each(30, 'before'))
+      const producer = client.producer({ transactionalId: '<till 7>', transactionTimeout: 900_000 })
+      await producer.connect()
+      await (await producer.transaction()).send({ topic: 'payments', messages: each(3, 'open') })
+      await produce(client, 'payments', each(300, 'after'))
+      cluster.millctl('consume payments --group billing --count 30')
+      const page = await open(new URL(base).origin)
+      await page.goto(`${base}clients`)
+      await says(page, 'checkout', 'tbody')
+      await look(page, 'clients')
+      await producer.disconnect()
+      await page.goto(`${base}group?id=billing`)
+      await says(page, 'waits for transaction <till 7>')
+      await says(page, '101', 'tbody')
+      await look(page, 'group-blocked')
+      await page.goto(`${base}topics/payments?q=after or offset>8`)
+      await says(page, '3 found')
+      await says(page, '303 records in or after an open transaction')
+      await click(page, 'link', 'View transactions')
+      await says(page, '1 open transaction')
+      await until(async () => await rows(page, 'Blocked partitions').filter({ hasText: '<till 7>' }).count() === 3, 'the partitions of all brokers')
+      await look(page, 'transactions')
+    },
+  },
+  {
+    name: 'lag includes partitions without a commit, and disks list their topics',
+    async test({ cluster, open, kafka, look }) {
+      const base = cluster.url(1)
+      cluster.millctl('topic create orders --partitions 4')
+      await produce(kafka(cluster.brokers[0].kafka), 'orders', Array.from({ length: 400 }, (_, index) => ({ partition: index % 4, value: 'x'.repeat(1000) })))
+      cluster.millctl('consume orders --group slow --count 1')
+      const page = await open(new URL(base).origin)
+      await page.goto(`${base}groups`)
+      await says(page, /slow.*399.*3 partitions not read yet/, 'tr')
+      await page.goto(`${base}disks`)
+      await says(page, /orders4[1-9][\d.]*.[KM]B/, 'tr')
+      equal(await rows(page, 'Disks').count(), 3)
+      await look(page, 'disks')
+    },
+  },
+  {
+    name: 'records are decoded by their schema, or shown as bytes with the reason',
+    async test({ cluster, open, kafka, look }) {
+      const registry = createServer((request, response) => {
+        const schema = SCHEMAS[/^\/schemas\/ids\/(\d+)/.exec(request.url)?.[1]]
+        // One subject never gets a response.
+        if (!request.url.includes('silent')) response.writeHead(schema ? 200 : 404).end(JSON.stringify(schema ?? {}))
+      })
+      await new Promise(done => registry.listen(0, '127.0.0.1', done))
+      const url = `http://127.0.0.1:${registry.address().port}`
+      const broker = await RealBroker.start(cluster.binary, cluster.data, { '--schema-registry-url': url })
+      try {
+        const order = { key: framed(10, 6, ...Buffer.from('ann')), value: framed(8, 8, 42) }
+        const others = [framed(9, 0, 8, 21, 18, 3, ...Buffer.from('<b>')), framed(11, ...Array(8).fill(128), 32, 0), framed(99, 1), 'plain']
+        const client = kafka(broker.addresses.kafka)
+        await broker.shell('millctl topic create typed && millctl topic create silent')
+        await produce(client, 'typed', [order, ...others.map(value => ({ value }))])
+        await produce(client, 'silent', [order])
+        const page = await open()
+        await page.goto(`${broker.url}topics/typed?at=0:0`)
+        await says(page, 'Avro, schema 8', 'aside')
+        await says(page, '{"qty":21,"note":"<b>"}', 'tbody')
+        await look(page, 'record-decoded')
+        await page.goto(`${broker.url}topics/typed?at=0:2`)
+        await says(page, 'the limit on the size of decoded data', 'aside')
+        await page.goto(`${broker.url}topics/typed?q=key:ann value.qty=21 or value.note~b`)
+        await says(page, '2 found')
+        await says(page, 'the registry has no such schema')
+        const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'button', 'Save results')])
+        deepEqual(readFileSync(await download.path(), 'utf8').trim().split('\n').map(line => JSON.parse(line).value_schema.format), ['Protobuf', 'Avro'])
+        equal(await broker.shell(`millctl consume typed --count 1 --schema-registry ${url}`), '{"id":4,"qty":21}\n')
+
+        const failure = broker.shell(`millctl consume silent --schema-registry ${url}`).catch(error => error.message)
+        await page.goto(`${broker.url}topics/silent`)
+        await says(page, 'the schema registry is unavailable')
+        match(await failure, /printed as bytes.*unavailable/)
+        await page.goto(`${broker.url}topics/typed`)
+        await says(page, '{"id":4,"qty":21}')
+
+        // The cluster has no registry.
+        await produce(kafka(cluster.brokers[0].kafka), 'orders', [{ ...order, partition: 0 }])
+        await page.goto(`${cluster.url(0)}topics/orders?partition=0&at=0:100`)
+        await says(page, 'set schema.registry.url', 'aside')
+        ok(!/protobuf/i.test(await text(page, 'aside')))
+      } finally {
+        await broker.stop()
+        registry.close().closeAllConnections()
+      }
+    },
+  },
+  {
+    name: 'users and ACLs are edited, and the changes take effect',
+    statuses: [400, 401],
+    async test({ cluster, open, look }) {
+      const broker = await RealBroker.start(cluster.binary, cluster.data)
+      try {
+        await broker.shell('millctl topic create orders')
+        const page = await open(new URL(broker.url).origin)
+        const status = async password => (await fetch(new URL('../api/v1/topics/orders/records', broker.url), { headers: { authorization: `Basic ${btoa(`ann:${password}`)}` } })).status
+        const inRow = (table, hasText, name) => click(rows(page, table).filter({ hasText }), 'link', name)
+        const submit = async name => {
+          await click(page, 'button', name)
+          await page.waitForURL('**/ui/access')
+        }
+        const password = async value => {
+          for (const label of ['Password', 'Repeat the password']) await fill(page, label, value)
+        }
+        await page.goto(`${broker.url}access?do=create-user`)
+        await fill(page, 'Name', 'admin')
+        await password('first secret')
+        await says(page, 'millctl user create admin --admin')
+        await look(page, 'create-user')
+        await click(page, 'button', 'Create the user')
+        await fill(page, 'User', 'admin')
+        await fill(page, 'Password', 'first secret')
+        await submit('Log in')
+        await click(page, 'link', 'Create user')
+        await fill(page, 'Name', 'ann')
+        await password('one')
+        await submit('Create the user')
+        equal(await status('one'), 403)
+        await click(page, 'link', 'Add ACL')
+        await fill(page, 'User', 'ann')
+        await page.getByLabel('Pattern type').selectOption('prefixed')
+        await fill(page, 'Resource name', 'ord')
+        await says(page, "millctl acl add User:ann Read 'topic:ord*'")
+        await look(page, 'add-acl')
+        await submit('Add the ACL')
+        equal(await status('one'), 200)
+        await says(page, 'ann may read')
+        await look(page, 'access')
+        await inRow('Users', 'ann', 'Change password')
+        await password('two')
+        await submit('Change the password')
+        deepEqual([await status('one'), await status('two')], [401, 200])
+        await inRow('ACLs', 'ann may read', 'Remove')
+        await submit('Remove the ACL')
+        equal(await status('two'), 403)
+        for (const name of ['ann', 'admin']) {
+          await inRow('Users', name, 'Delete')
+          await page.getByLabel('Type the user').fill(name)
+          await click(page, 'button', 'Delete the user')
+        }
+        await says(page, 'is the last user')
+        equal(await status('two'), 401)
+      } finally {
+        await broker.stop()
+      }
+    },
+  },
+  {
+    name: 'the overview names a long transaction, and a dead broker before its effects',
+    async test({ cluster, open, look }) {
+      const base = cluster.url(0)
+      const page = await open(new URL(base).origin)
+      await page.goto(base)
+      await page.getByText(/Transaction <till 7> has been open in payments.*303 records in 3 partitions/).waitFor({ timeout: PROBLEM_WAIT_MS })
+      for (const index of Array(5).keys()) cluster.millctl(`topic create more-${index} --replication-factor 3`)
+      process.kill(cluster.brokers[2].pid, 'SIGKILL')
+      await page.getByText(/other topics: .* under-replicated/).waitFor({ timeout: PROBLEM_WAIT_MS })
+      match(await text(page, '.troubles'), /^Broker 3 is unavailable/)
+      await look(page, 'overview-problems')
+    },
+  },
+]
