@@ -14,6 +14,9 @@ import { shardLoad } from './shards.js'
 import { latency } from './latency.js'
 import { doctor } from './doctor.js'
 import { access } from './access.js'
+import { clients } from './clients.js'
+import { disks } from './disks.js'
+import { transactions } from './transactions.js'
 import { brokers } from './brokers.js'
 import { login, session } from './session.js'
 
@@ -30,6 +33,9 @@ const SCREENS = [
   [/^doctor$/, doctor],
   [/^brokers$/, brokers],
   [/^access$/, access],
+  [/^clients$/, clients],
+  [/^disks$/, disks],
+  [/^transactions$/, transactions],
   [/^login$/, login],
 ]
 const content = document.getElementById('content')

@@ -161,7 +161,6 @@ impl<'a> Cursor<'a> {
 
     /// Adds the frames that are read for the first time to the metrics.
     fn count(&mut self, run: &Run) {
-        let (metrics, follows) = (self.shard.metrics(), self.partition.follows());
         if run.base >= self.counted {
             self.partition.count_out(run);
         } else if let Some((at, first)) =
@@ -172,7 +171,7 @@ impl<'a> Cursor<'a> {
                 base: first.base_offset,
                 ..run.clone()
             };
-            self.partition.count_out(run);
+            self.partition.count_out(&rest);
         }
         self.counted = self.counted.max(run.next);
     }
