@@ -242,7 +242,9 @@ fn text(path: &Path) -> Result<String, String> {
     if read.map_err(|error| error.to_string())? as u64 > MAX_LEN {
         return Err("the file is larger than 1 MiB".to_owned());
     }
-    let text = String::from_utf8_lossy(&millrace_model::text::to_utf8(bytes)).into_owned();
+    // Text that is copied from a web page can have no-break spaces.
+    let text =
+        String::from_utf8_lossy(&millrace_model::text::to_utf8(bytes)).replace('\u{a0}', " ");
     // The parser would take a NUL for the end of the file.
     match text.contains('\0') {
         true => Err("the file contains NUL bytes: save it as UTF-8".to_owned()),

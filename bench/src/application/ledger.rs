@@ -312,7 +312,7 @@ impl Member {
     }
 
     /// Registers an assignment until the result is dropped.
-    pub(super) fn assign(&self, partitions: usize) -> Assignment<'_> {
+    pub(super) fn assign(&self, partitions: usize) -> Assignment {
         let share = Membership {
             members: 1,
             readers: partitions.min(1),
@@ -323,7 +323,7 @@ impl Member {
         account.events.assignments +=
             u64::from(partitions > 0 && self.ledger.now() > self.ledger.plan.window.from);
         Assignment {
-            member: self,
+            member: self.clone(),
             share,
         }
     }
@@ -373,12 +373,12 @@ impl Member {
 }
 
 /// A member's share of the membership that its node reports.
-pub(super) struct Assignment<'a> {
-    member: &'a Member,
+pub(super) struct Assignment {
+    pub(super) member: Member,
     pub(super) share: Membership,
 }
 
-impl Drop for Assignment<'_> {
+impl Drop for Assignment {
     fn drop(&mut self) {
         let all = &mut self.member.account().status.membership;
         all.members -= self.share.members;

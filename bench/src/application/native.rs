@@ -6,21 +6,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::{
     Client, ClientError, CommitMode, CommitOffset, CommittedOffset, Delivery, ErrorCode,
-    GroupOptions, Offset, PartitionId, ProducerOptions, ProducerRecord, TransactionalOptions,
-    TransactionalProducer,
+    GroupConsumer, GroupOptions, GroupPartition, Offset, PartitionId, ProducerOptions,
+    ProducerRecord, RebalanceListener, TransactionalOptions, TransactionalProducer,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::ledger::{Ledger, Member, Pending, State};
+use super::Plan;
+use super::ledger::{Assignment, Ledger, Member, Pending, State};
 use super::source::Source;
 use super::timer::Timer;
-use super::{POLL, Plan};
 use crate::BenchError;
 use crate::endpoint::Quic;
 
 /// How long a member may stop polling. It must outlast the build-up of a backlog.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+
+/// The time without records after which a member reports its positions.
+const IDLE: Duration = Duration::from_secs(1);
 
 pub(super) struct Producer {
     client: Client,
@@ -184,33 +187,63 @@ pub(super) async fn consume(quic: &Quic, member: &Member) -> Result<(), BenchErr
     let mut options = GroupOptions::new(plan.name(group))
         .topic(&plan.topic(group).name)
         .commit(CommitMode::Every(plan.commit_interval));
+    options.listener = Some(Box::new(member.assign(0)));
     options.rebalance_timeout = MAX_POLL_INTERVAL;
     let client = quic.connect().await?;
     let mut consumer = client.group_consumer(options).await?;
-    let mut assignment = member.assign(0);
-    let mut ticks = tokio::time::interval(POLL);
-    let mut departure = std::pin::pin!(member.departure());
-    loop {
-        tokio::select! {
-            () = &mut departure => break,
-            _ = ticks.tick() => {
-                let partitions = consumer.assignment().count();
-                if partitions != assignment.share.partitions {
-                    assignment = member.assign(partitions);
-                }
-                // Positions also advance over transaction markers, which are not delivered.
-                for (partition, position) in consumer.positions() {
-                    member.reach(partition.partition().0 as usize, position.0);
-                }
-            }
-            batch = consumer.next_batch(usize::MAX), if member.ledger.state() != State::Paused => {
-                count(member, &batch?);
-            }
-        }
+    tokio::select! {
+    () = member.departure() => {}
+    Err(error) = poll(member, &mut consumer) => return Err(error.into()),
     }
+    report_positions(member, &consumer);
     consumer.close().await?;
     client.close().await;
     Ok(())
+}
+
+async fn poll(
+    member: &Member,
+    consumer: &mut GroupConsumer,
+) -> Result<std::convert::Infallible, ClientError> {
+    let mut idle = IDLE;
+    loop {
+        member.ledger.until(|state| state != State::Paused).await;
+        match tokio::time::timeout(idle, consumer.next_batch(usize::MAX)).await {
+            Ok(batch) => {
+                count(member, &batch?);
+                idle = IDLE;
+            }
+            Err(_) => {
+                report_positions(member, consumer);
+                // A cancelled call restarts its commit, which a fixed timeout might never let finish.
+                idle *= 2;
+            }
+        }
+    }
+}
+
+/// Positions also advance over transaction markers, which are not delivered.
+fn report_positions(member: &Member, consumer: &GroupConsumer) {
+    for (partition, position) in consumer.positions() {
+        member.reach(partition.partition().0 as usize, position.0);
+    }
+}
+
+impl RebalanceListener for Assignment {
+    fn assigned(&mut self, partitions: &[GroupPartition]) {
+        *self = self.member.assign(self.share.partitions + partitions.len());
+    }
+
+    fn revoked(&mut self, partitions: &[GroupPartition]) -> Vec<(GroupPartition, Offset)> {
+        self.lost(partitions);
+        Vec::new()
+    }
+
+    fn lost(&mut self, partitions: &[GroupPartition]) {
+        *self = self
+            .member
+            .assign(self.share.partitions.saturating_sub(partitions.len()));
+    }
 }
 
 fn count(member: &Member, batch: &[millrace_client::GroupRecord]) {

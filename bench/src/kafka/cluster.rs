@@ -171,10 +171,19 @@ impl Cluster {
         }
     }
 
-    /// Returns the ids of the live brokers.
+    /// Returns the ids of the brokers that respond. Metadata can still list one that has died.
     pub(crate) async fn brokers(&self) -> Result<Vec<i64>, KafkaError> {
-        let brokers = self.metadata(None).await?.brokers;
-        Ok(brokers.iter().map(|broker| broker.node_id.into()).collect())
+        let mut live = Vec::new();
+        for broker in self.metadata(None).await?.brokers {
+            if self
+                .connect(&address(&broker.host, broker.port))
+                .await
+                .is_ok()
+            {
+                live.push(broker.node_id.into());
+            }
+        }
+        Ok(live)
     }
 
     /// Returns the current leaders of a topic.
