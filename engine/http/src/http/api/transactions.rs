@@ -8,7 +8,6 @@ use millrace_console::record::Long;
 use millrace_latency::{HeldBackDocument, HeldBackEntry};
 use millrace_model::BrokerId;
 use millrace_operations::cluster_queries::{ClusterQuery, FailedBroker};
-use millrace_operations::observe;
 use millrace_operations::operations::open_transactions::{self, OpenTransactions};
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -108,7 +107,11 @@ pub(super) async fn held_back(request: &Request<'_>) -> (Vec<HeldBackEntry>, Vec
 
 async fn held_back_on(request: &Request<'_>, broker: BrokerId) -> Result<HeldBackDocument, String> {
     let text = if broker == request.shard.broker() {
-        let page = observe::answer(request.shard, HELD_BACK).await;
+        let page = request
+            .console
+            .cluster_queries
+            .page(HELD_BACK, &|_| true)
+            .await;
         page.map_err(|error| error.to_string())?.text
     } else {
         let page = request.console.cluster_queries.observed(broker, HELD_BACK);
