@@ -115,7 +115,7 @@ fn measured(load: &Load, mut server: Server) -> Tally {
 
 /// Computes the true latencies of an open-loop client from the schedule alone.
 fn truth(line: &Load, mut server: Server) -> Vec<Duration> {
-    let rate = u64::from(line.rate.unwrap().get());
+    let rate = u64::from(line.rate().unwrap().get());
     let due = |number: u64| Duration::from_nanos(number * 1_000_000_000 / rate);
     let end = line.warm_up() + line.duration();
     let all = (0..).map(due).take_while(|due| *due < end);
