@@ -9,7 +9,9 @@
 mod fake;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fake::{FakeBroker, TOPIC};
@@ -447,4 +449,24 @@ async fn a_paused_partition_is_kept_and_gives_nothing() {
     consumer.resume(TOPIC, first.partition).unwrap();
     let expected: Vec<_> = (1..50).map(|offset| (first.partition.0, offset)).collect();
     assert_eq!(drain(&mut consumer).await, expected);
+}
+
+#[tokio::test]
+async fn calls_that_are_cancelled_before_any_response_still_make_progress() {
+    let broker = FakeBroker::start(1);
+    fill(&broker, 1, 200).await;
+    let often = options().commit(CommitMode::Every(Duration::from_millis(1)));
+    let (mut consumer, mut read) = (member(&broker, often).await, 0);
+    let polling = async {
+        while read < 200 || broker.state().group.committed.get(&0) != Some(&200) {
+            let mut context = Context::from_waker(Waker::noop());
+            let polled = pin!(consumer.next()).poll(&mut context);
+            if let Poll::Ready(record) = polled {
+                assert_eq!(record.unwrap().record.offset, Offset(read));
+                read += 1;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, polling).await.unwrap();
 }

@@ -32,7 +32,7 @@ pub(super) enum CommitRetries {
 }
 
 /// Commits offsets on behalf of a member.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Committer {
     pub(super) client: Client,
     pub(super) group: String,

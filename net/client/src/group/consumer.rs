@@ -1,13 +1,14 @@
 //! The application side of a group member.
 
 mod position;
+mod requests;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_model::text::hex;
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_wire::{CommitOffset, TopicPartitions};
 use rustls::crypto::ring;
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceList
 use crate::producer::TransactionState;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, OffsetReset};
+use requests::{Requests, Resumable};
 
 /// Delay before retrying a failed fetch of committed offsets.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -45,12 +47,14 @@ pub struct GroupConsumer {
     commands: flume::Sender<Command>,
     activity: Arc<Activity>,
     steps: VecDeque<Step>,
+    /// Reset when partitions are lost and before an explicit commit, which they must not overwrite.
+    requests: Requests,
     joined: bool,
     over: bool,
     commit_at: Instant,
 }
 
-/// A pending assignment change. Steps run in order, and each can be cancelled and restarted.
+/// A pending assignment change. Steps run in order, and each can be cancelled and resumed.
 #[derive(Debug)]
 enum Step {
     Start(Vec<GroupPartition>),
@@ -124,6 +128,7 @@ impl GroupConsumer {
             commands,
             activity,
             steps: VecDeque::new(),
+            requests: Requests::default(),
             joined: false,
             over: false,
         };
@@ -199,7 +204,7 @@ impl GroupConsumer {
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let _call = self.begin_call();
         self.reader.mark_processed();
-        self.commit_processed(CommitRetries::Long).await
+        self.commit_processed().await
     }
 
     /// Commits these offsets. Each is the next offset to read in its partition.
@@ -211,6 +216,7 @@ impl GroupConsumer {
         offsets: &[(GroupPartition, Offset)],
     ) -> Result<(), ClientError> {
         let _call = self.begin_call();
+        self.requests = Requests::default();
         let wanted = to_commit(offsets);
         self.committer.commit(&wanted, CommitRetries::Long).await?;
         let offsets: Vec<_> = offsets
@@ -276,7 +282,7 @@ impl GroupConsumer {
         let all: Vec<_> = self.assignment().cloned().collect();
         self.reader.stop(&all);
         let committed = match self.options.commit {
-            CommitMode::Every(_) if !self.over => self.commit_processed(CommitRetries::Long).await,
+            CommitMode::Every(_) if !self.over => self.commit_processed().await,
             _ => Ok(()),
         };
         // If the driver has ended, the member has already left.
@@ -327,8 +333,12 @@ impl GroupConsumer {
             && self.reader.uncommitted().next().is_some();
         if is_due && runtime.now() >= self.commit_at {
             // A failed commit is retried in the next interval and before partitions are released.
-            if let Err(error) = self.commit_processed(CommitRetries::Short).await {
-                tracing::debug!(group = %self.options.group, %error, "a commit failed");
+            let commit = self.commit_request(CommitRetries::Short);
+            match self.requests.auto_commit.run(&self.client, commit).await {
+                Ok(offsets) => self.reader.committed(&offsets),
+                Err(error) => {
+                    tracing::debug!(group = %self.options.group, %error, "a commit failed")
+                }
             }
             self.commit_at = runtime.now() + commit_interval(&self.options);
             return Ok(());
@@ -377,6 +387,7 @@ impl GroupConsumer {
     fn lose(&mut self, partitions: &[GroupPartition]) {
         self.joined = false;
         self.steps.clear();
+        self.requests = Requests::default();
         self.reader.remove(partitions);
         if let Some(listener) = self.listener() {
             listener.lost(partitions);
@@ -384,6 +395,7 @@ impl GroupConsumer {
     }
 
     async fn carry_out(&mut self) -> Result<(), ClientError> {
+        self.requests.auto_commit = Resumable::default();
         match self.steps.front() {
             Some(Step::Start(partitions)) => {
                 let partitions = partitions.clone();
@@ -412,8 +424,9 @@ impl GroupConsumer {
     ) -> Result<(), ClientError> {
         let wanted = named(&partitions);
         let runtime = self.client.shared().runtime.clone();
-        let fetched = self.client.group_offsets(&self.options.group, Some(wanted));
-        let offsets = match fetched.await {
+        let (client, group) = (self.client.clone(), self.options.group.clone());
+        let fetch = async move { client.group_offsets(&group, Some(wanted)).await };
+        let offsets = match self.requests.offsets.run(&self.client, fetch).await {
             Ok(offsets) => offsets,
             Err(error) if error.is_retriable() => {
                 tracing::debug!(group = %self.options.group, %error, "retrying the fetch of committed offsets");
@@ -476,12 +489,13 @@ impl GroupConsumer {
                 .collect();
             offsets.extend(own);
         }
-        if !offsets.is_empty()
-            && let Err(error) = self.committer.commit(&offsets, CommitRetries::Long).await
-        {
+        let (committer, has_offsets) = (self.committer.clone(), !offsets.is_empty());
+        let commit = async move { committer.commit(&offsets, CommitRetries::Long).await };
+        if has_offsets && let Err(error) = self.requests.release.run(&self.client, commit).await {
             // The next owner will reread some records, as after a crash.
             tracing::warn!(group = %self.options.group, %error, "partitions were revoked without a commit");
         }
+        self.requests = Requests::default();
         self.steps.pop_front();
         self.reader.remove(&partitions);
         let logs = partitions.iter().map(|partition| partition.log).collect();
@@ -506,19 +520,31 @@ impl GroupConsumer {
         listener.unwrap_or_else(PoisonError::into_inner).as_mut()
     }
 
-    async fn commit_processed(&mut self, retries: CommitRetries) -> Result<(), ClientError> {
+    async fn commit_processed(&mut self) -> Result<(), ClientError> {
+        self.requests = Requests::default();
+        let offsets = self.commit_request(CommitRetries::Long).await?;
+        self.reader.committed(&offsets);
+        Ok(())
+    }
+
+    /// Returns a request that commits the offsets processed so far, and returns them.
+    fn commit_request(
+        &self,
+        retries: CommitRetries,
+    ) -> impl Future<Output = Result<Vec<(LogId, Offset)>, ClientError>> + use<> {
         let offsets: Vec<_> = self.reader.uncommitted().map(processed_of).collect();
         let logs: Vec<_> = self
             .reader
             .uncommitted()
             .map(|slot| (slot.partition.log, slot.processed))
             .collect();
-        if offsets.is_empty() {
-            return Ok(());
+        let committer = self.committer.clone();
+        async move {
+            if !offsets.is_empty() {
+                committer.commit(&offsets, retries).await?;
+            }
+            Ok(logs)
         }
-        self.committer.commit(&offsets, retries).await?;
-        self.reader.committed(&logs);
-        Ok(())
     }
 
     fn begin_call(&self) -> Call {
