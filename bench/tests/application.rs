@@ -146,10 +146,8 @@ async fn records_that_vanish_from_the_log_are_lost() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // SAFETY: the call takes no pointer, and the child has not been reaped.
-    assert_eq!(
-        unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) },
-        0
-    );
+    let sent = unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) };
+    assert_eq!(sent, 0);
     let report = report(run);
     let [produced, consumed] = counts(&report);
     assert!(
