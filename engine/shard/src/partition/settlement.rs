@@ -40,7 +40,8 @@ impl Partition {
                 self.lose(acks, own_end, ErrorCode::KafkaStorageError);
             }
         }
-        self.stats.note_readable(self.log.readable_end(), now);
+        let readable_end = self.log.readable_end().min(high_watermark);
+        self.stats.note_readable(readable_end, now);
         // With `write.caching`, frames are readable and acknowledged before they are written.
         self.memory.release(self.stored_end());
     }
