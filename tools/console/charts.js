@@ -24,6 +24,8 @@ export const withCharts = require => [
       cluster.millctl(`consume orders --group ${GROUP} --count ${RECORDS}`)
       await api(cluster, 'history?topic=orders')
       cluster.millctl('produce orders --key-separator =', records)
+      // A broker samples lag only after activity, and the step may have ended during the writes.
+      cluster.millctl(`consume orders --group audit --count ${2 * RECORDS}`)
       const all = writes(json(cluster, 'hist'))
       ok(all >= 12, 'each partition was written twice')
       equal(sum([1, 2, 3].map(id => writes(json(cluster, `hist --broker-id ${id}`)))), all)

@@ -27,7 +27,7 @@ export async function shardLoad(page) {
     const found = await get(page.source, page.signal)
     const brokers = Map.groupBy(found.shards, row => row.broker)
     const full = measure.full ?? Math.max(1, ...found.shards.map(row => row[measure.field]))
-    const tile = row => h('li', { style: { '--load': row[measure.field] / full } }, h('span', strange(row.name)), h('b', measure.format(row[measure.field])))
+    const tile = row => h('li', { style: { '--load': row[measure.field] / full } }, h('span', 'shard ', strange(row.name)), h('b', measure.format(row[measure.field])))
     page.show('Shards',
       header(page, await ids),
       missing(found),
