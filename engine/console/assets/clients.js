@@ -24,7 +24,8 @@ export async function clients(page) {
   page.source = 'connections'
   await page.live(EVERY_MS, async () => {
     const answer = await get('connections', page.signal)
-    const connections = answer.connections.filter(row => !Number.isInteger(row.peer_broker))
+    const external = answer.connections.filter(row => !Number.isInteger(row.peer_broker))
+    const connections = external.filter(row => row.bytes_in > 0)
     const rows = merged(connections)
     page.show('Clients', clusterHead('clients', h('span.soft', many(connections.length, 'connection'))), missing(answer),
       rows.length === 0 ? empty('No client is connected.') : table({
@@ -43,6 +44,7 @@ export async function clients(page) {
         ],
       }),
       (rows.length > ROWS || answer.total > answer.connections.length) && h('p.soft', `Only the busiest of ${many(answer.total, 'connection')} are shown.`),
+      connections.length < external.length && h('p.soft', `Not shown: ${many(external.length - connections.length, 'connection')} without any data, such as the brokers\u2019 checks of each other.`),
       command('millctl connections'))
   })
 }
