@@ -175,6 +175,7 @@ export const withBroker = [
       // What a broker knows of the groups is two seconds old at most.
       await until(async () => {
         await page.goto(`${base}topics/orders/groups`)
+        await page.locator('main h1').waitFor()
         return (await text(page, 'main')).includes('audit')
       }, 'the group')
       await page.goto(`${base}group?id=audit`)
