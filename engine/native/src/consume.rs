@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_model::Offset;
+use millrace_model::{ErrorCode, Offset};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::fetch::{self, Cursor, Opened};
@@ -164,7 +164,13 @@ async fn serve_from(
                 let mut sink = QuicSink::new(send, spending, delivery);
                 push(shard, partition, opened.start, reading(kind), &mut sink).await
             }
-            Source::Elsewhere(link, _) => relay(link, spending, send).await,
+            Source::Elsewhere(link, _) => {
+                let evicted = async {
+                    link.evicted().await;
+                    Err(AbortReason::Reset(ErrorCode::RequestTimedOut))
+                };
+                or(relay(link, spending, send), evicted).await
+            }
         }
     };
     until_drain(shard, work)
@@ -190,7 +196,7 @@ async fn relay(
             Ok(link.run().await)
         };
         let run: ForwardedRun = or(next, gone).await?;
-        let run = run.map_err(AbortReason::Reset)?;
+        let (run, _receipt) = run.map_err(AbortReason::Reset)?;
         spending.spend(run.len());
         send.write_chunk(run).await?;
     }

@@ -33,7 +33,7 @@ const CONNECTION_SHARE: usize = 4;
 const MIN_HOLD: Duration = Duration::from_millis(10);
 
 /// How long a blocked stream keeps its memory in any case.
-const MAX_HOLD: Duration = Duration::from_secs(1);
+pub(super) const MAX_HOLD: Duration = Duration::from_secs(1);
 
 /// Bytes copied at a time while memory is short. An unacknowledged slice would keep its whole page
 /// alive outside the budget.

@@ -18,18 +18,19 @@ use millrace_operations::operations::fetch::Cursor;
 use millrace_operations::operations::readers::ConsumeOptions;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
-use millrace_runtime::across;
+use millrace_runtime::{across, sleep};
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
 use millrace_shard::notice::Signal;
-use millrace_shard::pages::Frames;
 use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::{Message, Reply};
 use millrace_wire::{ConsumeOpen, ConsumeOpened, ProduceOpened};
 
 use super::consume::{self, FrameSink};
+use super::delivery::MAX_HOLD;
 use super::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
 use super::stream::AbortReason;
 
@@ -71,7 +72,10 @@ struct ForwardedProduce {
 }
 
 /// An item of a forwarded consume stream.
-pub(super) type ForwardedRun = Result<Bytes, ErrorCode>;
+pub(super) type ForwardedRun = Result<(Bytes, Option<Receipt>), ErrorCode>;
+
+/// Dropped when a run has been written, which releases its memory on the owner.
+type Receipt = flume::Sender<Infallible>;
 
 /// The owner's half of a forwarded consume stream.
 struct ForwardedConsume {
@@ -274,6 +278,7 @@ pub(super) struct ConsumeLink {
     runs: flume::Receiver<ForwardedRun>,
     /// Dropped with this end, which notifies the owner.
     _alive: flume::Sender<Infallible>,
+    evicted: flume::Receiver<()>,
 }
 
 impl ConsumeLink {
@@ -285,6 +290,7 @@ impl ConsumeLink {
     ) -> Result<(Self, ConsumeOpened), Refusal> {
         let (runs, from_owner) = flume::bounded(RUNS_BETWEEN);
         let (alive, client) = flume::bounded(1);
+        let (evict, evicted) = flume::bounded(1);
         let opened: Result<ConsumeOpened, Refusal> = shard
             .ask(shard.owner(open.log), |reply| {
                 let consume = ForwardedConsume {
@@ -295,7 +301,7 @@ impl ConsumeLink {
                     reply,
                 };
                 Message::Work(Box::new(|shard: &Rc<Shard>| {
-                    shard.spawn(own_consume(Rc::clone(shard), consume));
+                    shard.spawn(own_consume(Rc::clone(shard), consume, evict));
                 }))
             })
             .await?;
@@ -303,9 +309,17 @@ impl ConsumeLink {
             Self {
                 runs: from_owner,
                 _alive: alive,
+                evicted,
             },
             opened?,
         ))
+    }
+
+    /// Resolves when the owner needs the memory of runs that the client does not accept.
+    pub(super) async fn evicted(&self) {
+        if across(self.evicted.recv_async()).await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Returns the next run, or the error that ends the stream.
@@ -316,7 +330,7 @@ impl ConsumeLink {
 }
 
 /// Runs the owner's half of a forwarded consume stream.
-async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
+async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume, evict: flume::Sender<()>) {
     let ForwardedConsume {
         open,
         reads,
@@ -338,6 +352,7 @@ async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
         shard: Rc::clone(&shard),
         runs,
         client,
+        evict,
     };
     let pushed = consume::push(&shard, &partition, opened.start, reads, &mut sink).await;
     if let Err(AbortReason::Reset(code)) = pushed {
@@ -351,6 +366,30 @@ struct ChannelSink {
     shard: Rc<Shard>,
     runs: flume::Sender<ForwardedRun>,
     client: flume::Receiver<Infallible>,
+    evict: flume::Sender<()>,
+}
+
+impl ChannelSink {
+    async fn send(&self, runs: Vec<Run>, receipt: Option<Receipt>) -> Result<(), AbortReason> {
+        for run in runs {
+            for lent in self.shard.lender().lend(vec![share(Frames(run))]) {
+                let sent = across(self.runs.send_async(Ok((lent, receipt.clone())))).await;
+                sent.map_err(|_| AbortReason::Gone)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the stream once others have had to wait for its memory. Never returns.
+    async fn evict_when_needed<T>(&self) -> T {
+        loop {
+            sleep(MAX_HOLD).await;
+            if self.shard.responses().waiters() > 0 {
+                // The stream may be ending already.
+                let _ = self.evict.try_send(());
+            }
+        }
+    }
 }
 
 impl FrameSink for ChannelSink {
@@ -360,14 +399,30 @@ impl FrameSink for ChannelSink {
     }
 
     async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
-        let runs = cursor.next(consume::RUN_LEN).await;
-        for run in runs.map_err(AbortReason::Reset)? {
-            for lent in self.shard.lender().lend(vec![share(Frames(run))]) {
-                let sent = across(self.runs.send_async(Ok(lent))).await;
-                sent.map_err(|_| AbortReason::Gone)?;
-            }
-        }
-        Ok(())
+        let budget = self.shard.responses();
+        let memory = match self.shard.config().budgets.buffers {
+            Some(_) => budget
+                .acquire(consume::RUN_LEN.min(budget.limit()))
+                .await
+                .ok(),
+            None => None,
+        };
+        let runs = cursor
+            .next(consume::RUN_LEN)
+            .await
+            .map_err(AbortReason::Reset)?;
+        let Some(mut memory) = memory else {
+            return self.send(runs, None).await;
+        };
+        memory.resize(runs.iter().map(|run| run.range.len()).sum());
+        let (receipt, written) = flume::bounded(1);
+        let sending = async {
+            self.send(runs, Some(receipt)).await?;
+            // Runs that are still queued when the client leaves keep their receipts.
+            let _ = across(or(written.recv_async(), self.client.recv_async())).await;
+            Ok(())
+        };
+        or(sending, self.evict_when_needed()).await
     }
 
     async fn closed(&mut self) {

@@ -157,3 +157,28 @@ async fn shards_that_forward_to_each_other_do_not_wait_for_each_others_memory() 
         ended.expect("nobody waits for ever").unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn under_a_memory_limit_an_unread_stream_gives_way_to_others() {
+    let rig = Rig::start_with(|config| {
+        config.budgets.responses = Some(ByteSize(256 << 10));
+        config.budgets.buffers = Some(ByteSize(4 << 20));
+    });
+    let client = rig.client().await;
+    client.create_topic("t", Some(1), &[]).await.unwrap();
+    let log = log_of(&client, "t", 0).await;
+    let (raw, from) = (wrong(&rig, log).await, OffsetSpec::Earliest);
+    let (mut unread, _) = raw.consume(ConsumeOpen { log, from }).await;
+    let (mut read, _) = raw.consume(ConsumeOpen { log, from }).await;
+    let (mut produce, _) = raw.produce(log, Acks::All).await;
+    let frame = frame(log, &["y".repeat(200 << 10).as_str()], None);
+    let mut bytes = vec![0; frame.len()];
+    for offset in (0..40).map(Offset) {
+        produce.send.write_all(&frame).await.unwrap();
+        read.read(&mut bytes).await.unwrap();
+        let stored = Frame::check_stored(&bytes, log.checksum_seed()).unwrap();
+        assert_eq!(stored.header().base_offset, offset);
+    }
+    let all = unread.read(&mut vec![0; 40 * frame.len()]).await;
+    assert_eq!(all, Err(ErrorCode::RequestTimedOut));
+}
