@@ -1,7 +1,7 @@
 //! A built configuration with the source of each value, and its text form.
 
 use super::keys::{Config, KEYS};
-use super::stated::{Layer, SourcedValue, shown};
+use super::stated::{HIDDEN, Layer, SourcedValue, shown};
 use crate::catalogue;
 
 /// A configuration, with the source of each value.
@@ -39,7 +39,12 @@ impl Effective {
             }
             let stated = others.get(key.name);
             let stated = stated.unwrap_or_else(|| self.layer.winner(key.name));
-            text += &paragraph(key.help, key.name, &stated.text, stated);
+            let value = if has_login(&stated.text) {
+                HIDDEN
+            } else {
+                &stated.text
+            };
+            text += &paragraph(key.help, key.name, value, stated);
         }
         for (name, stated) in others {
             let is_key = KEYS.iter().any(|key| key.name == *name);
@@ -68,6 +73,13 @@ impl Effective {
         }
         text.trim_end().to_owned() + "\n"
     }
+}
+
+/// Returns whether a value is an HTTP URL with `user:password@`.
+fn has_login(value: &str) -> bool {
+    let mut parts = value.split('/');
+    let is_http = |it: &str| matches!(&*it.to_ascii_lowercase(), "http:" | "https:");
+    parts.next().is_some_and(is_http) && parts.nth(1).is_some_and(|it| it.contains('@'))
 }
 
 fn paragraph(help: &str, name: &str, text: &str, stated: &SourcedValue) -> String {

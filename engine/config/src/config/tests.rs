@@ -411,3 +411,10 @@ fn a_file_of_kafkas_may_have_any_name_and_come_from_any_editor() {
         assert!(remarks.contains(part), "{remarks}");
     }
 }
+
+#[test]
+fn a_password_in_a_url_is_not_printed() {
+    let text = "schema.registry.url = \"https://app:s3cret@registry\"\notlp.endpoint = \"http://collector/a@b\"";
+    let printed = toml(text).unwrap().build().unwrap().to_toml();
+    assert!(!printed.contains("s3cret") && printed.contains("http://collector/a@b"));
+}
