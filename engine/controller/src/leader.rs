@@ -281,7 +281,7 @@ impl Core {
     fn balance_shards(&mut self, now: Timestamp, from: TopicId) {
         let rebalance = &self.identity().rebalance;
         // An uncommitted reassignment would be overwritten.
-        if !rebalance.leaders || !rebalance.replicas || self.has_own_proposals() {
+        if !rebalance.leaders || !rebalance.replicas || self.has_proposals() {
             return;
         }
         let found = self.cluster().reorderings(from, MOVES_AT_A_TIME);
