@@ -56,6 +56,12 @@ pub(super) struct FetchState<'a> {
     /// The slots to read next.
     due: Vec<usize>,
     found: Vec<PartitionResult>,
+    /// Bytes of records in `found`.
+    held: usize,
+    /// The unread bytes of `found`, each partition counting for at most `min_bytes`.
+    unread: usize,
+    /// Whether a result completes the request regardless of `min_bytes`.
+    is_urgent: bool,
     view: ConsumerView,
     max_bytes: usize,
     min_bytes: usize,
@@ -85,6 +91,9 @@ impl<'a> FetchState<'a> {
             subscription,
             due: Vec::new(),
             found: Vec::new(),
+            held: 0,
+            unread: 0,
+            is_urgent: false,
             view,
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
@@ -119,7 +128,7 @@ impl<'a> FetchState<'a> {
         self.read_due(self.terms(false)).await;
         while !self.is_enough() {
             self.due.clear();
-            memory.resize(self.bytes());
+            memory.resize(self.held);
             let terms = self.terms(true);
             let changes = &self.subscription.interest().changes;
             // Other shards do not know which records the request already has.
@@ -153,7 +162,7 @@ impl<'a> FetchState<'a> {
     /// Resolves when this Fetch holds records and another one waits for memory. Waiting for
     /// `min_bytes` must not starve other consumers.
     async fn memory_wanted(&self) {
-        if self.bytes() == 0 {
+        if self.held == 0 {
             return std::future::pending().await;
         }
         while self.shard.responses().waiters() == 0 {
@@ -183,7 +192,7 @@ impl<'a> FetchState<'a> {
     /// Resolves once it has a few records that need no reservation, so that slow readers who hold
     /// the budget do not stall consumers of small batches.
     async fn small_read(&mut self) {
-        while self.bytes() == 0 && !self.found.iter().any(PartitionResult::is_urgent) {
+        while self.held == 0 && !self.is_urgent {
             sleep(SMALL_READ_INTERVAL).await;
             self.read_unreserved(SMALL_READ).await;
         }
@@ -199,7 +208,7 @@ impl<'a> FetchState<'a> {
     }
 
     fn terms(&self, has_waited: bool) -> ReadOptions {
-        let held = self.bytes();
+        let held = self.held;
         ReadOptions {
             max_bytes: self.max_bytes.saturating_sub(held),
             min_bytes: self.min_bytes.saturating_sub(held),
@@ -327,6 +336,11 @@ impl<'a> FetchState<'a> {
     fn take(&mut self, found: PartitionResult) {
         let slot = self.subscription.slot_mut(found.at);
         let place = *slot.result.get_or_insert(self.found.len());
+        self.is_urgent |= found.is_urgent();
+        if let Some(before) = self.found.get(place) {
+            self.held -= before.records.len();
+            self.unread -= before.unread.min(self.min_bytes);
+        }
         match self.found.get_mut(place) {
             // The second read had less space left and returned less: keep the first.
             Some(before) if before.records.len() > found.records.len() && !found.is_urgent() => {
@@ -337,22 +351,18 @@ impl<'a> FetchState<'a> {
             Some(before) => *before = found,
             None => self.found.push(found),
         }
-    }
-
-    fn bytes(&self) -> usize {
-        let found = self.found.iter();
-        found.map(|found| found.records.len()).sum()
+        self.held += self.found[place].records.len();
+        self.unread += self.found[place].unread.min(self.min_bytes);
     }
 
     /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.
     fn is_enough(&self) -> bool {
-        let found = || self.found.iter();
-        let available = match self.bytes() {
+        let available = match self.held {
             // An empty response would only make the client ask again at once.
             0 => 0,
-            held => found().fold(held, |sum, it| sum.saturating_add(it.unread)),
+            held => held + self.unread,
         };
-        found().any(PartitionResult::is_urgent) || available >= self.min_bytes
+        self.is_urgent || available >= self.min_bytes
     }
 
     /// Applies `max_bytes` in request order. It is enforced here because each shard knows only its

@@ -192,6 +192,8 @@ async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOption
         let own = |log| wanted.extend(reads.get(&log).filter(|_| shard.owns(log)));
         interest.changes.inspect(own)
     };
+    wanted.sort_unstable_by_key(|it| it.at);
+    wanted.dedup_by_key(|it| it.at);
     let results = read_all(shard, interest, &wanted, terms).await;
     Delivery {
         from: shard.id(),

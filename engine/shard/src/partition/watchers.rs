@@ -5,6 +5,7 @@
 //! Fetch that follows the acknowledgement finds them.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset};
@@ -53,13 +54,17 @@ impl Watchers {
 }
 
 impl Partition {
-    /// Notifies `watcher` once, at the next change of the offsets that consumers see or of the
+    /// Notifies `watcher` of the next change of the offsets that consumers see or of the
     /// partition's metadata, or when the partition is closed. Call it before reading.
     pub fn watch(&self, watcher: &Rc<dyn Watcher>) {
         self.update_read_state();
-        let id = watcher.id();
         let mut all = self.watchers.all.borrow_mut();
-        all.retain(|other| other.id().is_some_and(|other| Some(other) != id));
+        if all.len() == all.capacity() {
+            // Pruning only before the list would grow keeps the cost per call constant.
+            let mut ids = BTreeSet::new();
+            all.retain(|it| it.id().is_some_and(|id| ids.insert(id)));
+            all.reserve(ids.len());
+        }
         all.push(Rc::clone(watcher));
         self.writer.stop_lingering();
     }

@@ -42,6 +42,11 @@ const OVERLAPS: u32 = 10;
 /// A journal write that takes this long in most slots indicates a volume that has used up its budget.
 const STALLED_WRITE: Duration = Duration::from_millis(10);
 
+/// A busy CPU stalls writes too, so pacing for that reason lasts only this many slots at first. Each
+/// repetition lasts four times as long, up to the maximum.
+const FIRST_PACED_SLOTS: u32 = 300;
+const MAX_PACED_SLOTS: u32 = 36_000;
+
 /// Number of consecutive quiet slots after which the journal is no longer used: ten seconds.
 const QUIET_SLOTS: u32 = 100;
 
@@ -113,6 +118,8 @@ struct Activation {
     operations: f64,
     /// Number of consecutive quiet slots.
     quiet: u32,
+    /// Slots until it ends regardless of the load.
+    slots_left: Option<u32>,
 }
 
 impl Activation {
@@ -120,7 +127,8 @@ impl Activation {
     fn has_ended(&mut self, runs: f64) -> bool {
         let is_quiet = runs < QUIET_PART * self.operations;
         self.quiet = if is_quiet { self.quiet + 1 } else { 0 };
-        self.quiet >= QUIET_SLOTS
+        self.slots_left = self.slots_left.map(|left| left - 1);
+        self.quiet >= QUIET_SLOTS || self.slots_left == Some(0)
     }
 }
 
@@ -138,6 +146,8 @@ pub(super) struct Policy {
     shortage: Option<Activation>,
     /// Set while small writes would overlap.
     sharing: Option<Activation>,
+    /// The duration of the next shortage that is inferred from stalled journal writes.
+    paced_slots: u32,
 }
 
 impl Policy {
@@ -151,6 +161,7 @@ impl Policy {
             past: VecDeque::with_capacity(SLOTS),
             shortage: None,
             sharing: None,
+            paced_slots: FIRST_PACED_SLOTS,
         }
     }
 
@@ -295,9 +306,17 @@ impl Policy {
         let activation = Activation {
             operations: writes as f64 / seconds,
             quiet: 0,
+            slots_left: None,
         };
-        if self.is_out_of_operations() || self.in_most_slots(|slot| slot.has_stalled) {
+        if self.is_out_of_operations() {
             self.shortage.get_or_insert(activation);
+        } else if !self.is_short() && self.in_most_slots(|slot| slot.has_stalled) {
+            let slots_left = Some(self.paced_slots);
+            self.shortage = Some(Activation {
+                slots_left,
+                ..activation
+            });
+            self.paced_slots = MAX_PACED_SLOTS.min(4 * self.paced_slots);
         }
         if self.in_most_slots(|slot| slot.overlaps >= OVERLAPS)
             && self.sum(|slot| u64::from(slot.overlaps)) * OVERLAPPING_PART > writes
@@ -546,6 +565,11 @@ mod tests {
             }
             assert_eq!(world.policy.is_short(), is_paced);
         }
+        for _ in 0..150_000 {
+            world.now += Duration::from_micros(200);
+            world.journal_write(Duration::ZERO);
+        }
+        assert!(world.policy.wants_journal() && !world.policy.is_short());
     }
 
     #[test]
