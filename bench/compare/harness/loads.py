@@ -330,6 +330,18 @@ def _spread(partitions, warm_up=None, replicas=1):
     return spread
 
 
+def _keyed(partitions: int, producers: int, rate: int, linger: str) -> "Load":
+    def keyed(broker: Any, options: Any, sizes: Sizes) -> Figures:
+        """Records with random keys from idempotent producers, read by one group of two."""
+        is_cold = broker.config in (KAFKA, FLUSH) and not options.quick
+        shape = ("--keys", "uniform", "--partitions", partitions, "--producers", producers, "--consumers", 2)
+        times = ("--linger", linger, "--duration", sizes.seconds, "--warm-up", JVM_SPREAD_WARM_UP if is_cold else "8s")
+        report = _bench(broker, options, "e2e", *shape, *times, "--rate", rate, "--record-size", SIZE)
+        return _of_bench(report) | {"report": report}
+
+    return Load(keyed, (KAFKA, FLUSH, EARLIER, MILLRACE))
+
+
 def consume(broker, options, sizes):
     """consumer-perf-test over a topic of one partition that producer-perf-test filled."""
     broker.create_topic("consume", 1)
@@ -572,6 +584,10 @@ LOADS = {
     "spread-1": Load(_spread(1), (KAFKA, EARLIER, MILLRACE)),
     "spread-100": Load(_spread(100, "4s"), (KAFKA, EARLIER, MILLRACE)),
     "spread-1000": Load(_spread(1000, "8s"), (KAFKA, EARLIER, MILLRACE)),
+    "keyed-6": _keyed(6, 2, 1000, "1ms"),
+    "keyed-100": _keyed(100, 10, 5000, "1ms"),
+    "keyed-fast": _keyed(100, 10, 20_000, "5ms"),
+    "keyed-1000": _keyed(1000, 10, 5000, "1ms"),
     "volume-1": Load(_spread(1), writes=VOLUME_WRITES),
     "volume-100": Load(_spread(100, "4s"), writes=VOLUME_WRITES),
     "volume-1000": Load(_spread(1000, VOLUME_WARM_UP), writes=VOLUME_WRITES),
@@ -619,5 +635,6 @@ SETS = {
         "produce-4",
         "single",
     ],
+    "keyed": ["keyed-6", "keyed-100", "keyed-fast", "keyed-1000"],
     "release": ["produce-4", "produce-1", "single", "consume-bench", "native-4", "native-single", "native-tail", "replicated"],
 }

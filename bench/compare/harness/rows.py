@@ -44,6 +44,10 @@ TITLES = {
     "spread-1": "5,000 records of 1 KiB a second, one a batch, 50 producers: millrace-bench --kafka, 1 partition",
     "spread-100": "The same over 100 partitions",
     "spread-1000": "The same over 1,000 partitions",
+    "keyed-6": "Keyed records of 1 KiB, read by a group of two: 6 partitions, 2 producers, 1,000 a second",
+    "keyed-100": "Keyed records: 100 partitions, 10 producers, 5,000 a second",
+    "keyed-fast": "Keyed records: 100 partitions, 10 producers, 20,000 a second, linger 5 ms",
+    "keyed-1000": "Keyed records: 1,000 partitions, 10 producers, 5,000 a second",
     "volume-1": "The same on a volume of 3,000 writes a second: 1 partition",
     "volume-100": "On that volume, 100 partitions",
     "volume-1000": "On that volume, 1,000 partitions",
@@ -114,6 +118,18 @@ ROWS = [
         )
     ),
     Row("ack p50; in Kafka's place 1 partition", "spread-1000", "ack_p50_us", "us", (MOST, 1.5), against="ack_p50_us", against_load="spread-1"),
+    *(
+        Row(title, load, figure, unit, goal)
+        for load, cpu in (("keyed-6", 1 / 2), ("keyed-100", 1 / 3), ("keyed-fast", 1 / 3), ("keyed-1000", 1 / 3))
+        for title, figure, unit, goal in (
+            ("records", "records_s", "a second", None),
+            ("broker CPU", "cpu_s_per_gb", "CPU-s/GB", (MOST, cpu)),
+            ("ack p50", "ack_p50_us", "us", None),
+            ("ack p99", "ack_p99_us", "us", (MOST, 1)),
+            ("end to end p50", "e2e_p50_us", "us", None),
+            ("taken by the host", "stolen_cores", "cores", None),
+        )
+    ),
     Row("throughput", "wide", "many_mb_s", "MB/s", (LEAST, 0.8), against="few_mb_s"),
     Row("broker CPU", "wide", "many_cpu_s_per_gb", "CPU-s/GB", against="few_cpu_s_per_gb"),
     *(Row("throughput", load, "mb_s", "MB/s") for load in ("replicated", "native-4", "native-tail")),
