@@ -500,7 +500,10 @@ async fn a_search_tells_its_hits_and_when_all_was_read() {
     assert_eq!(text.matches("event: hit\n").count(), 2, "{text}");
     let end = text.split("event: end\ndata: ").nth(1).unwrap();
     let end: Value = serde_json::from_str(end.lines().next().unwrap()).unwrap();
-    assert_eq!(end, json!({"why": "all", "cursor": null, "records": 10}));
+    assert_eq!(
+        end,
+        json!({"why": "all", "cursor": null, "records": 10, "held_back": 0, "undecoded": 0, "undecoded_why": null})
+    );
     let wrong = ask(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
     assert_eq!(wrong.status, 400);
 }
