@@ -9,7 +9,9 @@ use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     UninterpretedOption,
 };
-use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions, Value};
+use prost_reflect::{
+    Cardinality, DescriptorPool, DynamicMessage, Kind, MessageDescriptor, SerializeOptions, Value,
+};
 use serde::{Serialize, Serializer};
 
 use crate::framing::index;
@@ -55,6 +57,7 @@ impl Schema {
             pool.add_file_descriptor_proto(file)
                 .map_err(Error::schema)?;
         }
+        check_maps(&pool)?;
         Ok(Self { pool, messages })
     }
 
@@ -77,6 +80,34 @@ impl Schema {
             None => Ok(out.finish()),
         }
     }
+}
+
+/// Rejects malformed maps, which `option map_entry` can declare. The library panics on them.
+fn check_maps(pool: &DescriptorPool) -> Result<(), Error> {
+    let is_malformed = |message: &MessageDescriptor| {
+        (message.is_map_entry() && !has_key_and_value(message))
+            || message.fields().any(|it| it.is_map() && it.is_group())
+            || message.extensions().any(|it| it.is_map())
+    };
+    match pool.all_messages().find(is_malformed) {
+        Some(it) => Err(Error::schema(format!("invalid map in `{}`", it.name()))),
+        None => Ok(()),
+    }
+}
+
+fn has_key_and_value(entry: &MessageDescriptor) -> bool {
+    let is_key = |kind| {
+        !matches!(
+            kind,
+            Kind::Float | Kind::Double | Kind::Bytes | Kind::Enum(_) | Kind::Message(_)
+        )
+    };
+    let declared = entry.descriptor_proto().field.iter();
+    declared.map(FieldDescriptorProto::number).eq([1, 2])
+        && entry.get_field(1).is_some_and(|key| is_key(key.kind()))
+        && entry
+            .fields()
+            .all(|it| it.cardinality() != Cardinality::Repeated && !it.is_group())
 }
 
 struct AsJson<'a>(&'a DynamicMessage);
@@ -138,10 +169,12 @@ fn built_in(import: &str) -> Option<&'static str> {
 
 /// Removes what decoding does not need, checks the lengths of names, and lists the messages.
 fn prepare(file: &mut FileDescriptorProto) -> Result<Messages, Error> {
+    // The library copies names into each error that it collects.
+    full_name("", file.name())?;
     let package = full_name("", file.package())?;
     (file.options, file.source_code_info) = (None, None);
     file.service.clear();
-    prepare_fields(&mut file.extension);
+    prepare_fields(&mut file.extension)?;
     prepare_enums(&mut file.enum_type, &package)?;
     let mut messages = Messages::new();
     prepare_messages(&mut file.message_type, &package, &[], &mut messages)?;
@@ -171,8 +204,8 @@ fn prepare_messages(
         for range in &mut message.extension_range {
             range.options = None;
         }
-        prepare_fields(&mut message.field);
-        prepare_fields(&mut message.extension);
+        prepare_fields(&mut message.field)?;
+        prepare_fields(&mut message.extension)?;
         prepare_enums(&mut message.enum_type, &name)?;
         prepare_messages(&mut message.nested_type, &name, &path, messages)?;
         messages.insert(path, name);
@@ -180,11 +213,15 @@ fn prepare_messages(
     Ok(())
 }
 
-fn prepare_fields(fields: &mut Vec<FieldDescriptorProto>) {
+fn prepare_fields(fields: &mut Vec<FieldDescriptorProto>) -> Result<(), Error> {
     fields.retain(|field| !field.extendee().contains("google.protobuf."));
     for field in fields {
-        field.options = None;
+        full_name("", field.name())?;
+        full_name("", field.json_name())?;
+        // The library would copy a default for each occurrence of the field in a record.
+        (field.options, field.default_value) = (None, None);
     }
+    Ok(())
 }
 
 fn prepare_enums(enums: &mut [EnumDescriptorProto], scope: &str) -> Result<(), Error> {
@@ -194,6 +231,7 @@ fn prepare_enums(enums: &mut [EnumDescriptorProto], scope: &str) -> Result<(), E
             options.uninterpreted_option.retain(is_needed);
         }
         for value in &mut declared.value {
+            full_name("", value.name())?;
             value.options = None;
         }
     }
@@ -205,4 +243,24 @@ fn is_needed(option: &UninterpretedOption) -> bool {
         return false;
     };
     !name.is_extension && ["map_entry", "allow_alias"].contains(&name.name_part.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_dropped() {
+        let text = r#"message A { optional string s = 1 [default = "x"]; }"#.to_owned();
+        let schema = Schema::parse(&[File {
+            name: "root".to_owned(),
+            text,
+        }])
+        .expect("a valid schema");
+        let message = DynamicMessage::new(schema.pool.get_message_by_name("A").expect("A"));
+        assert_eq!(
+            message.get_field_by_number(1).expect("s").as_str(),
+            Some("")
+        );
+    }
 }

@@ -154,10 +154,35 @@ fn unreasonable_schemas_are_rejected() {
             "PROTOBUF",
             "import public \"root\"; message A { optional B b = 1; }".to_owned(),
         ),
+        ("PROTOBUF", format!("enum E {{ {} = 0; }}", "A".repeat(600))),
+        (
+            "PROTOBUF",
+            format!("message A {{ optional bool {} = 1; }}", "a".repeat(600)),
+        ),
         ("XML", String::new()),
     ] {
         assert!(compile(kind, &text).is_err(), "{text:.40}");
     }
+}
+
+#[test]
+fn explicit_map_entries_are_validated() {
+    let map = |fields: &str| {
+        let entry = format!("message E {{ option map_entry = true; {fields} }}");
+        let text = format!("syntax = 'proto3'; message A {{ {entry} repeated E e = 1; }}");
+        compile("PROTOBUF", &text)
+    };
+    for fields in [
+        "",
+        "int32 key = 1;",
+        "float key = 1; int32 value = 2;",
+        "repeated int32 key = 1; int32 value = 2;",
+        "int32 key = 1; repeated E value = 2;",
+    ] {
+        assert!(matches!(map(fields), Err(Error::Schema(_))), "{fields}");
+    }
+    let valid = map("int32 key = 1; int32 value = 2;").unwrap();
+    assert_eq!(decode(&valid, b"\0\x0a\0").unwrap(), r#"{"e":{"0":0}}"#);
 }
 
 #[test]

@@ -29,6 +29,9 @@ const MAX_TIME: Duration = Duration::from_secs(12);
 /// Maximum concurrent scans in the process. A scan continues after its client has disconnected.
 const MAX_SCANS: usize = 32;
 
+/// The approximate peak memory of a scan.
+const SCAN_BYTES: usize = 20 << 20;
+
 static SCANS: AtomicUsize = AtomicUsize::new(0);
 
 /// The schema cache that all shards share. It is replaced when the settings change.
@@ -41,6 +44,7 @@ pub(super) struct Decoder {
     topic: String,
     partition: u32,
     begun: Instant,
+    max_scans: usize,
 }
 
 /// The result of a scan.
@@ -71,6 +75,10 @@ impl Decoder {
             topic,
             partition: log.partition.0,
             begun: millrace_runtime::now(),
+            max_scans: max_scans(
+                config.shard_memory_bytes.as_usize(),
+                shard.all_shards().count(),
+            ),
         })
     }
 
@@ -85,7 +93,7 @@ impl Decoder {
         range: Range<Offset>,
         wanted: RecordRange,
     ) -> Result<Scan, Refusal> {
-        let permit = ScanPermit::acquire()?;
+        let permit = ScanPermit::acquire(self.max_scans)?;
         let scan = millrace_runtime::detached(move || {
             let _permit = permit;
             self.scan_here(batches, &range, &wanted)
@@ -207,13 +215,18 @@ impl Outcome {
     }
 }
 
+/// Derives the limit from `shard.memory.bytes`, which is fitted to the process's memory limit.
+fn max_scans(shard_memory: usize, shards: usize) -> usize {
+    (shard_memory.saturating_mul(shards) / SCAN_BYTES).clamp(1, MAX_SCANS)
+}
+
 struct ScanPermit;
 
 impl ScanPermit {
-    fn acquire() -> Result<Self, Refusal> {
+    fn acquire(max_scans: usize) -> Result<Self, Refusal> {
         let (running, permit) = (SCANS.fetch_add(1, Ordering::Relaxed), Self);
         let message = "too many concurrent reads are decoding records; try again";
-        match running < MAX_SCANS {
+        match running < max_scans {
             true => Ok(permit),
             false => Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)),
         }
@@ -223,5 +236,17 @@ impl ScanPermit {
 impl Drop for ScanPermit {
     fn drop(&mut self) {
         SCANS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn less_memory_allows_fewer_scans() {
+        assert_eq!(max_scans(4 << 20, 1), 1);
+        assert_eq!(max_scans(128 << 20, 1), 6);
+        assert_eq!(max_scans(128 << 20, 64), MAX_SCANS);
     }
 }
