@@ -29,9 +29,11 @@ impl ClusterQueries {
     ) -> Result<Page, PageError> {
         // Boxing keeps the futures of all other requests small.
         match asked.split_once('?').unwrap_or((asked, "")) {
-            ("/hist", query) => Box::pin(self.report::<HistReport>(query)).await,
-            ("/slow", query) => Box::pin(self.report::<SlowReport>(query)).await,
-            ("/history", query) => Box::pin(self.report::<HistoryReport>(query)).await,
+            ("/hist", query) => Box::pin(self.report::<HistReport>(query, may_describe)).await,
+            ("/slow", query) => Box::pin(self.report::<SlowReport>(query, may_describe)).await,
+            ("/history", query) => {
+                Box::pin(self.report::<HistoryReport>(query, may_describe)).await
+            }
             _ => observe::answer_for(&self.shard, asked, may_describe).await,
         }
     }
@@ -43,12 +45,24 @@ impl ClusterQueries {
         Box::pin(self.merged(&sections[0], &query)).await
     }
 
-    async fn report<R: Report>(self: &Rc<Self>, query: &str) -> Result<Page, PageError> {
+    async fn report<R: Report>(
+        self: &Rc<Self>,
+        query: &str,
+        may_describe: TopicFilter<'_>,
+    ) -> Result<Page, PageError> {
         let query = Query::parse(query, R::KEYS)?;
+        // This precedes the lookup, so that the error does not reveal whether the topic exists.
+        if let Some(name) = query.value("topic").filter(|name| !may_describe(name)) {
+            let message = format!("topic `{name}` does not exist, or you may not describe it");
+            return Err(PageError::Missing(message));
+        }
         let mut sections = R::parse(&self.shard, &query)?;
         let merged = sections.iter().map(|section| self.merged(section, &query));
         let documents = join::all(merged, AT_A_TIME).await.into_iter();
-        let documents = documents.collect::<Result<Vec<_>, _>>()?;
+        let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
+        for document in &mut documents {
+            R::redact(&self.shard, document, may_describe).await;
+        }
         let (first, items) = (
             sections.swap_remove(0),
             documents.iter().map(R::items).sum(),

@@ -7,7 +7,7 @@ use millrace_latency::{Coverage, CoveredBroker};
 use millrace_shard::shard::Shard;
 use serde::de::DeserializeOwned;
 
-use super::{Page, PageError, Query};
+use super::{Page, PageError, Query, TopicFilter};
 
 /// A validated query for a page whose documents can be merged across brokers.
 pub(crate) trait Report: Clone + Send + 'static {
@@ -29,6 +29,9 @@ pub(crate) trait Report: Clone + Send + 'static {
     fn label(&self, document: &mut Self::Document, broker: u32);
 
     fn merge(&self, all: &mut Self::Document, other: Self::Document);
+
+    /// Removes the rows of topics that the caller may not describe.
+    async fn redact(_: &Shard, _: &mut Self::Document, _: TopicFilter<'_>) {}
 
     fn coverage(document: &mut Self::Document) -> &mut Coverage;
 

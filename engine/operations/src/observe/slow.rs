@@ -6,7 +6,7 @@ use millrace_latency::{Coverage, SlowDocument, SlowEntry, Stage, VERSION};
 use millrace_shard::shard::Shard;
 
 use super::report::{Report, covering};
-use super::{Page, PageError, Query, json, shards, text};
+use super::{Page, PageError, Query, TopicFilter, json, shards, text};
 
 /// Default number of batches listed.
 const DEFAULT_LIMIT: usize = 50;
@@ -61,6 +61,12 @@ impl Report for SlowReport {
         all.brokers.merge(&other.brokers);
         all.batches.extend(other.batches);
         all.keep_slowest(self.limit);
+    }
+
+    async fn redact(shard: &Shard, document: &mut SlowDocument, may_describe: TopicFilter<'_>) {
+        let batches = std::mem::take(&mut document.batches);
+        let visible = |batch: SlowEntry| may_describe(&batch.topic).then_some(batch);
+        document.batches = shard.pace().filter_map(batches, visible).await;
     }
 
     fn coverage(document: &mut SlowDocument) -> &mut Coverage {

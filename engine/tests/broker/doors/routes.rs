@@ -3,10 +3,11 @@
 //! A route must refuse strangers and users without permissions, unless this file lists it as an
 //! exception. A new route is therefore tested without any change here.
 
+use millrace_client::AccessRule;
 use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_http_server::http::routes;
 use millrace_net::tls::Password;
-use millrace_replication::cluster::{Operation, Permission};
+use millrace_replication::cluster::{Operation, Permission, ResourceType};
 use serde_json::json;
 
 use super::browser::{Browser, Method};
@@ -258,5 +259,42 @@ fn only_the_probes_are_served_before_the_token_keys_are_loaded() {
     for route in all_routes() {
         let expected = if route == "GET /healthz" { 200 } else { 503 };
         assert_eq!(request(&local, &route, "", "").0, expected, "{route}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn latency_pages_apply_topic_acls() {
+    const LITERAL: i8 = 3;
+    let site = Site::start(|keys, config| {
+        keys.enforce_acls(config);
+        keys.serve_https(config);
+    })
+    .await;
+    let rules = [
+        (ResourceType::Cluster, "kafka-cluster"),
+        (ResourceType::Topic, TOPIC),
+    ];
+    let rules = rules.map(|(resource, name)| AccessRule {
+        resource: resource.number(),
+        name: name.to_owned(),
+        pattern: LITERAL,
+        principal: "User:alice".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Describe.number(),
+        permission: Permission::Allow.number(),
+    });
+    site.admin
+        .exchange_access_rules(Vec::new(), rules.into())
+        .await
+        .unwrap();
+    let alice = Browser::of(&site, "alice", Method::Basic);
+    for page in ["/hist", "/history"] {
+        let status = |topic| alice.get(&format!("{page}?topic={topic}")).status;
+        assert_eq!([TOPIC, HIDDEN_TOPIC].map(status), [200, 404], "{page}");
+    }
+    for page in ["/slow", "/api/v1/slow"] {
+        let response = alice.get(page);
+        assert_eq!(response.status, 200, "{page}");
+        assert_no_leak(page, &response.text());
     }
 }

@@ -191,6 +191,15 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
         }
         whole.extend(told);
     }
+    let caller = request.caller();
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+    let visible = |row: Value| {
+        row["topic"]
+            .as_str()
+            .is_none_or(may_describe)
+            .then_some(row)
+    };
+    let mut rows = request.shard.pace().filter_map(rows, visible).await;
     // Order slow batches by latency across all brokers.
     let slowness = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
     rows.sort_by(|one, other| slowness(other).total_cmp(&slowness(one)));
