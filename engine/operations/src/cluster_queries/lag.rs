@@ -1,11 +1,13 @@
 //! The history of consumer lag.
 //!
 //! Each broker samples the groups that it coordinates at the end of every history step in which one
-//! of its shards was active. Sampling opens no log and reads no device.
+//! of its shards was active. It counts the same partitions as the list of groups, but does not open
+//! them.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_latency::history::{Lag, LagSamples, STEP_MS, STEPS};
@@ -20,9 +22,8 @@ use millrace_shard::shard::pace::beside;
 use millrace_shard::shard::services::Service;
 
 use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
-use crate::coordinator::groups;
-use crate::operations::Caller;
 use crate::operations::figures::{self, Figures};
+use crate::operations::{Caller, progress};
 
 /// Maximum groups per sample. Those with the most lag are kept.
 const MAX_GROUPS: usize = 32;
@@ -116,27 +117,27 @@ impl ClusterQueries {
     }
 
     async fn largest_lags(self: &Rc<Self>) -> Result<Vec<(String, Lag)>, Refusal> {
-        let commits = groups::commits(&self.shard).await?;
-        let located = |row| Some((groups::log_of(&self.shard, &row)?, row));
-        let rows = self
-            .shard
-            .pace()
-            .filter_map(commits.progress, located)
-            .await;
-        let ends = self
-            .high_watermarks(rows.iter().map(|(log, _)| *log))
-            .await?;
-        let is_truncated = commits.omitted > 0;
-        let items = rows.len();
-        let sum = move || {
-            let mut lags = BTreeMap::<String, Lag>::new();
-            for (log, row) in rows {
-                let (lag, end) = (lags.entry(row.group).or_default(), ends.get(&log));
-                lag.records += end.map_or(0, |end| end.0.saturating_sub(row.committed));
-                lag.partial |= is_truncated || end.is_none();
+        let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
+        let (groups, is_truncated) = progress::without_ends(&self.shard, &caller).await?;
+        let (mut located, mut pace) = (Vec::new(), self.shard.pace());
+        for group in groups {
+            let locate = |place| Some((progress::log_of(&self.shard, &place)?, place.committed));
+            let commits = pace.filter_map(group.places, locate).await;
+            if !commits.is_empty() && group.group.len() <= MAX_NAME_LEN {
+                located.push((group.group, commits, is_truncated && group.size == 0));
             }
-            lags.retain(|group, _| group.len() <= MAX_NAME_LEN);
-            let mut lags: Vec<_> = lags.into_iter().collect();
+            pace.step().await;
+        }
+        let commits = located.iter().flat_map(|(_, commits, _)| commits);
+        let ranges = self.ranges(commits.map(|(log, _)| *log)).await?;
+        let items = located.iter().map(|(_, commits, _)| commits.len()).sum();
+        let sum = move || {
+            let mut lags = Vec::new();
+            for (group, commits, is_truncated) in located {
+                let mut lag = total(commits.iter().map(|(log, at)| (*at, ranges.get(log))));
+                lag.partial |= is_truncated;
+                lags.push((group, lag));
+            }
             lags.sort_by_key(|(_, lag)| Reverse(lag.records));
             lags.truncate(MAX_GROUPS);
             lags.shrink_to_fit();
@@ -145,11 +146,11 @@ impl ClusterQueries {
         Ok(beside(items, sum).await)
     }
 
-    /// Returns the high watermarks of those logs that are open on a leader that responds.
-    async fn high_watermarks(
+    /// Returns the readable offsets of those logs that are open on a leader that responds.
+    async fn ranges(
         self: &Rc<Self>,
         logs: impl Iterator<Item = LogId>,
-    ) -> Result<HashMap<LogId, Offset>, Refusal> {
+    ) -> Result<HashMap<LogId, Range<Offset>>, Refusal> {
         let mut by_leader = BTreeMap::<Option<BrokerId>, BTreeSet<LogId>>::new();
         let mut pace = self.shard.pace();
         for log in logs {
@@ -167,13 +168,44 @@ impl ClusterQueries {
                         ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());
                     let found = self.ask::<Vec<(Partition, Figures)>>(&caller, leader, &query);
                     let found = found.await.into_iter().flatten();
-                    ends.extend(found.map(|(log, it)| (LogId::from(log), it.high_watermark)));
+                    ends.extend(
+                        found.map(|(log, it)| (LogId::from(log), it.log_start..it.high_watermark)),
+                    );
                 } else {
                     let found = figures::of_open(&self.shard, logs.to_vec()).await?;
-                    ends.extend(found.into_iter().map(|(log, it)| (log, it.high_watermark)));
+                    ends.extend(
+                        found
+                            .into_iter()
+                            .map(|(log, it)| (log, it.log_start..it.high_watermark)),
+                    );
                 }
             }
         }
         Ok(ends)
+    }
+}
+
+/// Adds up the lag of partitions, given the committed offset and the readable offsets of each.
+fn total<'a>(partitions: impl Iterator<Item = (Option<Offset>, Option<&'a Range<Offset>>)>) -> Lag {
+    let mut lag = Lag::default();
+    for (committed, range) in partitions {
+        match range {
+            Some(it) => lag.records += it.end.0.saturating_sub(committed.unwrap_or(it.start).0),
+            None => lag.partial = true,
+        }
+    }
+    lag
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_without_a_commit_counts_from_its_start() {
+        let range = Offset(10)..Offset(30);
+        let lag = total([(None, Some(&range)), (Some(Offset(25)), Some(&range))].into_iter());
+        assert_eq!((lag.records, lag.partial), (25, false));
+        assert!(total([(None, None)].into_iter()).partial);
     }
 }

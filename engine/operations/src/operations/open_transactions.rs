@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Caller, as_text, transactions};
 
-/// Maximum transactions that a broker describes.
+/// Maximum transactions that a broker reports. The oldest are kept.
 const MAX_DESCRIBED: usize = 500;
 
 /// Maximum topics named for a transaction.
@@ -33,8 +33,17 @@ pub struct OpenTransactions {
     pub transactions: Vec<OpenTransaction>,
 }
 
+impl OpenTransactions {
+    fn add(&mut self, more: Vec<OpenTransaction>) {
+        self.total += more.len();
+        self.transactions.extend(more);
+        self.transactions.sort_by_key(|it| it.started_ms);
+        self.transactions.truncate(MAX_DESCRIBED);
+    }
+}
+
 /// An open transaction. `docs/api.md` describes the fields.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct OpenTransaction {
     pub transactional_id: String,
     #[serde(with = "as_text")]
@@ -60,15 +69,17 @@ pub async fn list(
     let filter = ListFilter::new(&OPEN_STATES.map(str::to_owned), producers, -1, None);
     let (filter, _) = filter.expect("only a pattern can be invalid");
     let listed = transactions::list(shard, caller, &filter).await?;
-    let total = listed.len();
-    let describing = listed.into_iter().take(MAX_DESCRIBED);
-    let describing = describing.map(|it| describe(shard, caller, it.transactional_id));
-    let described = join::all(describing, AT_A_TIME).await;
-    let ended = described.iter().filter(|it| it.is_none()).count();
-    Ok(OpenTransactions {
-        total: total - ended,
-        transactions: described.into_iter().flatten().collect(),
-    })
+    let (mut listed, mut open) = (listed.into_iter(), OpenTransactions::default());
+    let mut pace = shard.pace();
+    // Only the description has the start time.
+    while !listed.as_slice().is_empty() {
+        let some = listed.by_ref().take(MAX_DESCRIBED);
+        let describing = some.map(|it| describe(shard, caller, it.transactional_id));
+        let described = join::all(describing, AT_A_TIME).await;
+        pace.steps(described.len()).await;
+        open.add(described.into_iter().flatten().collect());
+    }
+    Ok(open)
 }
 
 /// Returns `None` if the transaction has ended, or moved to another broker, since it was listed.
@@ -97,4 +108,23 @@ async fn describe(
                 .map(|(name, _)| name.to_owned())
                 .collect(),
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_is_kept_when_it_is_listed_last() {
+        let started = |started_ms| OpenTransaction {
+            started_ms,
+            ..OpenTransaction::default()
+        };
+        let mut open = OpenTransactions::default();
+        open.add((2..).take(MAX_DESCRIBED).map(started).collect());
+        open.add(vec![started(1)]);
+        assert_eq!(open.total, MAX_DESCRIBED + 1);
+        assert_eq!(open.transactions.len(), MAX_DESCRIBED);
+        assert_eq!(open.transactions[0].started_ms, 1);
+    }
 }

@@ -101,6 +101,17 @@ pub struct GroupSummary {
 /// # Errors
 /// The coordinators are not loaded yet.
 pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Refusal> {
+    let (mut all, _) = without_ends(shard, caller).await?;
+    find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
+    Ok(all)
+}
+
+/// Like [`all`], but does not open the consumed partitions. Also returns whether groups without
+/// members may lack partitions because of [`MAX_UNREAD`].
+pub(crate) async fn without_ends(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+) -> Result<(Vec<GroupSummary>, bool), Refusal> {
     let listed = match groups::ask(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
@@ -118,8 +129,7 @@ pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSumm
         pace.steps(1 + known.places.len()).await;
         all.push(known);
     }
-    find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
-    Ok(all)
+    Ok((all, room == 0))
 }
 
 /// Returns one group.

@@ -49,7 +49,11 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         .caller()
         .may(Operation::Describe, Resource::CLUSTER)?;
     let limit = request.limit()?;
-    let (mut entries, mut unheard) = held_back(request).await;
+    let HeldBack {
+        mut entries,
+        mut unheard,
+        ..
+    } = held_back(request).await;
     entries.truncate(limit);
     let ids = ids_of(request, entries.iter().map(|it| it.producer_id).collect()).await;
     let (mut open, failed) = open(request, Vec::new()).await;
@@ -76,8 +80,15 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     }))
 }
 
+pub(super) struct HeldBack {
+    pub(super) entries: Vec<HeldBackEntry>,
+    pub(super) unheard: Vec<FailedBroker>,
+    /// Whether a broker has more blocked partitions than it listed.
+    pub(super) is_truncated: bool,
+}
+
 /// Returns the blocked partitions of the topics that the caller may describe, oldest first.
-pub(super) async fn held_back(request: &Request<'_>) -> (Vec<HeldBackEntry>, Vec<FailedBroker>) {
+pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
     let (shard, caller) = (request.shard, request.caller());
     let mut brokers = request.console.cluster_queries.others();
     brokers.push(shard.broker());
@@ -92,9 +103,13 @@ pub(super) async fn held_back(request: &Request<'_>) -> (Vec<HeldBackEntry>, Vec
             .then_some(entry)
     };
     let (mut entries, mut unheard, mut pace) = (Vec::new(), Vec::new(), shard.pace());
+    let mut is_truncated = false;
     for result in join::all(asked, AT_A_TIME).await {
         match result {
-            Ok(page) => entries.extend(pace.filter_map(page.partitions, visible).await),
+            Ok(page) => {
+                is_truncated |= page.total > page.partitions.len() as u64;
+                entries.extend(pace.filter_map(page.partitions, visible).await);
+            }
             Err(failure) => unheard.push(failure),
         }
     }
@@ -102,7 +117,11 @@ pub(super) async fn held_back(request: &Request<'_>) -> (Vec<HeldBackEntry>, Vec
         entries.sort_by_key(|entry| entry.since_ms);
         entries
     });
-    (sorted.await, unheard)
+    HeldBack {
+        entries: sorted.await,
+        unheard,
+        is_truncated,
+    }
 }
 
 async fn held_back_on(request: &Request<'_>, broker: BrokerId) -> Result<HeldBackDocument, String> {

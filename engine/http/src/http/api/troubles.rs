@@ -44,9 +44,9 @@ pub(super) async fn all(
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
         let text = "The check for hanging transactions timed out.".to_owned();
-        Some(about_transactions(Severity::Warn, text))
+        vec![about_transactions(Severity::Warn, text)]
     };
-    others.extend(or(of_transactions(request), timeout).await);
+    others.extend(or(of_transactions(request, brokers), timeout).await);
     let single = glance.single_replicas.iter();
     others.extend(single.map(|it| trouble(Severity::Warn, format!("{it}."), it.command())));
     others.sort_by_key(|trouble| trouble.severity);
@@ -131,8 +131,31 @@ fn of_topics(unhealthy: &[UnhealthyTopic]) -> Vec<Trouble> {
     all
 }
 
-async fn of_transactions(request: &Request<'_>) -> Option<Trouble> {
-    let (mut blocked, _) = transactions::held_back(request).await;
+async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Trouble> {
+    let found = transactions::held_back(request).await;
+    let is_partial = found.is_truncated || !found.unheard.is_empty();
+    let mut all = Vec::from_iter(of_blocked(request, found.entries, is_partial).await);
+    // An unavailable broker is reported already.
+    let is_reported = |id| brokers.iter().any(|it| it.id == id && !it.answers);
+    let mut failed = found.unheard.iter().filter(|it| !is_reported(it.broker.0));
+    if let Some(first) = failed.next() {
+        let text = format!(
+            "The check for hanging transactions failed on {}. Broker {}: {}.",
+            counted(1 + failed.count() as u64, "broker"),
+            first.broker,
+            first.why
+        );
+        all.push(about_transactions(Severity::Warn, text));
+    }
+    all
+}
+
+async fn of_blocked(
+    request: &Request<'_>,
+    mut blocked: Vec<HeldBackEntry>,
+    is_partial: bool,
+) -> Option<Trouble> {
+    let bound = if is_partial { "at least " } else { "" };
     let age = |entry: &HeldBackEntry| clock::timestamp().0.saturating_sub(entry.since_ms);
     blocked.truncate(blocked.partition_point(|entry| age(entry) >= LONG_TRANSACTION_MS));
     let oldest = blocked.first()?;
@@ -142,7 +165,7 @@ async fn of_transactions(request: &Request<'_>) -> Option<Trouble> {
         None => format!("A transaction of producer {}", oldest.producer_id),
     };
     let text = format!(
-        "{name} has been open in {} for {}. Consumers with read_committed cannot read {} in {}.",
+        "{name} has been open in {} for {}. Consumers with read_committed cannot read {bound}{} in {bound}{}.",
         oldest.topic,
         sentences::time(age(oldest)),
         counted(blocked.iter().map(HeldBackEntry::lag).sum(), "record"),

@@ -41,7 +41,6 @@ use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
 use super::{Coordinators, ShardCoordinators, all_here, code_of};
 pub use report::report;
-pub(crate) use report::{commits, log_of};
 use topics_image::Images;
 
 /// The state machine for the groups of one `__consumer_offsets` partition.

@@ -39,7 +39,7 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
 }
 
 /// Builds the report without the high watermarks.
-pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
+async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
     for of_one in shard.on_all(here).await {
@@ -179,7 +179,7 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
 }
 
 /// Returns the log of a row's partition, if it still exists.
-pub(crate) fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
+fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(&row.topic)?;
     let partition = PartitionId(row.partition);
