@@ -17,6 +17,7 @@
 
 pub mod application;
 pub mod bottleneck;
+mod cleanup;
 pub mod compare;
 pub mod consume;
 mod context;

@@ -16,7 +16,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 pub use application::{Access, Application, Keys, Mechanism, WorkerOptions};
-pub(crate) use check::{MAX_CLIENTS, MAX_PLACES};
+pub(crate) use check::MAX_PLACES;
 pub use values::{Bound, Brokers, Connections, Payload, Rate, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
 

@@ -417,18 +417,14 @@ impl Target {
     /// # Errors
     /// The broker rejects the request or times out.
     pub(crate) async fn delete(&self, topics: &BenchTopics) -> Result<(), BenchError> {
-        for name in topics.names().filter(|_| topics.are_own) {
-            let deleted = async {
-                match &self.broker {
-                    BrokerClients::Quic(clients) => Ok(clients[0].delete_topic(name).await?),
-                    BrokerClients::Kafka(cluster) => Ok(cluster.delete_topic(name).await?),
-                }
-            };
-            tokio::time::timeout(CLOSE_TIMEOUT, deleted)
-                .await
-                .unwrap_or(Err(BenchError::Unanswered("the topics were not deleted")))?;
-        }
-        Ok(())
+        let names = topics.names().filter(|_| topics.are_own).collect();
+        let deleted = crate::cleanup::delete_each(names, CLOSE_TIMEOUT, |name| async move {
+            match &self.broker {
+                BrokerClients::Quic(clients) => Ok(clients[0].delete_topic(name).await?),
+                BrokerClients::Kafka(cluster) => Ok(cluster.delete_topic(name).await?),
+            }
+        });
+        deleted.await.map_err(|(_, error)| error)
     }
 
     /// Closes the clients and stops the broker if it is embedded.

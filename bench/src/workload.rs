@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use saphyr_parser::{Event, Parser};
 
-use crate::options::{
-    CompressionOption, Keys, Kind, Load, MAX_CLIENTS, MAX_PLACES, Payload, Rate, SizeRange,
-};
+use crate::options::{CompressionOption, Keys, Kind, Load, MAX_PLACES, Payload, Rate, SizeRange};
 use crate::payload::MAX_FILE_LEN;
 
 /// The largest workload file. Real ones have about a kilobyte.
@@ -114,11 +112,10 @@ impl Workload {
             Some(_) => (load.application.groups, load.consumers) = (groups, members),
             None => self.kind = Kind::Produce,
         }
-        if load.places() > MAX_PLACES || load.producers.get() > MAX_CLIENTS {
+        if load.places() > MAX_PLACES {
             return Err(format!(
-                "topics, partitionsPerTopic and producersPerTopic amount to {} partitions and {} producers; the limits are {MAX_PLACES} and {MAX_CLIENTS}",
-                load.places(),
-                load.producers
+                "topics and partitionsPerTopic amount to {} partitions, and the limit is {MAX_PLACES}: lower --topics or --partitions",
+                load.places()
             ));
         }
         Ok(())

@@ -83,13 +83,16 @@ pub(crate) async fn run_on(
             // Only empty groups can be deleted.
             fleet.finish().await;
         }
-        for (group, _) in plan.group_names() {
-            if let Err(error) = bounded(target.delete_group(&group)).await {
-                failures.push(format!(
-                    "the groups from {group} on were not deleted: {error}"
-                ));
-                break;
-            }
+        let groups = plan.group_names().map(|(group, _)| group).collect();
+        let delete = |group: String| async move { target.delete_group(&group).await };
+        if let Err((left, error)) =
+            crate::cleanup::delete_each(groups, REQUEST_TIMEOUT, delete).await
+        {
+            failures.push(format!(
+                "{} of the groups could not be deleted, first {}: {error}",
+                left.len(),
+                left[0]
+            ));
         }
         measured
     };

@@ -65,7 +65,7 @@ impl Load {
         }
     }
 
-    fn sizes(&self) -> [Refusal; 5] {
+    fn sizes(&self) -> [Refusal; 6] {
         let one = self.batch_records() == 1 && !self.application.is_used();
         let too_small = |bytes| bytes < self.record_size.to as u64;
         [
@@ -90,8 +90,15 @@ impl Load {
                 "--topics times --partitions is more than 100,000 partitions",
             ),
             (
-                self.producers.get() > MAX_CLIENTS || self.consumers() > MAX_PLACES,
-                "--producers is more than 10,000, or --consumers more than 100,000",
+                self.producers
+                    .get()
+                    .div_ceil(self.application.workers.len().max(1))
+                    > MAX_CLIENTS,
+                "there are more than 10,000 producers per process: lower --producers or add --workers",
+            ),
+            (
+                self.consumers() > MAX_PLACES,
+                "--consumers is more than 100,000",
             ),
         ]
     }
@@ -315,7 +322,7 @@ pub(crate) const MAX_PLACES: usize = 100_000;
 
 /// Maximum producers that one process can reasonably drive, since each has its own streams and
 /// tasks.
-pub(crate) const MAX_CLIENTS: usize = 10_000;
+const MAX_CLIENTS: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -339,6 +346,13 @@ mod tests {
     fn checked(line: &str) -> Result<(), String> {
         let (kind, load) = parsed(line)?;
         load.check(kind)
+    }
+
+    #[test]
+    fn the_producer_limit_applies_to_each_worker() {
+        let line = "produce --kafka 127.0.0.1:9 --producers 20000 --secret-file s --workers a:1";
+        assert!(checked(line).is_err_and(|why| why.contains("add --workers")));
+        assert_eq!(checked(&format!("{line},b:1")), Ok(()));
     }
 
     /// An environment variable set for another command must not cause a conflict.
