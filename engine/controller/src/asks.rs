@@ -331,11 +331,6 @@ impl Core {
         proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
     }
 
-    /// Returns whether any proposed change is not applied yet.
-    pub(super) fn has_proposals(&self) -> bool {
-        !self.asks.proposed.is_empty()
-    }
-
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
         match (&pending.from, leader) {
             (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
