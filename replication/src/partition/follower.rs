@@ -226,15 +226,15 @@ impl Follower {
             self.unsubscribe(effects);
             self.pause(now);
         }
-        let reported = |ends: LogEnds| match is_planted(Planted::ReportAccepted) {
-            true => ends.accepted,
-            false => ends.durable,
+        let (reported, is_news) = match is_planted(Planted::ReportAccepted) {
+            true => (ends.accepted, ends != before),
+            false => (ends.durable, ends.durable != before.durable),
         };
-        if self.state == State::Pulling && reported(ends) != reported(before) {
+        if self.state == State::Pulling && is_news {
             self.pull(effects, |session, epoch| FollowerMessage::Progress {
                 session,
                 epoch,
-                end: reported(ends),
+                end: reported,
             });
         }
         self.follow_watermark(effects);
