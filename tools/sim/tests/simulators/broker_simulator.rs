@@ -19,7 +19,7 @@ fn every_history_keeps_what_was_promised_and_heals() {
 fn transactions_are_whole_or_not_at_all() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // The number of commits varies widely with a history's faults.
-    let histories = 3 * HISTORIES;
+    let histories = 6 * HISTORIES;
     match brokers::run_many(Load::Transactions, 0, histories, jobs, || {}) {
         Ok(total) => assert!(total.sum.transactions > 10 * histories, "{total}"),
         Err(failure) => panic!("{failure}"),

@@ -71,7 +71,7 @@ noticed! { Cluster:
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
     an_end_that_a_follower_tells: engine EndOfFollowerTold from 4;
     a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
-    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 1;
+    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 9;
     #[ignore = "shows in one history of 8, after two simulated minutes"]
     a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 9;
     #[ignore = "shows in one history of 30"]
@@ -107,8 +107,8 @@ noticed! { Transactions:
     markers_that_are_not_sent_again_when_the_coordinator_moves: transactions EndNotResumed from 0;
     #[ignore = "takes minutes"]
     a_timeout_that_fences_nobody: transactions TimeoutDoesNotFence from 0;
-    a_marker_that_is_acknowledged_before_it_is_committed: engine HastyMarker from 32;
-    offsets_of_open_transactions_that_a_checkpoint_leaves_out: groups PendingNotInSnapshot from 13;
+    a_marker_that_is_acknowledged_before_it_is_committed: engine HastyMarker from 54;
+    offsets_of_open_transactions_that_a_checkpoint_leaves_out: groups PendingNotInSnapshot from 18;
     #[ignore = "takes minutes"]
     markers_that_go_out_before_the_end_is_written: transactions MarkerBeforeWritten from 0;
 }
@@ -117,12 +117,12 @@ noticed! { Transactions:
 noticed! { Cluster:
     an_acknowledgement_before_the_high_watermark: engine AckOfLeaderAlone from 0;
     a_position_that_is_not_durable: replicas ReportAccepted from 0;
-    a_member_forgotten_before_it_left: replicas ShrinkBeforeCommit from 0;
+    a_member_forgotten_before_it_left: replicas ShrinkBeforeCommit from 3;
     a_member_that_joins_without_counting: replicas JoinUncounted from 0;
     an_end_shown_before_the_start_of_the_epoch: replicas ExposedBeforeEpochStart from 0;
-    a_high_watermark_of_too_few: replicas TooFewMembers from 0;
+    a_high_watermark_of_too_few: replicas TooFewMembers from 7;
     a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 0;
-    an_unclean_election_that_nobody_asked_for: metadata UncleanElection from 1;
+    an_unclean_election_that_nobody_asked_for: metadata UncleanElection from 14;
     an_acknowledgement_before_durability: storage AckBeforeDurable from 0;
     a_sequence_that_followers_forget: storage ForgottenSequences from 0;
     offsets_that_are_not_replayed: groups OffsetsNotReplayed from 0;
