@@ -1,6 +1,6 @@
 // The application shell: routes, search field, keyboard shortcuts, time zone and session.
 
-import { root } from './api.js'
+import { Refusal, root } from './api.js'
 import { copy, h, render } from './dom.js'
 import { memory, zone } from './format.js'
 import { again, go, say, shown, start } from './router.js'
@@ -9,16 +9,18 @@ import { overview } from './overview.js'
 import { createTopic, topics } from './topics.js'
 import { topic } from './topic.js'
 import { group, groups } from './groups.js'
-import { latencyHistory } from './history.js'
-import { shardLoad } from './shards.js'
 import { latency } from './latency.js'
-import { doctor } from './doctor.js'
 import { access } from './access.js'
-import { clients } from './clients.js'
-import { disks } from './disks.js'
-import { transactions } from './transactions.js'
 import { brokers } from './brokers.js'
 import { login, session } from './session.js'
+
+/** A screen whose script is loaded on first use, which keeps the first page small. */
+const lazy = (file, name) => async page => {
+  const module = await import(file).catch(() => {
+    throw new Refusal(0, { message: 'This page could not be loaded.', hint: 'Reload it when the broker is reachable.' })
+  })
+  if (!page.signal.aborted) await module[name](page)
+}
 
 const SCREENS = [
   [/^$/, overview],
@@ -27,15 +29,15 @@ const SCREENS = [
   [/^topics\/([^/]+)(?:\/(partitions|groups|settings|produce|delete))?$/, topic],
   [/^groups$/, groups],
   [/^group$/, group],
-  [/^latency\/history$/, latencyHistory],
-  [/^latency\/shards$/, shardLoad],
+  [/^latency\/history$/, lazy('./history.js', 'latencyHistory')],
+  [/^latency\/shards$/, lazy('./shards.js', 'shardLoad')],
   [/^latency$/, latency],
-  [/^doctor$/, doctor],
+  [/^doctor$/, lazy('./doctor.js', 'doctor')],
   [/^brokers$/, brokers],
   [/^access$/, access],
-  [/^clients$/, clients],
-  [/^disks$/, disks],
-  [/^transactions$/, transactions],
+  [/^clients$/, lazy('./clients.js', 'clients')],
+  [/^disks$/, lazy('./disks.js', 'disks')],
+  [/^transactions$/, lazy('./transactions.js', 'transactions')],
   [/^login$/, login],
 ]
 const content = document.getElementById('content')
