@@ -26,8 +26,10 @@ export const recorded = require => [
       }
       ok(sum < ALL_BYTES, `all files have ${sum} bytes`)
       // The browser asks for all of them at once, not for each when another one names it.
+      // The only exceptions are the screens that are loaded on first use.
       const index = readFileSync(join(ASSETS, 'index.html'), 'utf8')
-      deepEqual(readdirSync(ASSETS).filter(name => name.endsWith('.js') && !index.includes(`"${name}"`)), [])
+      const lazy = [...readFileSync(join(ASSETS, 'main.js'), 'utf8').matchAll(/lazy\('\.\/([\w.]+)'/g)].map(match => match[1])
+      deepEqual(readdirSync(ASSETS).filter(name => name.endsWith('.js') && !index.includes(`"${name}"`)).sort(), lazy.sort())
     },
   },
   {
