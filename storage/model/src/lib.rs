@@ -8,6 +8,7 @@ pub mod batch;
 mod cleanup;
 mod cluster_ids;
 pub mod coordinator;
+pub mod delay_headers;
 mod epochs;
 mod error_code;
 mod frame;

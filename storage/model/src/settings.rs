@@ -103,7 +103,18 @@ impl TopicSettings {
             settings.set(name, value)?;
         }
         settings.check_lags()?;
+        let sets_caching = overrides.iter().any(|(name, _)| name == "write.caching");
+        if settings.delays() && settings.write_caching && sets_caching {
+            let why = "must be false on a topic with delivery.delay.max.ms";
+            return Err(setting_error("write.caching", "true", why));
+        }
         Ok(settings)
+    }
+
+    /// Returns whether the topic has delayed delivery.
+    #[must_use]
+    pub const fn delays(&self) -> bool {
+        self.delivery_delay_max_ms > 0
     }
 
     /// Checks that `min.compaction.lag.ms` does not exceed `max.compaction.lag.ms`.

@@ -28,6 +28,8 @@ fn the_defaults() {
         "compression.type=producer",
         "compression.zstd.level=3",
         "delete.retention.ms=86400000",
+        "delivery.delay.max.bytes=17179869184",
+        "delivery.delay.max.ms=0",
         "file.delete.delay.ms=60000",
         "flush.bytes=262144",
         "flush.messages=9223372036854775807",
@@ -70,6 +72,8 @@ fn each_setting_is_set_and_shown() {
         ("compression.type", "zstd"),
         ("compression.zstd.level", "-5"),
         ("delete.retention.ms", "0"),
+        ("delivery.delay.max.bytes", "1048576"),
+        ("delivery.delay.max.ms", "0"),
         ("file.delete.delay.ms", "0"),
         ("flush.bytes", "1"),
         ("flush.messages", "1"),
@@ -122,6 +126,14 @@ fn each_setting_is_set_and_shown() {
         ),
         (5, 0)
     );
+}
+
+#[test]
+fn delays_are_limited_to_a_year_and_exclude_write_caching() {
+    let year = ("delivery.delay.max.ms", "366 days");
+    assert!(resolve(&[year]).unwrap().delays());
+    assert!(resolve(&[("delivery.delay.max.ms", "367 days")]).is_err());
+    assert!(resolve(&[year, ("write.caching", "true")]).is_err());
 }
 
 #[test]

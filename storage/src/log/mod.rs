@@ -287,6 +287,23 @@ impl<D: Disk> Log<D> {
         self.append_sent(now, ProducerInput::Batch(batch), TransactionMode::Plain)
     }
 
+    /// Like [`Log::append_batch`], without the topic's limits on size and timestamps. It is for
+    /// records that the broker has already accepted in another log.
+    ///
+    /// # Errors
+    /// [`AppendError`].
+    pub fn append_copy(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
+        self.appending(|state| {
+            let limits = state.produce_limits;
+            state.produce_limits.max_message_bytes = usize::MAX;
+            state.produce_limits.timestamp_before_max_ms = i64::MAX;
+            state.produce_limits.timestamp_after_max_ms = i64::MAX;
+            let appended = state.append(now, ProducerInput::Batch(batch), TransactionMode::Plain);
+            state.produce_limits = limits;
+            appended
+        })
+    }
+
     fn append_sent(
         &self,
         now: Timestamp,

@@ -529,7 +529,10 @@ impl<D: Disk> State<D> {
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
         }
         self.told = now;
-        self.clock = self.clock.max(now);
+        // Delays count from the append time, so it must not stay in the future after a clock jump.
+        if now > self.clock || self.settings.delays() {
+            self.clock = now;
+        }
     }
 
     /// Postpones segment deletion after a failure.

@@ -74,6 +74,12 @@ impl<'a> RecordBatch<'a> {
 }
 
 impl Unpacked<'_> {
+    /// Returns an iterator over the records.
+    #[must_use]
+    pub fn records(&self) -> super::Records<'_> {
+        super::Records::new(&self.header, self.records)
+    }
+
     /// Validates the records against the header and returns their summary.
     ///
     /// # Errors

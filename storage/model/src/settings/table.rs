@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::values::ValidValues::{Boolean, Fraction, ListOf, OneOf, Replicas};
-use super::values::{FieldValue, ValidValues, bytes, count, millis, number};
+use super::values::{FieldValue, ValidValues, bytes, count, millis, millis_up_to, number};
 use super::{CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, ThrottledReplicas};
 use crate::{CleanupPolicy, DirtyRatio, MAX_BATCH_LEN, TimestampType};
 
@@ -183,6 +183,15 @@ table! {
         /// is first compacted.
         "delete.retention.ms" => delete_retention_ms: u64 = DAY_MS,
             millis(0), ["log.cleaner.delete.retention.ms"];
+        /// With delayed delivery, the size of a partition's waiting records at which producers are
+        /// rejected until some are delivered. Kafka does not have this setting.
+        "delivery.delay.max.bytes" => delivery_delay_max_bytes: u64 = 16 << 30,
+            bytes(1 << 20, 64 << 30), [];
+        /// The longest delay that a record may request, or 0 for a topic without delayed delivery.
+        /// It cannot change from or to 0 after the topic is created. Kafka does not have this
+        /// setting.
+        "delivery.delay.max.ms" => delivery_delay_max_ms: u64 = 0,
+            millis_up_to(366 * DAY_MS as i64), [];
         /// With write.caching, the maximum amount of acknowledged data that is not yet flushed to
         /// disk. Kafka does not have this setting.
         "flush.bytes" => flush_bytes: u64 = 256 << 10,

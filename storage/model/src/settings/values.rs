@@ -69,6 +69,10 @@ pub(super) const fn millis(min: i64) -> ValidValues {
     integer(min, i64::MAX, Quantity::Millis)
 }
 
+pub(super) const fn millis_up_to(max: i64) -> ValidValues {
+    integer(0, max, Quantity::Millis)
+}
+
 impl ValidValues {
     /// Makes an integer range also accept -1.
     pub(super) const fn or_minus_one(self) -> Self {
