@@ -9,6 +9,7 @@
 //! Invariant: an idle endpoint causes no wake-ups, because nothing here runs periodically.
 
 mod counters;
+mod send_turns;
 mod socket;
 mod spin;
 mod stint;

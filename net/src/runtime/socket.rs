@@ -4,7 +4,7 @@
 //! whose connection id belongs to another shard is forwarded there and removed from the batch.
 //!
 //! Receiving yields after each [`Stint`], because a constantly readable socket would keep the
-//! executor from its rings and so starve disk writes.
+//! executor from its rings and so starve disk writes. Sending is limited by [`SendTurns`].
 //!
 //! A send that finds the buffer full is retried after [`SEND_RETRY`]. glommio can wait for a
 //! writable UDP socket only by sending through the ring, which supports neither GSO nor ECN.
@@ -12,6 +12,7 @@
 //! busy.
 
 use super::counters::{DatagramCounters, add};
+use super::send_turns::{SendTurns, Sender};
 use super::spin::Spinner;
 use super::stint::Stint;
 use super::thread_bound::ThreadBound;
@@ -70,6 +71,7 @@ struct Inner {
     /// The event to wait for before the next receive.
     waiting: RefCell<Option<Waiting>>,
     stint: RefCell<Stint>,
+    send_turns: Rc<SendTurns>,
     route: Option<Route>,
     counters: Rc<DatagramCounters>,
     spinner: Spinner,
@@ -115,6 +117,7 @@ impl ShardSocket {
             state,
             waiting: RefCell::default(),
             stint: RefCell::default(),
+            send_turns: Rc::default(),
             route,
             counters,
             spinner: Spinner::new(spin),
@@ -131,6 +134,7 @@ impl AsyncUdpSocket for ShardSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(SendPoller {
             socket: self,
+            sender: ThreadBound::new(Rc::default()),
             retry: ThreadBound::new(None),
         })
     }
@@ -176,6 +180,7 @@ impl Inner {
             }
             _ => {
                 self.last_active.set(now);
+                self.send_turns.charge(transmit.contents.len());
                 self.has_moved(transmit.contents.len());
             }
         }
@@ -327,11 +332,13 @@ impl std::fmt::Debug for Inner {
 #[derive(Debug)]
 struct SendPoller {
     socket: Arc<ShardSocket>,
+    sender: ThreadBound<Rc<Sender>>,
     retry: ThreadBound<Option<Sleep>>,
 }
 
 impl UdpPoller for SendPoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.socket.0.send_turns.poll_admit(&self.sender, cx));
         let Some(until) = self.socket.0.send_blocked_until.get() else {
             return Poll::Ready(Ok(()));
         };
