@@ -31,9 +31,9 @@ const STORAGE_ATTEMPTS: u32 = 20;
 /// limit.
 const OPEN_ATTEMPTS: u32 = 3;
 
-/// Attempts (30 seconds) to open the initial stream on a leader that does not know its high
-/// watermark yet. The leader learns it from its followers, or when the failed followers are fenced.
-const UNKNOWN_END_ATTEMPTS: u32 = 300;
+/// Attempts (30 seconds) to open the initial stream while the leader changes, or does not know its
+/// high watermark yet. It learns that from its followers, or when the failed followers are fenced.
+const FAILOVER_ATTEMPTS: u32 = 300;
 
 /// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
 /// sent in the meantime.
@@ -277,7 +277,11 @@ impl Fetcher {
             _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
                 After::Again
             }
-            (ErrorCode::OffsetNotAvailable, _) if attempt < UNKNOWN_END_ATTEMPTS => After::Again,
+            (ErrorCode::OffsetNotAvailable | ErrorCode::NotLeaderOrFollower, _)
+                if attempt < FAILOVER_ATTEMPTS =>
+            {
+                After::Again
+            }
             _ => After::Fail,
         }
     }
