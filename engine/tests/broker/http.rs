@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use millrace_client::{ConsumerOptions, OffsetSpec};
 use millrace_latency::TroublesDocument;
 
+use crate::logins;
 use crate::rig::{Rig, consume_all, produce, producer};
 
 pub(crate) fn get(rig: &Rig, path: &str) -> String {
@@ -169,9 +170,31 @@ async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
     assert_eq!(damaged.filter(|line| line.ends_with(" 1")).count(), 1);
 
     // Once logins are required, a stranger learns only the number of such partitions.
-    let password = crate::logins::stored("admin");
+    let password = logins::stored("admin");
     client.create_user("admin", password, false).await.unwrap();
     let ready = get(&rig, "/readyz");
     assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
     assert!(!ready.contains("orders") && ready.contains(" 1 more"));
+
+    // A user who may describe the cluster sees the name only with Describe on the topic.
+    const DESCRIBE: i8 = 8;
+    let admin = logins::connect_as(&rig, "admin").await;
+    let password = logins::stored("alice");
+    admin.create_user("alice", password, false).await.unwrap();
+    let mut on_cluster = logins::rule(DESCRIBE, "kafka-cluster");
+    on_cluster.resource = 4;
+    for (rule, is_named) in [
+        (on_cluster, false),
+        (logins::rule(DESCRIBE, "orders"), true),
+    ] {
+        admin
+            .exchange_access_rules(Vec::new(), vec![rule])
+            .await
+            .unwrap();
+        for path in ["/troubles", "/readyz", "/api/v1/cluster"] {
+            let page = logins::get(&rig, path, Some(("alice", &logins::password_of("alice"))));
+            assert!(page.starts_with("HTTP/1.1 200"), "{page}");
+            assert_eq!(page.contains("orders"), is_named, "{page}");
+        }
+    }
 }

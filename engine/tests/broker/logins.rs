@@ -39,7 +39,7 @@ pub(crate) async fn connect_as(rig: &Rig, user: &str) -> Client {
 }
 
 /// Returns an ACL that allows alice this operation on a topic.
-fn rule(operation: i8, topic: &str) -> AccessRule {
+pub(crate) fn rule(operation: i8, topic: &str) -> AccessRule {
     AccessRule {
         resource: 2,
         name: topic.to_owned(),
@@ -179,15 +179,16 @@ async fn streams_end_when_their_right_does_and_connections_with_their_user() {
 }
 
 /// Requests a page, optionally as a user.
-fn get(rig: &Rig, path: &str, user: Option<(&str, &str)>) -> String {
+pub(crate) fn get(rig: &Rig, path: &str, user: Option<(&str, &str)>) -> String {
     let authorization = user.map(|(user, password)| {
         let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
         format!("authorization: Basic {encoded}\r\n")
     });
     let authorization = authorization.unwrap_or_default();
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
-    let request =
-        format!("GET {path} HTTP/1.1\r\nhost: b\r\n{authorization}connection: close\r\n\r\n");
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nhost: localhost\r\n{authorization}connection: close\r\n\r\n"
+    );
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

@@ -157,7 +157,11 @@ async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
         readiness.not_ready = observe::not_in_sync(shard).await;
     }
     let has_names = !readiness.troubles.is_empty() || !readiness.certificates.is_empty();
-    if has_names && !may_see_names(console, asked).await {
+    if has_names && let Some(visitor) = admitted(console, asked).await {
+        readiness
+            .troubles
+            .retain(|it| may_describe(shard, visitor.as_ref(), &it.topic));
+    } else {
         readiness.troubles.clear();
         readiness.certificates.clear();
     }
@@ -168,10 +172,19 @@ async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
     Reply::text(status, readiness.to_string())
 }
 
-async fn may_see_names(console: &Console, asked: &HttpRequest) -> bool {
-    is_secured(&console.shard)
-        && !lacks_tls(&console.shard, asked)
-        && visitors::admit(console, asked).await.is_ok()
+/// Returns the result of the login if the client may see names on a public page.
+async fn admitted(console: &Console, asked: &HttpRequest) -> Option<Option<HttpClient>> {
+    if !is_secured(&console.shard) || lacks_tls(&console.shard, asked) {
+        return None;
+    }
+    visitors::admit(console, asked).await.ok()
+}
+
+fn may_describe(shard: &Rc<Shard>, visitor: Option<&HttpClient>, topic: &str) -> bool {
+    visitor.is_none_or(|it| {
+        it.caller(shard)
+            .can(Operation::Describe, Resource::topic(topic))
+    })
 }
 
 fn not_found() -> Reply {
@@ -199,9 +212,7 @@ fn index(shard: &Shard) -> Reply {
 }
 
 async fn observed(console: &Console, visitor: Option<&HttpClient>, asked: &str) -> Reply {
-    let caller = visitor.map(|visitor| visitor.caller(&console.shard));
-    let may_describe =
-        |topic: &str| caller.is_none_or(|it| it.can(Operation::Describe, Resource::topic(topic)));
+    let may_describe = |topic: &str| may_describe(&console.shard, visitor, topic);
     let told = console.cluster_queries.page(asked, &may_describe).await;
     let error = match told {
         Ok(Page { content_type, text }) => {

@@ -17,7 +17,7 @@ use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
-use super::{Page, PageError, Query, json, text};
+use super::{Page, PageError, Query, TopicFilter, json, text};
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
 
@@ -102,7 +102,11 @@ pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     (missing > 0).then(|| format!("{missing} of this broker's replicas are not in sync yet"))
 }
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
+pub(super) async fn answer(
+    shard: &Rc<Shard>,
+    query: &Query<'_>,
+    may_describe: TopicFilter<'_>,
+) -> Result<Page, PageError> {
     let forms = [
         ("text", Form::Text),
         ("json", Form::Json),
@@ -111,7 +115,9 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     let form = query.one_of("format", &forms)?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let (topic, partition) = (query.value("topic"), query.value("partition"));
-    let mut troubles = troubles(shard).await?;
+    let visible = |entry: TroubleEntry| may_describe(&entry.topic).then_some(entry);
+    let troubles = troubles(shard).await?;
+    let mut troubles = shard.pace().filter_map(troubles, visible).await;
     troubles.retain(|trouble| {
         topic.is_none_or(|topic| topic == trouble.topic)
             && partition.is_none_or(|partition| partition.parse() == Ok(trouble.partition))

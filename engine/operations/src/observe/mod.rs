@@ -103,7 +103,7 @@ const JSON: &str = "application/json";
 pub type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
 
 /// Renders a page that covers only this broker. `asked` is a path with an optional query. The pages
-/// about transactions and replicas omit the topics that the caller may not describe.
+/// about partitions omit the topics that the caller may not describe.
 pub(crate) async fn answer_for(
     shard: &Rc<Shard>,
     asked: &str,
@@ -115,7 +115,9 @@ pub(crate) async fn answer_for(
             connections::answer(shard, &Query::parse(query, connections::KEYS)?).await
         }
         "/clients" => clients::answer(shard, &Query::parse(query, clients::KEYS)?).await,
-        "/troubles" => health::answer(shard, &Query::parse(query, health::KEYS)?).await,
+        "/troubles" => {
+            health::answer(shard, &Query::parse(query, health::KEYS)?, may_describe).await
+        }
         "/held-back" => {
             held_back::answer(shard, &Query::parse(query, held_back::KEYS)?, may_describe).await
         }

@@ -59,6 +59,9 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     };
     let brokers: Vec<Broker> = cluster.brokers().map(broker).collect();
     let own = brokers.iter().find(|broker| broker.id == shard.broker().0);
+    let caller = request.caller();
+    let moves = glance.moves.iter();
+    let moves = moves.filter(|it| caller.can(Operation::Describe, Resource::topic(&it.topic)));
     let uptime = millrace_runtime::elapsed(shard.begun()).as_millis();
     Ok(json(&Cluster {
         cluster_id: shard.cluster_id().to_owned(),
@@ -72,7 +75,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         partitions: cluster.partitions(),
         troubles: troubles::all(request, &brokers, &glance, &heard).await,
         moving: glance.moving,
-        moves: glance.moves.iter().map(told_move).collect(),
+        moves: moves.map(told_move).collect(),
         brokers,
         rates: rates(&heard, |_| true),
         acknowledged: acknowledged(&heard),

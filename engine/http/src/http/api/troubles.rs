@@ -9,8 +9,10 @@ use millrace_console::commands;
 use millrace_console::sentences::{self, PartitionProblem, counted};
 use millrace_latency::HeldBackEntry;
 use millrace_latency::words::visible;
-use millrace_operations::observe::{ClusterSummary, UnhealthyTopic};
+use millrace_operations::observe::{ClusterSummary, TopicFilter, UnhealthyTopic};
+use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
+use millrace_security::rules::Resource;
 use millrace_shard::clock;
 
 use super::{Request, transactions};
@@ -39,8 +41,10 @@ pub(super) async fn all(
     glance: &ClusterSummary,
     heard: &Brokers,
 ) -> Vec<Trouble> {
-    let mut others = of_logs(heard);
-    others.extend(of_topics(&glance.ill));
+    let caller = request.caller();
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+    let mut others = of_logs(heard, &may_describe);
+    others.extend(of_topics(&glance.ill, &may_describe));
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
         let text = "The check for hanging transactions timed out.".to_owned();
@@ -67,10 +71,13 @@ pub(super) async fn all(
     gone.chain(others).take(MAX_TROUBLES).collect()
 }
 
-fn of_logs(heard: &Brokers) -> Vec<Trouble> {
+fn of_logs(heard: &Brokers, may_describe: TopicFilter<'_>) -> Vec<Trouble> {
     let mut all = Vec::new();
     for (id, about) in heard.now.iter() {
-        for log in about.troubles.iter().take(MAX_NAMED) {
+        let mut unnamed = about.troubles.len();
+        let visible = about.troubles.iter().filter(|it| may_describe(&it.topic));
+        for log in visible.take(MAX_NAMED) {
+            unnamed -= 1;
             let text = format!("{}-{}: {}", log.topic, log.partition, log.message);
             all.push(Trouble {
                 topic: Some(log.topic.clone()),
@@ -78,8 +85,8 @@ fn of_logs(heard: &Brokers) -> Vec<Trouble> {
                 ..trouble(Severity::Bad, text, commands::describe_topic(&log.topic))
             });
         }
-        if about.troubles.len() > MAX_NAMED {
-            let more = counted((about.troubles.len() - MAX_NAMED) as u64, "more partition");
+        if unnamed > 0 {
+            let more = counted(unnamed as u64, "more partition");
             let text = format!("Broker {id} has storage problems in {more}.");
             all.push(Trouble {
                 broker: Some(id.0),
@@ -91,7 +98,7 @@ fn of_logs(heard: &Brokers) -> Vec<Trouble> {
     all
 }
 
-fn of_topics(unhealthy: &[UnhealthyTopic]) -> Vec<Trouble> {
+fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec<Trouble> {
     use millrace_wire::Trouble::{Leaderless, UnderMinInSync, UnderReplicated};
     let mut all = Vec::new();
     for (kind, severity, problem) in [
@@ -108,9 +115,12 @@ fn of_topics(unhealthy: &[UnhealthyTopic]) -> Vec<Trouble> {
         ),
     ] {
         let topics: Vec<_> = unhealthy.iter().filter(|it| it.trouble == kind).collect();
-        if topics.len() > MAX_NAMED {
+        if topics.len() > MAX_NAMED || topics.iter().any(|it| !may_describe(&it.name)) {
             let others = counted(topics.len() as u64 - 1, "other topic");
-            let names = format!("{} and {others}", topics[0].name);
+            let names = match may_describe(&topics[0].name) {
+                true => format!("{} and {others}", topics[0].name),
+                false => counted(topics.len() as u64, "topic"),
+            };
             let count = topics.iter().map(|it| it.count).sum();
             let partitions = topics.iter().map(|it| it.partitions).sum();
             let text = sentences::ill(&names, problem, count, partitions);
