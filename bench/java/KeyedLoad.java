@@ -21,6 +21,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  */
 public class KeyedLoad {
     private static final long SECOND = 1_000_000_000;
+    private static final long SETTLE_SECONDS = 5;
 
     public static void main(String[] arguments) throws Exception {
         var settings = new Properties();
@@ -38,7 +39,7 @@ public class KeyedLoad {
         producer.partitionsFor(topic);
 
         Histogram acknowledged = new Histogram(3), delivered = new Histogram(3);
-        long start = System.nanoTime(), from = start + warmUp * SECOND;
+        long start = System.nanoTime() + warmUp * SECOND, from = start + SETTLE_SECONDS * SECOND;
         var consuming = CompletableFuture.runAsync(() -> {
             while (delivered.getTotalCount() < rate * seconds) {
                 for (var record : consumer.poll(Duration.ofSeconds(1))) {
@@ -48,7 +49,14 @@ public class KeyedLoad {
             }
             consumer.close();
         });
-        for (long number = 0; number < rate * (warmUp + seconds); number++) {
+        // At the measured rate, the JIT compiler would need minutes to optimize the request path.
+        while (System.nanoTime() < start) {
+            for (int count = 0; count < 10; count++) {
+                producer.send(new ProducerRecord<>(topic, RandomKeys.next(), ByteBuffer.allocate(size).putLong(start).array()));
+            }
+            producer.flush();
+        }
+        for (long number = 0; number < rate * (SETTLE_SECONDS + seconds); number++) {
             long due = start + number * SECOND / rate;
             while (System.nanoTime() < due) LockSupport.parkNanos(due - System.nanoTime());
             byte[] value = ByteBuffer.allocate(size).putLong(due).array();
