@@ -132,6 +132,7 @@ class Clients:
         ]
         self.follower = Process("the native reader", follow, ledgers / "follower", cluster.as_user("native-reader"), False)
         self.kafka_producer, self.members, self.transactional = None, [], []
+        self.others = []
         if python is not None:
             begin = [str(python), str(HERE / "kafka_client.py")]
             produce = [*begin, "produce", cluster.bootstrap(), topic, KAFKA_PRODUCER, str(ledgers / KAFKA_PRODUCER)]
@@ -146,7 +147,7 @@ class Clients:
                 self.members.append(Process(f"member {member} of the Kafka group", consume, ledger, cluster.as_user("reader"), True))
 
     def processes(self):
-        return [each for each in (self.follower, self.kafka_producer, *self.members, *self.transactional) if each is not None]
+        return [each for each in (self.follower, self.kafka_producer, *self.members, *self.transactional, *self.others) if each is not None]
 
     def check(self):
         """Nobody was told of an error."""
