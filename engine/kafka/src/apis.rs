@@ -78,7 +78,7 @@ macro_rules! apis {
         ) -> Option<Response> {
             Some(match request {
                 $($(Request::$api(request) => $handler(shard, context, request).await.into(),)?)*
-                Request::Produce(_) | Request::Fetch(_) => return None,
+                _ => return None,
             })
         }
 
@@ -92,6 +92,7 @@ macro_rules! apis {
                 $(Request::$api(_body) => {
                     verdict!($api, shard, caller, _body, $guard $(($($argument)*))?)
                 })*
+                _ => guard::allow(),
             }
         }
 
@@ -229,6 +230,7 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             When::OfTopics => " (for topics)",
             When::OfGroups => " (for groups)",
             When::OfBrokers => " (for brokers and loggers)",
+            When::OfOtherUsers => " (for the tokens of other users)",
             When::Transactional => " (for transactions)",
             When::NotTransactional => " (without a transactional ID)",
             When::TellsSettings => " (to return the configuration)",

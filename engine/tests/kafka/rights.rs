@@ -541,6 +541,7 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                     .shows("Some(\"t\")"),
             ]
         }
+        _ => Vec::new(),
     }
 }
 

@@ -214,6 +214,10 @@ apis! {
     DescribeLogDirs = 35, DescribeLogDirsRequest, DescribeLogDirsResponse, 1..=4, flexible 2;
     SaslAuthenticate = 36, SaslAuthenticateRequest, SaslAuthenticateResponse, 0..=2, flexible 2;
     CreatePartitions = 37, CreatePartitionsRequest, CreatePartitionsResponse, 0..=3, flexible 2;
+    CreateDelegationToken = 38, CreateDelegationTokenRequest, CreateDelegationTokenResponse, 1..=3, flexible 2;
+    RenewDelegationToken = 39, RenewDelegationTokenRequest, RenewDelegationTokenResponse, 1..=2, flexible 2;
+    ExpireDelegationToken = 40, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, 1..=2, flexible 2;
+    DescribeDelegationToken = 41, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, 1..=3, flexible 2;
     DeleteGroups = 42, DeleteGroupsRequest, DeleteGroupsResponse, 0..=2, flexible 2;
     ElectLeaders = 43, ElectLeadersRequest, ElectLeadersResponse, 0..=2, flexible 2;
     IncrementalAlterConfigs = 44, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, 0..=1, flexible 1;
@@ -237,6 +241,13 @@ apis! {
     PushTelemetry = 72, PushTelemetryRequest, PushTelemetryResponse, 0..=0, flexible 0;
     ListConfigResources = 74, ListConfigResourcesRequest, ListConfigResourcesResponse, 0..=1, flexible 0;
     DescribeTopicPartitions = 75, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, 0..=0, flexible 0;
+    ShareGroupHeartbeat = 76, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, 1..=1, flexible 0;
+    ShareGroupDescribe = 77, ShareGroupDescribeRequest, ShareGroupDescribeResponse, 1..=1, flexible 0;
+    ShareFetch = 78, ShareFetchRequest, ShareFetchResponse, 1..=2, flexible 0;
+    ShareAcknowledge = 79, ShareAcknowledgeRequest, ShareAcknowledgeResponse, 1..=2, flexible 0;
+    DescribeShareGroupOffsets = 90, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, 0..=1, flexible 0;
+    AlterShareGroupOffsets = 91, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, 0..=0, flexible 0;
+    DeleteShareGroupOffsets = 92, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, 0..=0, flexible 0;
 }
 
 impl ApiKey {

@@ -24,9 +24,13 @@ use millrace_kafka::{
 /// Messages of each API in each version.
 const SAMPLES: usize = 40;
 
-/// Fields of unsupported later versions that only the other codec has, and one that only this codec
+/// Fields of unsupported later versions that only the other codec has, and those that only this codec
 /// has.
-const LATER: [&str; 5] = [
+const LATER: &[&str] = &[
+    "share_acquire_mode",
+    "is_renew_ack",
+    "acquisition_lock_timeout_ms",
+    "lag",
     "enable_2_pc",
     "keep_prepared_txn",
     "ongoing_txn_producer_id",
@@ -43,8 +47,16 @@ const OF_LATER_TRANSACTIONS: [&str; 4] = [
     "_v3_and_below",
 ];
 
+/// Versions that the other codec lacks. `frames.rs` or the Java client tests their bytes.
+const NEWER: &[(ApiKey, i16)] = &[
+    (ApiKey::WriteTxnMarkers, 2),
+    (ApiKey::ShareFetch, 2),
+    (ApiKey::ShareAcknowledge, 2),
+    (ApiKey::DescribeShareGroupOffsets, 1),
+];
+
 /// Fields that this codec hides in `Debug` output.
-const HIDDEN: [&str; 2] = ["auth_bytes", "salted_password"];
+const HIDDEN: [&str; 3] = ["auth_bytes", "hmac", "salted_password"];
 
 fn theirs(api: ApiKey) -> kafka_protocol::messages::ApiKey {
     kafka_protocol::messages::ApiKey::try_from(api.key()).unwrap()
@@ -54,8 +66,7 @@ fn each_version(mut check: impl FnMut(ApiKey, i16, &[u8])) {
     let mut random = fastrand::Rng::with_seed(11);
     for &api in ApiKey::ALL {
         for version in api.min_version()..=api.max_version() {
-            // The other codec lacks this version. `frames.rs` tests its bytes.
-            if (api, version) == (ApiKey::WriteTxnMarkers, 2) {
+            if NEWER.contains(&(api, version)) {
                 continue;
             }
             for sample in 0..SAMPLES {
@@ -204,8 +215,10 @@ fn the_blobs_of_the_consumer_protocol() {
 }
 
 fn without_later_transactions(text: &str) -> String {
+    // Only the withdrawn version 0 of ShareFetch has this field.
+    let text = text.replace("partition_max_bytes: 0, acknowledgement", "acknowledgement");
     let remove = |text: String, part: &&str| text.replace(part, "");
-    OF_LATER_TRANSACTIONS.iter().fold(text.to_owned(), remove)
+    OF_LATER_TRANSACTIONS.iter().fold(text, remove)
 }
 
 /// Removes the intended differences from `Debug` output: structure names, UUID dashes, unknown
@@ -234,6 +247,7 @@ fn plain(text: &str) -> String {
         } else if word == "records" || HIDDEN.contains(&word) || LATER.contains(&word) {
             let value = rest.strip_prefix(": ").unwrap();
             left = &value[value_len(value)..];
+            left = left.strip_prefix(", ").unwrap_or(left);
         } else {
             if word == "}" {
                 plain.truncate(plain.trim_end_matches([',', ' ']).len());

@@ -156,6 +156,20 @@ codes! {
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", false;
     /// A partition reassignment is in progress.
     ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", false;
+    /// Delegation tokens are disabled, because the broker has no secret key.
+    DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED", false;
+    /// No delegation token has this HMAC.
+    DelegationTokenNotFound = 62, "DELEGATION_TOKEN_NOT_FOUND", false;
+    /// The client is neither the owner nor a renewer of the delegation token.
+    DelegationTokenOwnerMismatch = 63, "DELEGATION_TOKEN_OWNER_MISMATCH", false;
+    /// The client is anonymous, or has logged in with a delegation token.
+    DelegationTokenRequestNotAllowed = 64, "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED", false;
+    /// The client is not authorized for this delegation token or its owner.
+    DelegationTokenAuthorizationFailed = 65, "DELEGATION_TOKEN_AUTHORIZATION_FAILED", false;
+    /// The delegation token has expired.
+    DelegationTokenExpired = 66, "DELEGATION_TOKEN_EXPIRED", false;
+    /// The principal type is not `User`.
+    InvalidPrincipalType = 67, "INVALID_PRINCIPAL_TYPE", false;
     /// The group has members.
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", false;
     /// No such group.
@@ -250,10 +264,24 @@ codes! {
     TelemetryTooLarge = 118, "TELEMETRY_TOO_LARGE", false;
     /// The transaction must be aborted.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", false;
+    /// The member does not hold the acquisition lock of an acknowledged record.
+    InvalidRecordState = 121, "INVALID_RECORD_STATE", false;
+    /// The share session does not exist; the client must start a new one.
+    ShareSessionNotFound = 122, "SHARE_SESSION_NOT_FOUND", true;
+    /// The share session epoch does not match; the client must start a new session.
+    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", true;
+    /// The state epoch is older than the share-partition's.
+    FencedStateEpoch = 124, "FENCED_STATE_EPOCH", false;
     /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
     /// The client's metadata is stale: start from the bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", false;
+    /// The topology of a Streams group is invalid.
+    StreamsInvalidTopology = 130, "STREAMS_INVALID_TOPOLOGY", false;
+    /// The topology has changed without a new topology epoch.
+    StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", false;
+    /// The topology epoch is older than the group's.
+    StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", false;
     /// The broker has reached its limit of share sessions.
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
 }

@@ -28,6 +28,8 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
         | ApiKey::GetTelemetrySubscriptions
         | ApiKey::PushTelemetry => {
             return Requirement::Nothing;
@@ -53,7 +55,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
             always(&[READ_GROUP], EACH_GROUP),
             always(&[READ_TOPIC], EACH_TOPIC),
         ],
-        ApiKey::OffsetFetch => needs![
+        ApiKey::OffsetFetch | ApiKey::DescribeShareGroupOffsets => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
             when(When::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
             when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
@@ -94,7 +96,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ALTERS_CONFIGS,
         ApiKey::CreatePartitions => needs![always(&[ALTER_TOPIC], EACH_TOPIC)],
         ApiKey::DeleteGroups => needs![always(&[DELETE_GROUP], EACH_GROUP)],
-        ApiKey::OffsetDelete => needs![
+        ApiKey::OffsetDelete | ApiKey::DeleteShareGroupOffsets => needs![
             always(&[DELETE_GROUP], BY_GROUP),
             always(&[READ_TOPIC], EACH_TOPIC),
         ],
@@ -117,6 +119,22 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
             needs![always(&[DESCRIBE_CLUSTER_CONFIGS], BY_CLUSTER)]
         }
         ApiKey::AlterClientQuotas => needs![always(&[ALTER_CLUSTER_CONFIGS], EACH_CLUSTER)],
+        ApiKey::CreateDelegationToken => {
+            needs![when(When::OfOtherUsers, &[CREATE_TOKENS], BY_TOKEN)]
+        }
+        ApiKey::DescribeDelegationToken => needs![when(
+            When::OfOtherUsers,
+            &[DESCRIBE_TOKEN, DESCRIBE_TOKENS],
+            LeftOut
+        )],
+        ApiKey::ShareGroupHeartbeat => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+        ],
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge | ApiKey::AlterShareGroupOffsets => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            always(&[READ_TOPIC], EACH_TOPIC),
+        ],
         ApiKey::AddPartitionsToTxn => needs![
             always(&[WRITE_TRANSACTION], BY_TRANSACTION),
             always(&[WRITE_TOPIC], EACH_TOPIC),
@@ -142,7 +160,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
             when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         // If any of a group's topics may not be described, the group is returned without members.
-        ApiKey::ConsumerGroupDescribe => needs![
+        ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe => needs![
             always(&[DESCRIBE_GROUP], EACH_GROUP),
             always(&[DESCRIBE_TOPIC], EACH_TOPIC),
         ],
@@ -182,7 +200,7 @@ mod tests {
             .iter()
             .filter(|api| needs_of(**api) == Requirement::Nothing);
         let free: Vec<_> = free.map(|api| api.key()).collect();
-        assert_eq!(free, [17, 18, 36, 71, 72]);
+        assert_eq!(free, [17, 18, 36, 39, 40, 71, 72]);
     }
 
     #[test]
@@ -197,7 +215,10 @@ mod tests {
                 else {
                     continue;
                 };
-                assert!(matches!(code as i16, 29..=31 | 53), "{api:?}: {code:?}");
+                assert!(
+                    matches!(code as i16, 29..=31 | 53 | 65),
+                    "{api:?}: {code:?}"
+                );
             }
         }
     }

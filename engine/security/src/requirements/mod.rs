@@ -82,6 +82,8 @@ pub enum When {
     OfGroups,
     /// Requests that name brokers or their loggers.
     OfBrokers,
+    /// Requests for the delegation tokens of other users.
+    OfOtherUsers,
     /// Requests with a transactional id or transactional batches.
     Transactional,
     /// Requests without a transactional id.
@@ -131,7 +133,9 @@ const fn when(when: When, any_of: &'static [Right], refusal: RefusedBy) -> Need 
 /// The permissions used in the tables.
 mod rights {
     use millrace_replication::cluster::Operation as O;
-    use millrace_replication::cluster::ResourceType::{Cluster, Group, Topic, TransactionalId};
+    use millrace_replication::cluster::ResourceType::{
+        Cluster, DelegationToken, Group, Topic, TransactionalId, User,
+    };
 
     use super::{On, Right, right};
 
@@ -154,6 +158,9 @@ mod rights {
     pub(super) const ALTER_GROUP_CONFIGS: Right = right(O::AlterConfigs, Group);
     pub(super) const WRITE_TRANSACTION: Right = right(O::Write, TransactionalId);
     pub(super) const DESCRIBE_TRANSACTION: Right = right(O::Describe, TransactionalId);
+    pub(super) const DESCRIBE_TOKEN: Right = right(O::Describe, DelegationToken);
+    pub(super) const CREATE_TOKENS: Right = right(O::CreateTokens, User);
+    pub(super) const DESCRIBE_TOKENS: Right = right(O::DescribeTokens, User);
     pub(super) const CREATE_CLUSTER: Right = right(O::Create, Cluster);
     pub(super) const DELETE_CLUSTER: Right = right(O::Delete, Cluster);
     pub(super) const ALTER_CLUSTER: Right = right(O::Alter, Cluster);
@@ -177,5 +184,6 @@ mod refusals {
     pub(super) const BY_TOPIC: RefusedBy = Whole(Code::TopicAuthorizationFailed);
     pub(super) const BY_GROUP: RefusedBy = Whole(Code::GroupAuthorizationFailed);
     pub(super) const BY_TRANSACTION: RefusedBy = Whole(Code::TransactionalIdAuthorizationFailed);
+    pub(super) const BY_TOKEN: RefusedBy = Whole(Code::DelegationTokenAuthorizationFailed);
     pub(super) const BY_CLUSTER: RefusedBy = Whole(Code::ClusterAuthorizationFailed);
 }
