@@ -97,7 +97,7 @@ impl Coordinator {
         self.settings = settings;
         let own = own.iter();
         self.own_settings = own
-            .map(|(group, own)| (group.clone(), self.settings.with(*own)))
+            .map(|(group, own)| (group.clone(), self.settings.with(own)))
             .collect();
     }
 

@@ -46,6 +46,7 @@ mod request;
 mod response;
 mod rights;
 mod settings;
+pub mod share;
 mod size;
 
 pub use coordinator::{Coordinator, GroupOffset};

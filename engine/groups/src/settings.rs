@@ -58,26 +58,34 @@ pub struct GroupSettings {
     /// Maximum groups per coordinator, to bound memory. Further groups are rejected with
     /// `COORDINATOR_NOT_AVAILABLE`.
     pub max_groups: u32,
+    /// The settings of share groups.
+    pub share: crate::share::ShareSettings,
 }
 
 /// A group's overrides of the broker's settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnSettings {
     /// `consumer.session.timeout.ms`.
     pub session_timeout_ms: Option<u32>,
     /// `consumer.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: Option<u32>,
+    /// The overrides for a share group, as names and values.
+    pub share: Vec<(String, String)>,
 }
 
 impl GroupSettings {
     /// Returns these settings with a group's overrides applied.
     #[must_use]
-    pub(crate) fn with(&self, own: OwnSettings) -> Self {
+    pub(crate) fn with(&self, own: &OwnSettings) -> Self {
         let session = own.session_timeout_ms;
         let interval = own.heartbeat_interval_ms;
         Self {
             consumer_session_timeout_ms: session.unwrap_or(self.consumer_session_timeout_ms),
             consumer_heartbeat_interval_ms: interval.unwrap_or(self.consumer_heartbeat_interval_ms),
+            share: self
+                .share
+                .clone()
+                .with(own.share.iter().map(|(name, value)| (&**name, &**value))),
             ..self.clone()
         }
     }
@@ -103,6 +111,7 @@ impl Default for GroupSettings {
             offset_metadata_max_bytes: 4096,
             max_write_bytes: SHORT_BATCH_LEN,
             max_groups: 100_000,
+            share: crate::share::ShareSettings::default(),
         }
     }
 }

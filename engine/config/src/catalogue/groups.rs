@@ -1,6 +1,6 @@
 //! Per-group settings.
 
-use super::row::{Family, boolean, int, string};
+use super::row::{Family, int};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
@@ -28,39 +28,12 @@ pub(super) const FAMILIES: &[Family] = &[
             .defaults_from(&["group.consumer.assignment.interval.ms"])],
     },
     Family {
-        help: "Share groups, whose members share the records of a partition.",
-        without_effect: Some("share groups are not supported"),
-        rows: &[
-            int("share.assignment.interval.ms")
-                .is("1000")
-                .from(0)
-                .defaults_from(&["group.share.assignment.interval.ms"]),
-            string("share.auto.offset.reset").is("latest"),
-            int("share.delivery.count.limit")
-                .is("5")
-                .from(2)
-                .defaults_from(&["group.share.delivery.count.limit"]),
-            int("share.heartbeat.interval.ms")
-                .is("5000")
-                .from(1)
-                .defaults_from(&["group.share.heartbeat.interval.ms"]),
-            string("share.isolation.level")
-                .is("read_uncommitted")
-                .of(&["read_committed", "read_uncommitted"]),
-            int("share.partition.max.record.locks")
-                .is("2000")
-                .from(100)
-                .defaults_from(&["group.share.partition.max.record.locks"]),
-            int("share.record.lock.duration.ms")
-                .is("30000")
-                .from(1_000)
-                .defaults_from(&["group.share.record.lock.duration.ms"]),
-            boolean("share.renew.acknowledge.enable").is("true"),
-            int("share.session.timeout.ms")
-                .is("45000")
-                .from(1)
-                .defaults_from(&["group.share.session.timeout.ms"]),
-        ],
+        help: "Time for which changes are collected before a share group is reassigned.",
+        without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
+        rows: &[int("share.assignment.interval.ms")
+            .is("1000")
+            .from(0)
+            .defaults_from(&["group.share.assignment.interval.ms"])],
     },
     Family {
         help: "Kafka Streams groups with broker-side task assignment.",

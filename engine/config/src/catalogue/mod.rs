@@ -19,6 +19,7 @@ mod brokers;
 mod client_metrics;
 mod groups;
 mod row;
+mod share;
 mod topics;
 
 pub use row::{Change, Family, Kind, Legal, Row, Unit};
@@ -61,7 +62,7 @@ pub fn topics() -> impl Iterator<Item = Setting> {
 
 /// Returns all per-group settings.
 pub fn groups() -> impl Iterator<Item = Setting> {
-    of(&[groups::FAMILIES])
+    of(&[groups::FAMILIES, share::GROUP])
 }
 
 /// Returns all settings of a client metrics subscription.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millrace_groups::share::ShareSettings;
 use millrace_groups::{AssignorName, GroupSettings, MigrationPolicy};
 
 use super::keys::Config;
@@ -84,8 +85,16 @@ impl Config {
             offsets_retention_ms: Period(retention).as_millis(),
             offset_metadata_max_bytes: u32::try_from(self.offset_metadata_max_bytes.0)
                 .unwrap_or(u32::MAX),
+            share: self.share_settings(),
             ..GroupSettings::default()
         }
+    }
+
+    /// Returns the settings of a share group without overrides.
+    #[must_use]
+    pub fn share_settings(&self) -> ShareSettings {
+        let stated = self.settings_of_kafka.iter();
+        ShareSettings::default().with(stated.map(|(name, value)| (*name, &**value)))
     }
 
     /// Returns a description of the first conflict among the group settings, if any.
@@ -97,6 +106,15 @@ impl Config {
             return Some(
                 "group.consumer.heartbeat.interval.ms is not below group.consumer.session.timeout.ms",
             );
+        }
+        let share = self.share_settings();
+        if share.heartbeat_interval_ms >= share.session_timeout_ms {
+            return Some(
+                "group.share.heartbeat.interval.ms is not below group.share.session.timeout.ms",
+            );
+        }
+        if share.retry_backoff_ms > share.retry_backoff_max_ms {
+            return Some("group.share.retry.backoff.ms is above group.share.retry.backoff.max.ms");
         }
         None
     }
@@ -118,6 +136,17 @@ mod tests {
             .expect("defaults are legal")
             .config;
         assert_eq!(config.group_settings(), GroupSettings::default());
+    }
+
+    #[test]
+    fn the_reported_share_defaults_are_those_in_effect() {
+        for setting in crate::catalogue::brokers().chain(crate::catalogue::groups()) {
+            let reported = setting.row.default.map(|value| (setting.row.name, value));
+            assert_eq!(
+                ShareSettings::default().with(reported),
+                ShareSettings::default()
+            );
+        }
     }
 
     #[test]

@@ -64,6 +64,7 @@ mod rights;
 pub mod rules;
 mod secured;
 pub mod settings;
+mod share_settings;
 pub mod timeline;
 pub mod topic_settings;
 pub mod topics;

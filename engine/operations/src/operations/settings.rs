@@ -145,7 +145,7 @@ impl<'a> Resource<'a> {
                 ClusterRequest::AlterTopicConfigs { name, changes }
             }
             Subject::Named(owner) => {
-                let changes = self.judged(owner, changes)?;
+                let changes = self.judged(caller, owner, changes)?;
                 if changes.is_empty() {
                     return Ok(());
                 }
@@ -180,7 +180,12 @@ impl<'a> Resource<'a> {
     }
 
     /// Validates the changes and returns them with canonical values.
-    fn judged(&self, owner: &NamedOwner, changes: Vec<Change>) -> Result<Vec<Change>, Refusal> {
+    fn judged(
+        &self,
+        caller: &Caller<'_>,
+        owner: &NamedOwner,
+        changes: Vec<Change>,
+    ) -> Result<Vec<Change>, Refusal> {
         let code = match owner.kind {
             NamedKind::Broker | NamedKind::ClientMetrics => ErrorCode::InvalidRequest,
             NamedKind::Group => ErrorCode::InvalidConfig,
@@ -209,6 +214,7 @@ impl<'a> Resource<'a> {
                 };
             }
             self.check_group(&judged, &all)?;
+            super::share_settings::check(self.shard, caller, &judged, &all)?;
         }
         Ok(judged)
     }

@@ -16,6 +16,7 @@ use millrace_config::catalogue;
 use millrace_config::config::{Config, Unlimited, differences};
 use millrace_controller::{ControllerSettings, Rebalance};
 use millrace_groups::OwnSettings;
+use millrace_groups::share::ShareSettings;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};
 use millrace_replication::{Override, Refusal};
@@ -77,6 +78,15 @@ impl Shard {
         let mut outranked = differences(&before, &config);
         outranked.retain(|name| of_broker(&cluster, self.broker(), name).is_some());
         outranked
+    }
+
+    /// Returns the effective settings of a share group, which need not exist.
+    pub fn share_settings(&self, group: &str) -> ShareSettings {
+        let cluster = self.metadata.cluster();
+        let own = cluster.named_configs(&NamedOwner::group(group)).iter();
+        self.config()
+            .share_settings()
+            .with(own.map(|entry| (&*entry.name, &*entry.value)))
     }
 
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
@@ -197,6 +207,10 @@ pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
         OwnSettings {
             session_timeout_ms: number("consumer.session.timeout.ms"),
             heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
+            share: settings
+                .iter()
+                .map(|it| (it.name.clone(), it.value.clone()))
+                .collect(),
         }
     };
     groups

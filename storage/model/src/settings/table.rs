@@ -192,6 +192,9 @@ table! {
         /// setting.
         "delivery.delay.max.ms" => delivery_delay_max_ms: u64 = 0,
             millis_up_to(366 * DAY_MS as i64), [];
+        /// Whether share groups may use this topic as their dead-letter topic.
+        "errors.deadletterqueue.group.enable" => dead_letter_group_enable: bool = false,
+            Boolean, [];
         /// With write.caching, the maximum amount of acknowledged data that is not yet flushed to
         /// disk. Kafka does not have this setting.
         "flush.bytes" => flush_bytes: u64 = 256 << 10,

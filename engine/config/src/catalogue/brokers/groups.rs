@@ -27,18 +27,16 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Share groups, whose members share the records of a partition.",
-        without_effect: Some("share groups are not supported"),
+        help: "Internals of share groups.",
+        without_effect: Some(
+            "partition leaders store the state of share groups, and the assignor is built in",
+        ),
         rows: &[
             int("group.share.assignment.interval.ms")
                 .is("1000")
                 .from(0)
                 .everywhere(),
             list("group.share.assignors").is("simple"),
-            int("group.share.delivery.count.limit")
-                .is("5")
-                .within(2, 10),
-            int("group.share.heartbeat.interval.ms").is("5000").from(1),
             int("group.share.initialize.retry.interval.ms")
                 .is("30000")
                 .from(1)
@@ -46,51 +44,12 @@ pub(super) const FAMILIES: &[Family] = &[
             int("group.share.max.assignment.interval.ms")
                 .is("15000")
                 .from(0),
-            int("group.share.max.delivery.count.limit")
-                .is("10")
-                .within(5, 25),
-            int("group.share.max.heartbeat.interval.ms")
-                .is("15000")
-                .from(1),
-            int("group.share.max.partition.max.record.locks")
-                .is("4000")
-                .within(2_000, 10_000),
-            int("group.share.max.record.lock.duration.ms")
-                .is("60000")
-                .within(30_000, 3_600_000),
-            int("group.share.max.session.timeout.ms")
-                .is("60000")
-                .from(1),
-            int("group.share.max.share.sessions").is("2000").from(1),
-            int("group.share.max.size").is("200").within(1, 1_000),
             int("group.share.min.assignment.interval.ms")
                 .is("0")
                 .from(0),
-            int("group.share.min.delivery.count.limit")
-                .is("2")
-                .within(2, 5),
-            int("group.share.min.heartbeat.interval.ms")
-                .is("5000")
-                .from(1),
-            int("group.share.min.partition.max.record.locks")
-                .is("100")
-                .within(100, 2_000),
-            int("group.share.min.record.lock.duration.ms")
-                .is("15000")
-                .within(1_000, 30_000),
-            int("group.share.min.session.timeout.ms")
-                .is("45000")
-                .from(1),
-            int("group.share.partition.max.record.locks")
-                .is("2000")
-                .within(100, 10_000),
             string("group.share.persister.class.name")
                 .is("org.apache.kafka.server.share.persister.DefaultStatePersister")
                 .internal(),
-            int("group.share.record.lock.duration.ms")
-                .is("30000")
-                .within(1_000, 3_600_000),
-            int("group.share.session.timeout.ms").is("45000").from(1),
             int("share.coordinator.append.linger.ms").is("-1").from(-1),
             int("share.coordinator.cached.buffer.max.bytes")
                 .is("1048588")

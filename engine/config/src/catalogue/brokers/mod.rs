@@ -14,6 +14,7 @@ use super::Family;
 pub(super) const FAMILIES: &[&[Family]] = &[
     cluster::FAMILIES,
     groups::FAMILIES,
+    super::share::BROKER,
     network::FAMILIES,
     own::FAMILIES,
     remote::FAMILIES,

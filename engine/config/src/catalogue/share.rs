@@ -1,0 +1,52 @@
+//! The settings of share groups, retries and dead letters.
+
+use super::row::{Family, boolean, int, string};
+
+/// The settings of one group.
+pub(super) const GROUP: &[Family] = &[Family {
+    help: "",
+    without_effect: None,
+    rows: &[
+        string("share.auto.offset.reset").is("latest").says("Where a share group starts in a topic that is new to it: latest, earliest, or by_duration: with an ISO 8601 duration."),
+        int("share.delivery.count.limit").is("5").from(2).defaults_from(&["group.share.delivery.count.limit"]).says("Maximum number of times that a share group delivers a record."),
+        int("share.heartbeat.interval.ms").is("5000").from(1).defaults_from(&["group.share.heartbeat.interval.ms"]).says("Heartbeat interval for members of a share group."),
+        string("share.isolation.level").is("read_uncommitted").of(&["read_committed", "read_uncommitted"]).says("Whether a share group receives records of open and aborted transactions."),
+        int("share.partition.max.record.locks").is("2000").from(100).defaults_from(&["group.share.partition.max.record.locks"]).says("Maximum number of records of one partition that a share group can hold at a time."),
+        int("share.record.lock.duration.ms").is("30000").from(1_000).defaults_from(&["group.share.record.lock.duration.ms"]).says("Time that a share consumer has to acknowledge a record before it is delivered again."),
+        boolean("share.renew.acknowledge.enable").is("true").says("Whether share consumers may renew their locks."),
+        int("share.session.timeout.ms").is("45000").from(1).defaults_from(&["group.share.session.timeout.ms"]).says("Time without a heartbeat after which a member is removed from a share group."),
+        int("share.retry.backoff.ms").is("0").from(0).defaults_from(&["group.share.retry.backoff.ms"]).says("Delay before the second delivery of a record, or 0 for none. It doubles with each further delivery. Kafka does not have this setting."),
+        int("share.retry.backoff.max.ms").is("900000").from(0).defaults_from(&["group.share.retry.backoff.max.ms"]).says("Maximum delay between two deliveries of a record. Kafka does not have this setting."),
+        boolean("errors.deadletterqueue.copy.record.enable").is("false").says("Whether a dead letter contains the key, value and headers of its record."),
+        string("errors.deadletterqueue.topic.name").is("").says("The topic for records that were rejected or reached the delivery limit, or empty for none."),
+    ],
+}];
+
+/// The broker's defaults and limits.
+pub(super) const BROKER: &[Family] = &[Family {
+    help: "",
+    without_effect: None,
+    rows: &[
+        int("group.share.delivery.count.limit").is("5").within(2, 10).says("Maximum number of times that a share group delivers a record."),
+        int("group.share.heartbeat.interval.ms").is("5000").from(1).says("Heartbeat interval for members of a share group."),
+        int("group.share.max.delivery.count.limit").is("10").within(5, 25).says("Maximum share.delivery.count.limit that can be configured for a group."),
+        int("group.share.max.heartbeat.interval.ms").is("15000").from(1).says("Maximum share.heartbeat.interval.ms that can be configured for a group."),
+        int("group.share.max.partition.max.record.locks").is("4000").within(2_000, 10_000).says("Maximum share.partition.max.record.locks that can be configured for a group."),
+        int("group.share.max.record.lock.duration.ms").is("60000").within(30_000, 3_600_000).says("Maximum share.record.lock.duration.ms that can be configured for a group."),
+        int("group.share.max.session.timeout.ms").is("60000").from(1).says("Maximum share.session.timeout.ms that can be configured for a group."),
+        int("group.share.max.share.sessions").is("2000").from(1).says("Maximum number of share sessions on this broker."),
+        int("group.share.max.size").is("1000").within(1, 1_000).says("Maximum number of members of a share group. Kafka's default is 200."),
+        int("group.share.min.delivery.count.limit").is("2").within(2, 5).says("Minimum share.delivery.count.limit that can be configured for a group."),
+        int("group.share.min.heartbeat.interval.ms").is("5000").from(1).says("Minimum share.heartbeat.interval.ms that can be configured for a group."),
+        int("group.share.min.partition.max.record.locks").is("100").within(100, 2_000).says("Minimum share.partition.max.record.locks that can be configured for a group."),
+        int("group.share.min.record.lock.duration.ms").is("15000").within(1_000, 30_000).says("Minimum share.record.lock.duration.ms that can be configured for a group."),
+        int("group.share.min.session.timeout.ms").is("45000").from(1).says("Minimum share.session.timeout.ms that can be configured for a group."),
+        int("group.share.partition.max.record.locks").is("2000").within(100, 10_000).says("Maximum number of records of one partition that a share group can hold at a time."),
+        int("group.share.record.lock.duration.ms").is("30000").within(1_000, 3_600_000).says("Time that a share consumer has to acknowledge a record before it is delivered again."),
+        int("group.share.session.timeout.ms").is("45000").from(1).says("Time without a heartbeat after which a member is removed from a share group."),
+        int("group.share.retry.backoff.ms").is("0").from(0).says("Delay before the second delivery of a record, or 0 for none. It doubles with each further delivery. Kafka does not have this setting."),
+        int("group.share.retry.backoff.max.ms").is("900000").from(0).says("Maximum delay between two deliveries of a record. Kafka does not have this setting."),
+        boolean("errors.deadletterqueue.auto.create.topics.enable").is("false").says("Whether a missing dead-letter topic is created."),
+        string("errors.deadletterqueue.topic.name.prefix").is("dlq.").says("The prefix that the name of a dead-letter topic must have when it is set."),
+    ],
+}];

@@ -1,0 +1,83 @@
+//! Validates the settings of a share group beyond their types and ranges.
+
+use std::collections::BTreeMap;
+
+use millrace_groups::share::{OffsetReset, ShareSettings};
+use millrace_model::{ErrorCode, TopicName};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
+use millrace_shard::shard::{Shard, topic_settings_of};
+
+use super::Caller;
+use super::layers::Layers;
+use super::settings::Change;
+
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+
+/// Checks `changes`, after which the group has the overrides `own`.
+pub(super) fn check(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    changes: &[Change],
+    own: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let is_changed = |prefix| changes.iter().any(|(name, _)| name.starts_with(prefix));
+    if let Some(value) = own.get(OFFSET_RESET)
+        && is_changed(OFFSET_RESET)
+        && OffsetReset::parse(value).is_none()
+    {
+        return invalid(format!(
+            "{OFFSET_RESET}={value}: must be latest, earliest, or a duration such as by_duration:PT1H"
+        ));
+    }
+    let own = own.iter().map(|(name, value)| (&**name, &**value));
+    let settings = shard.config().share_settings().with(own);
+    let (first, max) = (settings.retry_backoff_ms, settings.retry_backoff_max_ms);
+    if first > max && is_changed("share.retry.") {
+        return invalid(format!(
+            "share.retry.backoff.ms={first}: must be at most share.retry.backoff.max.ms, which is {max}"
+        ));
+    }
+    // Enabling copies moves data to the topic's readers, so it needs the same permission.
+    match &settings.dead_letter_topic {
+        Some(topic) if is_changed("errors.deadletterqueue.") => {
+            check_dead_letter_topic(shard, caller, topic, &settings)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_dead_letter_topic(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    name: &str,
+    settings: &ShareSettings,
+) -> Result<(), Refusal> {
+    let refuse = |why: &str| invalid(format!("errors.deadletterqueue.topic.name={name}: {why}"));
+    if let Err(error) = TopicName::parse(name) {
+        return refuse(&error.to_string());
+    }
+    if name.starts_with("__") {
+        return refuse("must not start with two underscores");
+    }
+    let prefixes = Layers::of(shard).chain(PREFIX);
+    let prefix = prefixes.first().map_or("", |layer| &layer.value);
+    if !name.starts_with(prefix) {
+        return refuse(&format!("must start with `{prefix}` ({PREFIX})"));
+    }
+    caller.may(Operation::Write, Resource::topic(name))?;
+    match shard.metadata().cluster().topic_named(name) {
+        Some(topic) if topic_settings_of(shard, topic).dead_letter_group_enable => Ok(()),
+        Some(_) => refuse("set errors.deadletterqueue.group.enable=true on the topic first"),
+        None if settings.dead_letter_auto_create => {
+            caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
+        }
+        None => refuse("create the topic first, with errors.deadletterqueue.group.enable=true"),
+    }
+}
+
+fn invalid(message: String) -> Result<(), Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+}
