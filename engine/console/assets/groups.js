@@ -61,7 +61,7 @@ export async function group(page) {
   const act = page.query.get('do')
   await session.known
   page.source = at('group', { id })
-  const head = (about, ...more) => h('div.head', h('h1', strange(id)), h('span.soft', `${many(about.members.length, 'member')} · ${about.state}${about.type ? ` · ${about.type === 'classic' ? 'classic protocol' : about.type === 'consumer' ? 'broker-driven protocol' : about.type}` : ''}${about.assignor ? ` · ${about.assignor}` : ''}`), more)
+  const head = (about, ...more) => h('div.head', h('h1', strange(id)), h('span.soft', `${many(about.members.length, 'member')} · ${about.state}${about.type ? ` · ${about.type === 'classic' ? 'classic protocol' : about.type === 'consumer' ? 'broker-driven protocol' : `${about.type} protocol`}` : ''}${about.assignor ? ` · ${about.assignor}` : ''}`), more)
   if (act === 'reset') return reset(page, id, head)
   if (act === 'delete') return remove(page, id, head)
   let all = false

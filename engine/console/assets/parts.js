@@ -21,7 +21,7 @@ export const empty = (text, ...more) => h('div.empty', h('p', text), more)
 const STATES = {
   good: ['fine', 'active', 'Stable', 'keeps up', 'stable'],
   bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline'],
-  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling'],
+  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling', 'NotReady'],
 }
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 

@@ -1,6 +1,7 @@
 //! The coordinator state machine. It routes inputs to groups, and their records and responses to
 //! the log and the clients.
 
+mod streams;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,6 +234,9 @@ impl Coordinator {
         let in_group = |members: &Self| members.groups.contains_key(&name);
         match request {
             Request::Join(join) => self.join(now, ticket, client, join, effects),
+            Request::StreamsHeartbeat(heartbeat) => {
+                self.streams_heartbeat(now, ticket, client, *heartbeat, effects);
+            }
             Request::Leave(leave) => self.leave(now, ticket, &leave, effects),
             Request::Commit(commit) => self.commit(now, ticket, commit, effects),
             Request::CommitInTransaction(commit) => {
@@ -262,6 +266,7 @@ impl Coordinator {
             Request::Heartbeat(heartbeat) => self.context(now, &name, effects, |group, context| {
                 group.members.heartbeat(context, ticket, &heartbeat);
             }),
+            Request::DescribeStreams { .. } => self.describe_streams(&name, ticket, effects),
             Request::DeleteOffsets { partitions, .. } => {
                 self.context(now, &name, effects, |group, context| {
                     match group.delete_offsets(context, partitions) {
@@ -412,10 +417,10 @@ impl Coordinator {
         let gone = |topic: &str| deleted.contains(topic);
         let any_gone = !deleted.is_empty();
         let new = after.by_name.difference(&before.by_name);
-        // The broker assigns partitions only in consumer-protocol groups.
+        // In classic groups, the members assign the partitions.
         let concerned = self.groups.values();
         let concerned = concerned.filter(|group| {
-            group.members.group_type() == GroupType::Consumer
+            group.members.group_type() != GroupType::Classic
                 || (any_gone && group.offsets.topics().any(gone))
         });
         let names: Vec<String> = concerned.map(|group| group.name.clone()).collect();

@@ -20,6 +20,8 @@ impl Request {
             Self::ConsumerHeartbeat(request) => &request.group,
             Self::Commit(request) => &request.group,
             Self::CommitInTransaction(request) => &request.commit.group,
+            Self::StreamsHeartbeat(request) => &request.group,
+            Self::DescribeStreams { group } => group,
             Self::FetchOffsets(request) => &request.group,
             Self::DeleteOffsets { group, .. }
             | Self::Delete { group }
@@ -59,6 +61,8 @@ impl Request {
                 only: Some(GroupType::Consumer),
                 ..
             } => Err(ErrorCode::InvalidGroupId),
+            Self::StreamsHeartbeat(_) => Err(ErrorCode::InvalidRequest),
+            Self::DescribeStreams { .. } => Err(ErrorCode::InvalidGroupId),
             Self::Commit(_)
             | Self::FetchOffsets(_)
             | Self::Delete { .. }

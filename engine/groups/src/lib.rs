@@ -18,6 +18,7 @@
 //!   `members`, of either protocol.
 //! - `classic` implements the classic protocol, and [`consumer`] the consumer protocol of KIP-848.
 //! - [`record`] defines the log format.
+//! - [`streams`] implements the Streams groups of KIP-1071.
 //! - `answers` holds responses until their writes are durable, `deadlines` orders timers, and
 //!   `legal` validates requests.
 //!
@@ -48,6 +49,7 @@ mod rights;
 mod settings;
 pub mod share;
 mod size;
+pub mod streams;
 
 pub use coordinator::{Coordinator, GroupOffset};
 pub use effect::{Effect, Input, LogBatch, Record, Ticket, WriteId};

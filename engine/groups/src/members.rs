@@ -11,6 +11,7 @@ use crate::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup};
 use crate::consumer::{ConsumerGroup, JOIN_EPOCH};
 use crate::context::GroupContext;
 use crate::offsets::Expiry;
+use crate::streams::{self, StreamsGroup, StreamsRecord};
 use crate::{
     Client, CommitOffset, ConsumerHeartbeat, DescribedGroup, Failure, FetchOffsets, GroupRecord,
     GroupState, GroupType, Heartbeat, JoinGroup, LeaveGroup, Response, SyncGroup, Ticket,
@@ -21,6 +22,8 @@ use crate::{
 pub(crate) enum Members {
     /// A classic group, or a group that only stores offsets.
     Classic(Box<ClassicGroup>),
+    /// A Streams group.
+    Streams(Box<StreamsGroup>),
     /// A consumer-protocol group, which may also have classic members.
     Consumer(Box<ConsumerGroup>),
 }
@@ -41,6 +44,17 @@ impl Members {
                     None => Self::none(&name, timestamp),
                 };
             }
+            (Self::Streams(group), GroupRecord::Streams { record, .. }) => match *record {
+                StreamsRecord::Group(None) => *self = Self::none(&name, timestamp),
+                record => group.replay(record),
+            },
+            (_, GroupRecord::Streams { record, .. }) if !record.is_tombstone() => {
+                let mut group = StreamsGroup::new(&name);
+                group.replay(*record);
+                *self = Self::Streams(Box::new(group));
+            }
+            // A Streams group is removed before its id is used for another type of group.
+            (Self::Streams(_), _) => {}
             (Self::Consumer(_), GroupRecord::ConsumerGroup { value: None, .. }) => {
                 *self = Self::none(&name, timestamp);
             }
@@ -57,6 +71,7 @@ impl Members {
 
     pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
         match self {
+            Self::Streams(group) => group.loaded(context),
             Self::Classic(group) => group.loaded(context),
             Self::Consumer(group) => {
                 group.started(&context.moment());
@@ -68,6 +83,9 @@ impl Members {
     }
 
     pub(crate) fn topics_changed(&mut self, context: &mut GroupContext<'_>, new: &[&String]) {
+        if let Self::Streams(group) = self {
+            group.topics_changed(context.topics);
+        }
         if let Self::Consumer(group) = self {
             let records = group.topics_changed_by(&context.moment(), new);
             context.records.extend(records);
@@ -76,6 +94,7 @@ impl Members {
 
     pub(crate) fn tick(&mut self, context: &mut GroupContext<'_>) {
         match self {
+            Self::Streams(group) => group.tick(context),
             Self::Classic(group) => group.tick(context),
             Self::Consumer(group) => {
                 context.records.extend(group.expire(&context.moment()));
@@ -86,6 +105,7 @@ impl Members {
 
     pub(crate) fn withdrawn(&mut self, context: &GroupContext<'_>, ticket: Ticket) {
         match self {
+            Self::Streams(_) => {}
             Self::Classic(group) => group.withdrawn(context.now, ticket),
             // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
@@ -94,6 +114,7 @@ impl Members {
 
     pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         match self {
+            Self::Streams(_) => {}
             Self::Classic(group) => group.hurry(context, ticket),
             // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
@@ -111,6 +132,7 @@ impl Members {
             self.become_classic(context, &request.group);
         }
         match self {
+            Self::Streams(_) => context.fail(ticket, ErrorCode::InconsistentGroupProtocol),
             Self::Classic(group) => group.join(context, ticket, client, request),
             Self::Consumer(group) => {
                 let name = request.instance.as_ref().unwrap_or(&client.id);
@@ -131,6 +153,7 @@ impl Members {
         request: SyncGroup,
     ) {
         match self {
+            Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => group.sync(context, ticket, request),
             Self::Consumer(group) => {
                 let response = group.sync_classic(&context.moment(), &request);
@@ -147,6 +170,7 @@ impl Members {
         request: &Heartbeat,
     ) {
         match self {
+            Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => group.heartbeat(context, ticket, request),
             Self::Consumer(group) => {
                 let response = group.heartbeat_classic(&context.moment(), request);
@@ -163,6 +187,7 @@ impl Members {
         request: &LeaveGroup,
     ) {
         match self {
+            Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => {
                 let fates = group.leave(context, &request.members);
                 context.answer(ticket, Response::Left(fates));
@@ -183,6 +208,7 @@ impl Members {
         request: &ConsumerHeartbeat,
     ) {
         let result = match self {
+            Self::Streams(_) => Err(ErrorCode::GroupIdNotFound.into()),
             Self::Consumer(group) => {
                 let new_member = context.ids.uuid();
                 group
@@ -204,6 +230,7 @@ impl Members {
     ) -> Result<(), Failure> {
         let (member, epoch) = (&request.member, request.generation_or_epoch);
         match self {
+            Self::Streams(group) => group.check_commit(request),
             Self::Classic(group) => {
                 group.may_commit(member, request.instance.as_deref(), epoch)?;
                 group.touch(now, member);
@@ -228,23 +255,18 @@ impl Members {
             return Ok(());
         }
         match self {
+            Self::Streams(group) => group.check_commit(request).map_err(for_producer),
             Self::Classic(group) => Ok(group.check_committer(member, instance, epoch)?),
             Self::Consumer(group) => group
                 .check_commit(member, epoch, &known_partitions(topics, request))
-                .map_err(|failure| match failure.code {
-                    // Producers do not handle this error code.
-                    ErrorCode::StaleMemberEpoch => Failure {
-                        code: ErrorCode::IllegalGeneration,
-                        ..failure
-                    },
-                    _ => failure,
-                }),
+                .map_err(for_producer),
         }
     }
 
     /// Checks that the member may fetch offsets.
     pub(crate) fn check_fetch(&self, request: &FetchOffsets) -> Result<(), Failure> {
         match self {
+            Self::Streams(group) => group.check_fetch(request),
             // Only consumer-protocol members identify themselves in OffsetFetch.
             Self::Classic(_) => Ok(()),
             Self::Consumer(group) => {
@@ -256,6 +278,7 @@ impl Members {
     /// Checks that the subscribed topics are known, which deleting offsets requires.
     pub(crate) fn check_delete_offsets(&self) -> Result<(), Failure> {
         match self {
+            Self::Streams(_) => Ok(()),
             Self::Classic(group) if !group.has_no_members() && !group.has_consumers() => {
                 Err(ErrorCode::NonEmptyGroup.into())
             }
@@ -266,6 +289,10 @@ impl Members {
     /// Adds tombstones for the group if it is in the log.
     pub(crate) fn erase(&mut self, records: &mut Vec<GroupRecord>, now: Timestamp) {
         match self {
+            Self::Streams(group) => {
+                records.extend(group.tombstones());
+                *self = Self::none(group.name(), now);
+            }
             Self::Classic(group) => group.erase(records),
             Self::Consumer(group) => {
                 let name = group.name().to_owned();
@@ -280,6 +307,7 @@ impl Members {
     /// Adds the records of the durable state.
     pub(crate) fn snapshot(&self, records: &mut Vec<GroupRecord>) {
         match self {
+            Self::Streams(group) => records.extend(group.records()),
             Self::Classic(group) => records.extend(group.durable()),
             Self::Consumer(group) => records.extend(group.records()),
         }
@@ -288,6 +316,7 @@ impl Members {
     /// Returns whether there is no membership state to keep.
     pub(crate) fn is_vacuous(&self) -> bool {
         match self {
+            Self::Streams(_) => false,
             Self::Classic(group) => group.is_vacuous(),
             Self::Consumer(group) => group.members().is_empty() && group.epoch() == 0,
         }
@@ -296,6 +325,7 @@ impl Members {
     /// Returns whether there are neither members nor pending members.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
+            Self::Streams(group) => group.is_empty(),
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.members().is_empty(),
         }
@@ -303,6 +333,7 @@ impl Members {
 
     pub(crate) fn has_no_members(&self) -> bool {
         match self {
+            Self::Streams(group) => group.is_empty(),
             Self::Classic(group) => group.has_no_members(),
             Self::Consumer(group) => group.members().is_empty(),
         }
@@ -311,6 +342,7 @@ impl Members {
     /// Returns how the group's offsets expire, or `None` if they currently do not.
     pub(crate) fn expiry(&self) -> Option<Expiry> {
         match self {
+            Self::Streams(_) => Some(Expiry::Unsubscribed),
             Self::Classic(group) => group.expiry(),
             // The log does not record when the group became empty.
             Self::Consumer(_) => Some(Expiry::Unsubscribed),
@@ -321,6 +353,7 @@ impl Members {
     /// subscriptions are unknown.
     pub(crate) fn subscription(&self) -> Box<dyn Fn(&str) -> bool + '_> {
         match self {
+            Self::Streams(group) => Box::new(|topic| group.is_subscribed_to(topic)),
             Self::Classic(group) => Box::new(group.subscription()),
             Self::Consumer(group) => Box::new(|topic| group.is_subscribed_to(topic)),
         }
@@ -328,6 +361,7 @@ impl Members {
 
     pub(crate) const fn group_type(&self) -> GroupType {
         match self {
+            Self::Streams(_) => GroupType::Streams,
             Self::Classic(_) => GroupType::Classic,
             Self::Consumer(_) => GroupType::Consumer,
         }
@@ -335,6 +369,7 @@ impl Members {
 
     pub(crate) fn protocol_type(&self) -> &str {
         match self {
+            Self::Streams(_) => streams::PROTOCOL_TYPE,
             Self::Classic(group) => group.protocol_type().unwrap_or_default(),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
         }
@@ -342,6 +377,7 @@ impl Members {
 
     pub(crate) fn state(&self) -> GroupState {
         match self {
+            Self::Streams(group) => group.state(),
             Self::Classic(group) => group.state(),
             Self::Consumer(group) => group.state(),
         }
@@ -349,6 +385,7 @@ impl Members {
 
     pub(crate) fn describe(&self, context: &GroupContext<'_>) -> DescribedGroup {
         match self {
+            Self::Streams(group) => group.describe(context.topics),
             Self::Classic(group) => group.describe(),
             Self::Consumer(group) => group.describe(context.topics, context.settings),
         }
@@ -357,6 +394,7 @@ impl Members {
     /// Returns a lower bound on the next timer.
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         match self {
+            Self::Streams(group) => group.next_deadline(),
             Self::Classic(group) => group.next_deadline(),
             Self::Consumer(group) => group.next_deadline(),
         }
@@ -364,6 +402,9 @@ impl Members {
 
     /// Converts an empty group to the classic protocol.
     fn become_classic(&mut self, context: &mut GroupContext<'_>, name: &str) {
+        if let Self::Streams(_) = self {
+            self.erase(&mut context.records, context.now);
+        }
         if let Self::Consumer(group) = self {
             if group.epoch() > 0 {
                 context.records.extend(group.tombstones());
@@ -417,6 +458,17 @@ impl Members {
             let classic = ClassicGroup::from_plain(group.name(), plain, context);
             *self = Self::Classic(Box::new(classic));
         }
+    }
+}
+
+/// Replaces an error code that producers do not handle.
+fn for_producer(failure: Failure) -> Failure {
+    match failure.code {
+        ErrorCode::StaleMemberEpoch => Failure {
+            code: ErrorCode::IllegalGeneration,
+            ..failure
+        },
+        _ => failure,
     }
 }
 

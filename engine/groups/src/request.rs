@@ -35,6 +35,15 @@ pub enum Request {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// Commit offsets. Returns [`crate::Response::Committed`].
     Commit(CommitOffset),
+    /// Streams groups (KIP-1071): join, reconcile or leave. Returns
+    /// [`crate::Response::StreamsHeartbeat`].
+    StreamsHeartbeat(Box<crate::streams::StreamsHeartbeat>),
+    /// Describe a Streams group's topology and tasks. Returns
+    /// [`crate::Response::StreamsDescribed`].
+    DescribeStreams {
+        /// The group.
+        group: String,
+    },
     /// Commit offsets within a transaction. Returns [`crate::Response::Committed`].
     CommitInTransaction(TransactionalCommit),
     /// End a producer's transaction in all groups of this coordinator. Returns

@@ -58,6 +58,10 @@ pub enum Response {
     OffsetsDeleted(Vec<ErrorCode>),
     /// The response to a describe request.
     Described(DescribedGroup),
+    /// The response to a Streams group's heartbeat.
+    StreamsHeartbeat(Box<crate::streams::StreamsHeartbeatResponse>),
+    /// A Streams group's topology and tasks.
+    StreamsDescribed(crate::streams::DescribedStreamsGroup),
     /// The response to a list request.
     Listed(Vec<ListedGroup>),
 }
@@ -110,6 +114,8 @@ pub struct DescribedOffset {
 pub enum GroupType {
     /// The classic protocol, with JoinGroup and SyncGroup.
     Classic,
+    /// The Streams protocol (KIP-1071).
+    Streams,
     /// The consumer protocol (KIP-848).
     Consumer,
 }
@@ -120,6 +126,7 @@ impl GroupType {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
+            Self::Streams => "streams",
             Self::Consumer => "consumer",
         }
     }
@@ -138,6 +145,8 @@ pub enum GroupState {
     Stable,
     /// The group does not exist.
     Dead,
+    /// Streams protocol: topics are missing or have the wrong partition counts.
+    NotReady,
     /// Consumer protocol: the target assignment has yet to be computed.
     Assigning,
     /// Consumer protocol: members are converging on the target assignment.
@@ -154,6 +163,7 @@ impl GroupState {
             Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
             Self::Dead => "Dead",
+            Self::NotReady => "NotReady",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
         }

@@ -2,6 +2,8 @@
 
 use millrace_model::SHORT_BATCH_LEN;
 
+use crate::streams::{StreamsOverrides, StreamsSettings};
+
 /// `group.consumer.migration.policy`: the protocol changes allowed for a non-empty group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
@@ -39,6 +41,8 @@ pub struct GroupSettings {
     pub heartbeat_hold_max_ms: u32,
     /// `group.max.size`: maximum members of a classic group.
     pub max_size: u32,
+    /// The settings of Streams groups.
+    pub streams: StreamsSettings,
     /// `group.consumer.session.timeout.ms`.
     pub consumer_session_timeout_ms: u32,
     /// `group.consumer.heartbeat.interval.ms`, which the broker sends to members.
@@ -65,6 +69,8 @@ pub struct GroupSettings {
 /// A group's overrides of the broker's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnSettings {
+    /// The `streams.*` settings.
+    pub streams: StreamsOverrides,
     /// `consumer.session.timeout.ms`.
     pub session_timeout_ms: Option<u32>,
     /// `consumer.heartbeat.interval.ms`.
@@ -80,6 +86,7 @@ impl GroupSettings {
         let session = own.session_timeout_ms;
         let interval = own.heartbeat_interval_ms;
         Self {
+            streams: self.streams.with(own.streams),
             consumer_session_timeout_ms: session.unwrap_or(self.consumer_session_timeout_ms),
             consumer_heartbeat_interval_ms: interval.unwrap_or(self.consumer_heartbeat_interval_ms),
             share: self
@@ -102,6 +109,7 @@ impl Default for GroupSettings {
             initial_rebalance_delay_ms: 100,
             heartbeat_hold_max_ms: 5_000,
             max_size: 10_000,
+            streams: StreamsSettings::default(),
             consumer_session_timeout_ms: 45_000,
             consumer_heartbeat_interval_ms: 1_000,
             consumer_max_size: 10_000,

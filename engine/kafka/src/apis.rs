@@ -114,7 +114,8 @@ apis! {
     Fetch, handler;
     ListOffsets => offsets::list, items(offsets::authorize_list) in topics;
     Metadata => cluster::metadata, handler;
-    OffsetCommit => groups::offset_commit, items(groups::authorize_offset_commit) in topics;
+    OffsetCommit => groups::offset_commit,
+        items(groups::authorize_offset_commit, shard) in topics;
     OffsetFetch => groups::offset_fetch, handler;
     FindCoordinator => cluster::find_coordinator,
         items(cluster::authorize_find_coordinator) in coordinators;
@@ -145,6 +146,8 @@ apis! {
     DeleteAcls => admin::delete_acls, cluster_each(admin::deny_delete_acls);
     DescribeConfigs => admin::describe_configs, handler;
     AlterConfigs => admin::alter_configs, handler;
+    AlterReplicaLogDirs => admin::alter_replica_log_dirs,
+        cluster_each(admin::deny_alter_replica_log_dirs);
     DescribeLogDirs => admin::describe_log_dirs, cluster(error_code);
     SaslAuthenticate => connection::authentication_out_of_turn, none;
     CreatePartitions => admin::create_partitions, handler;
@@ -174,6 +177,8 @@ apis! {
     PushTelemetry => telemetry::push, none;
     ListConfigResources => admin::list_config_resources, cluster(error_code);
     DescribeTopicPartitions => admin::describe_topic_partitions, handler;
+    StreamsGroupHeartbeat => groups::streams_group_heartbeat, handler;
+    StreamsGroupDescribe => groups::streams_group_describe, handler;
 }
 
 #[cfg(test)]

@@ -100,6 +100,7 @@ fn items(response: &Response) -> Option<usize> {
             });
             batched + nested(&it.topics, |it| it.partitions.len())
         }
+        Response::StreamsGroupDescribe(it) => nested(&it.groups, |it| it.members.len()),
         Response::DescribeConfigs(it) => nested(&it.results, |it| it.configs.len()),
         Response::ListConfigResources(it) => it.config_resources.len(),
         Response::DescribeLogDirs(it) => nested(&it.results, |it| {

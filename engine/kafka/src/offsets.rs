@@ -28,14 +28,16 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// The first version that knows `OFFSET_NOT_AVAILABLE`.
 const FIRST_WITH_NOT_AVAILABLE: i16 = 5;
 
-/// The first versions that support the last three special timestamps.
+/// The first versions that support the last four special timestamps.
 const FIRST_WITH_MAX_TIMESTAMP: i16 = 7;
 const FIRST_WITH_EARLIEST_LOCAL: i16 = 8;
 const FIRST_WITH_LATEST_TIERED: i16 = 9;
+const FIRST_WITH_PENDING_UPLOAD: i16 = 11;
 
 /// Handles ListOffsets.
 pub(super) async fn list(
@@ -78,7 +80,9 @@ pub(super) async fn list(
         let answer = answers.next().expect("there is one result per partition");
         let (error_code, found) = match answer {
             // No record is tiered.
-            Ok(_) if asked.timestamp == LATEST_TIERED => (ErrorCode::None, None),
+            Ok(_) if matches!(asked.timestamp, LATEST_TIERED | EARLIEST_PENDING_UPLOAD) => {
+                (ErrorCode::None, None)
+            }
             Ok(found) => (ErrorCode::None, found),
             Err(refusal) if refusal.code == ErrorCode::OffsetNotAvailable => {
                 (not_available(version), None)
@@ -123,7 +127,8 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
         MAX_TIMESTAMP => FIRST_WITH_MAX_TIMESTAMP,
         EARLIEST_LOCAL => FIRST_WITH_EARLIEST_LOCAL,
         LATEST_TIERED => FIRST_WITH_LATEST_TIERED,
-        ..EARLIEST_LOCAL => i16::MAX,
+        EARLIEST_PENDING_UPLOAD => FIRST_WITH_PENDING_UPLOAD,
+        ..EARLIEST_PENDING_UPLOAD => i16::MAX,
         _ => 0,
     };
     match version >= first {
@@ -139,8 +144,8 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
 fn position(timestamp: i64) -> Position {
     match timestamp {
         LATEST => Position::Latest,
-        // All data is local. For `LATEST_TIERED` the lookup only validates the partition.
-        EARLIEST | EARLIEST_LOCAL | LATEST_TIERED => Position::Earliest,
+        // All data is local. For tiered storage, the lookup only validates the partition.
+        EARLIEST | EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Position::Earliest,
         MAX_TIMESTAMP => Position::LargestTimestamp,
         timestamp => Position::Since(Timestamp(timestamp)),
     }

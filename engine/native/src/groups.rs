@@ -234,6 +234,8 @@ fn told(
         groups::Response::Described(group) => Ok(GroupResponse::Described(told_group(group))),
         groups::Response::MemberIdRequired { .. }
         | groups::Response::Listed(_)
+        | groups::Response::StreamsHeartbeat(_)
+        | groups::Response::StreamsDescribed(_)
         | groups::Response::Joined(_)
         | groups::Response::Synced { .. }
         | groups::Response::Left(_) => {
@@ -333,8 +335,8 @@ fn len_of(group: &ListedGroup) -> usize {
 }
 
 fn told_group(group: groups::DescribedGroup) -> DescribedGroup {
-    let is_consumer = group.group_type == GroupType::Consumer;
-    let member = |member| told_member(member, is_consumer);
+    let has_epochs = group.group_type != GroupType::Classic;
+    let member = |member| told_member(member, has_epochs);
     DescribedGroup {
         group: group.group,
         group_type: group.group_type.name().to_owned(),
@@ -342,12 +344,12 @@ fn told_group(group: groups::DescribedGroup) -> DescribedGroup {
         state: group.state.name().to_owned(),
         assignor: group.protocol_name,
         epoch: group.epoch,
-        target_epoch: is_consumer.then_some(group.assignment_epoch),
+        target_epoch: has_epochs.then_some(group.assignment_epoch),
         members: group.members.into_iter().map(member).collect(),
     }
 }
 
-fn told_member(member: groups::DescribedMember, in_consumer_group: bool) -> DescribedMember {
+fn told_member(member: groups::DescribedMember, has_epochs: bool) -> DescribedMember {
     let by_topic = |assigned: Vec<(_, String, Vec<u32>)>| {
         let by_name = assigned.into_iter();
         by_name
@@ -368,7 +370,7 @@ fn told_member(member: groups::DescribedMember, in_consumer_group: bool) -> Desc
         rack: member.rack,
         client_id: member.client.id,
         host: member.client.host,
-        epoch: in_consumer_group.then_some(member.member_epoch),
+        epoch: has_epochs.then_some(member.member_epoch),
         current,
         target,
     }

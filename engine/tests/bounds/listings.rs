@@ -63,6 +63,7 @@ fn filled() -> (Rig, Kafka) {
         topics: vec![OffsetCommitRequestTopic {
             name: "t0".to_owned(),
             partitions: vec![OffsetCommitRequestPartition::default()],
+            ..Default::default()
         }],
         ..Default::default()
     };

@@ -235,6 +235,7 @@ fn hello(rig: &Rig, client_id: &str) -> TcpStream {
     let hello = ApiVersionsRequest {
         client_software_name: "a-library".to_owned(),
         client_software_version: "1.2".to_owned(),
+        ..Default::default()
     };
     let header = RequestHeader {
         api: millrace_kafka::ApiKey::ApiVersions,

@@ -10,7 +10,9 @@ mod kills;
 mod listing;
 mod membership;
 mod metrics;
+mod newest_versions;
 mod rig;
+mod streams;
 mod transactions;
 mod write_failure;
 

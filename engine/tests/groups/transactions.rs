@@ -87,6 +87,7 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
             topics: Some(vec![OffsetFetchRequestTopics {
                 name: "t".to_owned(),
                 partition_indexes: vec![0],
+                ..Default::default()
             }]),
             ..Default::default()
         }],

@@ -170,6 +170,7 @@ fn versions(kafka: &mut Kafka, version: i16, name: &str) -> ApiVersionsResponse 
     let request = ApiVersionsRequest {
         client_software_name: name.to_owned(),
         client_software_version: "1.0".to_owned(),
+        ..Default::default()
     };
     match kafka.ask(version, request) {
         Response::ApiVersions(response) => response,

@@ -93,6 +93,7 @@ fn commit(kafka: &mut Kafka, topic: &str, committed_offset: i64) {
                 committed_offset,
                 ..Default::default()
             }],
+            ..Default::default()
         }],
         ..Default::default()
     };

@@ -92,6 +92,7 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
         ApiVersionsRequest {
             client_software_name: "test".to_owned(),
             client_software_version: "1".to_owned(),
+            ..Default::default()
         },
     );
     stranger.send(12, MetadataRequest::default());

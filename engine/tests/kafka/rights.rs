@@ -26,6 +26,7 @@ struct Sample {
     /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
     topic: &'static str,
+    group: &'static str,
 }
 
 fn sample(version: i16, request: impl Into<Request>) -> Sample {
@@ -35,6 +36,7 @@ fn sample(version: i16, request: impl Into<Request>) -> Sample {
         when: &[],
         shown: "",
         topic: "t",
+        group: "g",
     }
 }
 
@@ -60,7 +62,7 @@ impl Sample {
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
-            _ => "g",
+            _ => self.group,
         };
         AclCreation {
             resource_type: kind.number(),
@@ -154,6 +156,7 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                 topics: vec![OffsetCommitRequestTopic {
                     name: t(),
                     partitions: vec![OffsetCommitRequestPartition::default()],
+                    ..Default::default()
                 }],
                 ..Default::default()
             },
@@ -170,6 +173,7 @@ fn samples(api: ApiKey) -> Vec<Sample> {
             let named = OffsetFetchRequestTopics {
                 name: t(),
                 partition_indexes: vec![0],
+                ..Default::default()
             };
             vec![
                 sample(8, request(Some(vec![named]))).when(&[When::NamesTopics]),
@@ -402,6 +406,16 @@ fn samples(api: ApiKey) -> Vec<Sample> {
             };
             resources.iter().map(request).collect()
         }
+        ApiKey::AlterReplicaLogDirs => {
+            let dirs = vec![AlterReplicaLogDir {
+                path: "/elsewhere".to_owned(),
+                topics: vec![AlterReplicaLogDirTopic {
+                    name: t(),
+                    partitions: vec![0],
+                }],
+            }];
+            vec![sample(2, AlterReplicaLogDirsRequest { dirs })]
+        }
         ApiKey::DescribeLogDirs => vec![sample(4, DescribeLogDirsRequest::default())],
         ApiKey::CreatePartitions => vec![sample(
             3,
@@ -523,6 +537,27 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                 ..Default::default()
             },
         )],
+        ApiKey::StreamsGroupHeartbeat => {
+            let join = millrace_testkit::group_client::streams_join("app", "t");
+            vec![Sample {
+                group: "app",
+                topic: "*",
+                ..sample(0, join)
+                    .when(&[When::NamesTopics])
+                    .shows("cannot create app-changelog")
+            }]
+        }
+        ApiKey::StreamsGroupDescribe => {
+            let request = StreamsGroupDescribeRequest {
+                group_ids: vec!["app".to_owned()],
+                ..Default::default()
+            };
+            vec![Sample {
+                group: "app",
+                topic: "*",
+                ..sample(0, request).shows("NotReady")
+            }]
+        }
         ApiKey::ListConfigResources => vec![sample(1, ListConfigResourcesRequest::default())],
         ApiKey::DescribeTopicPartitions => {
             let named = DescribeTopicPartitionsRequest {
@@ -603,6 +638,7 @@ impl Cast {
             topics: vec![OffsetCommitRequestTopic {
                 name: "t".to_owned(),
                 partitions: vec![OffsetCommitRequestPartition::default()],
+                ..Default::default()
             }],
             ..Default::default()
         };
@@ -697,6 +733,7 @@ fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
     let hello = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     };
     let Response::ApiVersions(served) = cast.alice.ask(3, hello) else {
         panic!("another answer");

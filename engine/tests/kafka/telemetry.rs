@@ -27,6 +27,7 @@ fn may_tell(kafka: &mut Kafka) -> bool {
     let hello = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1.2".to_owned(),
+        ..Default::default()
     };
     let Response::ApiVersions(told) = kafka.ask(3, hello) else {
         panic!("another answer");

@@ -183,10 +183,10 @@ macro_rules! apis {
 apis! {
     Produce = 0, ProduceRequest, ProduceResponse, 3..=13, flexible 9;
     Fetch = 1, FetchRequest, FetchResponse, 4..=18, flexible 12;
-    ListOffsets = 2, ListOffsetsRequest, ListOffsetsResponse, 1..=10, flexible 6;
+    ListOffsets = 2, ListOffsetsRequest, ListOffsetsResponse, 1..=11, flexible 6;
     Metadata = 3, MetadataRequest, MetadataResponse, 0..=13, flexible 9;
-    OffsetCommit = 8, OffsetCommitRequest, OffsetCommitResponse, 2..=9, flexible 8;
-    OffsetFetch = 9, OffsetFetchRequest, OffsetFetchResponse, 1..=9, flexible 6;
+    OffsetCommit = 8, OffsetCommitRequest, OffsetCommitResponse, 2..=10, flexible 8;
+    OffsetFetch = 9, OffsetFetchRequest, OffsetFetchResponse, 1..=10, flexible 6;
     FindCoordinator = 10, FindCoordinatorRequest, FindCoordinatorResponse, 0..=6, flexible 3;
     JoinGroup = 11, JoinGroupRequest, JoinGroupResponse, 0..=9, flexible 6;
     Heartbeat = 12, HeartbeatRequest, HeartbeatResponse, 0..=4, flexible 4;
@@ -195,7 +195,7 @@ apis! {
     DescribeGroups = 15, DescribeGroupsRequest, DescribeGroupsResponse, 0..=6, flexible 5;
     ListGroups = 16, ListGroupsRequest, ListGroupsResponse, 0..=5, flexible 3;
     SaslHandshake = 17, SaslHandshakeRequest, SaslHandshakeResponse, 0..=1, flexible NEVER;
-    ApiVersions = 18, ApiVersionsRequest, ApiVersionsResponse, 0..=4, flexible 3;
+    ApiVersions = 18, ApiVersionsRequest, ApiVersionsResponse, 0..=5, flexible 3;
     CreateTopics = 19, CreateTopicsRequest, CreateTopicsResponse, 2..=7, flexible 5;
     DeleteTopics = 20, DeleteTopicsRequest, DeleteTopicsResponse, 1..=6, flexible 4;
     DeleteRecords = 21, DeleteRecordsRequest, DeleteRecordsResponse, 0..=2, flexible 2;
@@ -211,7 +211,8 @@ apis! {
     DeleteAcls = 31, DeleteAclsRequest, DeleteAclsResponse, 1..=3, flexible 2;
     DescribeConfigs = 32, DescribeConfigsRequest, DescribeConfigsResponse, 1..=4, flexible 4;
     AlterConfigs = 33, AlterConfigsRequest, AlterConfigsResponse, 0..=2, flexible 2;
-    DescribeLogDirs = 35, DescribeLogDirsRequest, DescribeLogDirsResponse, 1..=4, flexible 2;
+    AlterReplicaLogDirs = 34, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, 1..=2, flexible 2;
+    DescribeLogDirs = 35, DescribeLogDirsRequest, DescribeLogDirsResponse, 1..=5, flexible 2;
     SaslAuthenticate = 36, SaslAuthenticateRequest, SaslAuthenticateResponse, 0..=2, flexible 2;
     CreatePartitions = 37, CreatePartitionsRequest, CreatePartitionsResponse, 0..=3, flexible 2;
     CreateDelegationToken = 38, CreateDelegationTokenRequest, CreateDelegationTokenResponse, 1..=3, flexible 2;
@@ -245,6 +246,8 @@ apis! {
     ShareGroupDescribe = 77, ShareGroupDescribeRequest, ShareGroupDescribeResponse, 1..=1, flexible 0;
     ShareFetch = 78, ShareFetchRequest, ShareFetchResponse, 1..=2, flexible 0;
     ShareAcknowledge = 79, ShareAcknowledgeRequest, ShareAcknowledgeResponse, 1..=2, flexible 0;
+    StreamsGroupHeartbeat = 88, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, 0..=0, flexible 0;
+    StreamsGroupDescribe = 89, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, 0..=0, flexible 0;
     DescribeShareGroupOffsets = 90, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, 0..=1, flexible 0;
     AlterShareGroupOffsets = 91, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, 0..=0, flexible 0;
     DeleteShareGroupOffsets = 92, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, 0..=0, flexible 0;

@@ -256,10 +256,10 @@ fn the_header_is_kept_as_far_as_it_could_be_read() {
         Bytes::from(frame)
     };
     assert_eq!(
-        decode_request(frame(18, 5)),
+        decode_request(frame(18, 6)),
         Err(RequestError::UnsupportedVersion {
             api: ApiKey::ApiVersions,
-            version: 5,
+            version: 6,
             correlation_id: 7
         })
     );

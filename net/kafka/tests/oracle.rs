@@ -31,6 +31,7 @@ const LATER: &[&str] = &[
     "is_renew_ack",
     "acquisition_lock_timeout_ms",
     "lag",
+    "is_cordoned",
     "enable_2_pc",
     "keep_prepared_txn",
     "ongoing_txn_producer_id",
@@ -49,7 +50,14 @@ const OF_LATER_TRANSACTIONS: [&str; 4] = [
 
 /// Versions that the other codec lacks. `frames.rs` or the Java client tests their bytes.
 const NEWER: &[(ApiKey, i16)] = &[
+    (ApiKey::ListOffsets, 11),
+    (ApiKey::OffsetCommit, 10),
+    (ApiKey::OffsetFetch, 10),
+    (ApiKey::ApiVersions, 5),
     (ApiKey::WriteTxnMarkers, 2),
+    (ApiKey::DescribeLogDirs, 5),
+    (ApiKey::StreamsGroupHeartbeat, 0),
+    (ApiKey::StreamsGroupDescribe, 0),
     (ApiKey::ShareFetch, 2),
     (ApiKey::ShareAcknowledge, 2),
     (ApiKey::DescribeShareGroupOffsets, 1),
@@ -102,7 +110,8 @@ fn requests() {
             .unwrap_or_else(|error| panic!("{error} in {request:?} of version {version}"));
         assert!(left.is_empty(), "{left:?} is left of {request:?} {version}");
         assert_eq!(
-            plain(&format!("{request:?}")),
+            // Only this codec has the fields of ApiVersions version 5.
+            plain(&format!("{request:?}").replace(", cluster_id: None, node_id: -1", "")),
             plain(&without_later_transactions(&format!("{their:?}"))),
             "{api:?} {version}"
         );

@@ -10,8 +10,9 @@ use millrace_kafka::{
     JoinGroupResponse, LeaveGroupRequest, MemberIdentity, MetadataRequest, MetadataRequestTopic,
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, PartitionProduceData,
-    ProduceRequest, Request, RequestHeader, Response, SyncGroupRequest, SyncGroupRequestAssignment,
-    TopicProduceData, decode_response, encode_request_contiguous,
+    ProduceRequest, Request, RequestHeader, Response, StreamsGroupHeartbeatRequest,
+    StreamsKeyValue, StreamsSubtopology, StreamsTopicInfo, StreamsTopology, SyncGroupRequest,
+    SyncGroupRequestAssignment, TopicProduceData, decode_response, encode_request_contiguous,
 };
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Timestamp};
 
@@ -156,6 +157,7 @@ impl Kafka {
         let topics = vec![OffsetFetchRequestTopics {
             name: topic.to_owned(),
             partition_indexes: partitions.to_vec(),
+            ..Default::default()
         }];
         let request = OffsetFetchRequest {
             groups: vec![OffsetFetchRequestGroup {
@@ -260,6 +262,7 @@ impl Kafka {
         let request = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "4.0.0".to_owned(),
+            ..Default::default()
         };
         match self.ask(3, request) {
             Response::ApiVersions(response) => assert_eq!(response.error_code, 0),
@@ -310,6 +313,38 @@ pub fn join(group: &str, member: &str) -> JoinGroupRequest {
     }
 }
 
+/// Returns the join of a stream thread that reads `topic` and has the changelog `GROUP-changelog`.
+pub fn streams_join(group: &str, topic: &str) -> StreamsGroupHeartbeatRequest {
+    let changelog = StreamsTopicInfo {
+        name: format!("{group}-changelog"),
+        topic_configs: vec![StreamsKeyValue {
+            key: "cleanup.policy".to_owned(),
+            value: "compact".to_owned(),
+        }],
+        ..Default::default()
+    };
+    let subtopologies = vec![StreamsSubtopology {
+        subtopology_id: "0".to_owned(),
+        source_topics: vec![topic.to_owned()],
+        state_changelog_topics: vec![changelog],
+        ..Default::default()
+    }];
+    StreamsGroupHeartbeatRequest {
+        group_id: group.to_owned(),
+        member_id: "thread".to_owned(),
+        process_id: Some("process".to_owned()),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(StreamsTopology {
+            epoch: 0,
+            subtopologies,
+        }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    }
+}
+
 pub fn commit(
     group: &str,
     topic: &str,
@@ -328,6 +363,7 @@ pub fn commit(
         topics: vec![OffsetCommitRequestTopic {
             name: topic.to_owned(),
             partitions: partitions.collect(),
+            ..Default::default()
         }],
         ..OffsetCommitRequest::default()
     }

@@ -247,6 +247,7 @@ impl Session<'_> {
             topics: vec![OffsetCommitRequestTopic {
                 name: self.topic.name.clone(),
                 partitions: partitions.collect(),
+                ..Default::default()
             }],
             ..Default::default()
         };

@@ -36,29 +36,37 @@ pub(super) const FAMILIES: &[Family] = &[
             .defaults_from(&["group.share.assignment.interval.ms"])],
     },
     Family {
-        help: "Kafka Streams groups with broker-side task assignment.",
-        without_effect: Some("Kafka Streams uses the classic group protocol with Millrace"),
+        help: "Time for which changes are collected before a new task assignment is computed.",
+        without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
+        rows: &[int("streams.assignment.interval.ms")
+            .is("1000")
+            .from(0)
+            .defaults_from(&["group.streams.assignment.interval.ms"])],
+    },
+    Family {
+        help: "",
+        without_effect: None,
         rows: &[
-            int("streams.assignment.interval.ms")
-                .is("1000")
-                .from(0)
-                .defaults_from(&["group.streams.assignment.interval.ms"]),
             int("streams.heartbeat.interval.ms")
                 .is("5000")
                 .from(1)
-                .defaults_from(&["group.streams.heartbeat.interval.ms"]),
+                .defaults_from(&["group.streams.heartbeat.interval.ms"])
+                .says("Heartbeat interval for members of this Streams group."),
             int("streams.initial.rebalance.delay.ms")
                 .is("3000")
                 .from(0)
-                .defaults_from(&["group.streams.initial.rebalance.delay.ms"]),
+                .defaults_from(&["group.streams.initial.rebalance.delay.ms"])
+                .says("Time that the empty Streams group waits for more members."),
             int("streams.num.standby.replicas")
                 .is("0")
                 .from(0)
-                .defaults_from(&["group.streams.num.standby.replicas"]),
+                .defaults_from(&["group.streams.num.standby.replicas"])
+                .says("Number of standby replicas of each stateful task."),
             int("streams.session.timeout.ms")
                 .is("45000")
                 .from(1)
-                .defaults_from(&["group.streams.session.timeout.ms"]),
+                .defaults_from(&["group.streams.session.timeout.ms"])
+                .says("Session timeout for members of this Streams group."),
         ],
     },
 ];

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use millrace_groups::share::ShareSettings;
+use millrace_groups::streams::StreamsSettings;
 use millrace_groups::{AssignorName, GroupSettings, MigrationPolicy};
 
 use super::keys::Config;
@@ -77,6 +78,13 @@ impl Config {
             initial_rebalance_delay_ms: millis(self.group_initial_rebalance_delay),
             heartbeat_hold_max_ms: millis(self.group_heartbeat_hold_max),
             max_size: self.group_max_size.get(),
+            streams: StreamsSettings {
+                session_timeout_ms: millis(self.group_streams_session_timeout),
+                heartbeat_interval_ms: millis(self.group_streams_heartbeat_interval),
+                initial_rebalance_delay_ms: millis(self.group_streams_initial_rebalance_delay),
+                standby_replicas: self.group_streams_num_standby_replicas,
+                max_size: self.group_streams_max_size.get(),
+            },
             consumer_session_timeout_ms: millis(self.group_consumer_session_timeout),
             consumer_heartbeat_interval_ms: millis(self.group_consumer_heartbeat_interval),
             consumer_max_size: self.group_consumer_max_size.get(),
@@ -101,6 +109,11 @@ impl Config {
     pub(super) fn group_conflict(&self) -> Option<&'static str> {
         if self.group_min_session_timeout > self.group_max_session_timeout {
             return Some("group.min.session.timeout.ms is above group.max.session.timeout.ms");
+        }
+        if self.group_streams_heartbeat_interval >= self.group_streams_session_timeout {
+            return Some(
+                "group.streams.heartbeat.interval.ms is not below group.streams.session.timeout.ms",
+            );
         }
         if self.group_consumer_heartbeat_interval >= self.group_consumer_session_timeout {
             return Some(

@@ -508,6 +508,16 @@ settings! {
     group_heartbeat_hold_max: Period = "group.heartbeat.hold.max.ms", "5s", Live;
     /// Maximum number of members of a classic group.
     group_max_size: NonZeroU32 = "group.max.size", "10000", Live;
+    /// Session timeout for members of a Streams group (KIP-1071).
+    group_streams_session_timeout: Period = "group.streams.session.timeout.ms", "45s", Live;
+    /// Heartbeat interval for members of a Streams group. It is shortened during a rebalance.
+    group_streams_heartbeat_interval: Period = "group.streams.heartbeat.interval.ms", "5s", Live;
+    /// Time that an empty Streams group waits for more members after the first one joins.
+    group_streams_initial_rebalance_delay: Period = "group.streams.initial.rebalance.delay.ms", "3s", Live;
+    /// Number of standby replicas of each stateful task in a Streams group.
+    group_streams_num_standby_replicas: u32 = "group.streams.num.standby.replicas", "0", Live;
+    /// Maximum number of members of a Streams group. Each stream thread is a member.
+    group_streams_max_size: NonZeroU32 = "group.streams.max.size", "10000", Live;
     /// Session timeout for members that use the consumer group protocol (KIP-848).
     group_consumer_session_timeout: Period = "group.consumer.session.timeout.ms", "45s", Live;
     /// Heartbeat interval for members that use the consumer group protocol (KIP-848).

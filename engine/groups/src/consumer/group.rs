@@ -83,7 +83,9 @@ impl ConsumerGroup {
                     self.regexes.remove(regex);
                 }
             },
-            GroupRecord::Offset { .. } | GroupRecord::ClassicGroup { .. } => {}
+            GroupRecord::Offset { .. }
+            | GroupRecord::ClassicGroup { .. }
+            | GroupRecord::Streams { .. } => {}
         }
     }
 

@@ -12,6 +12,7 @@
 //! | 7 | a member's target assignment | 0 |
 //! | 8 | a member's current assignment | 0 |
 //! | 16 | a resolved regular expression | 0 |
+//! | 17, 19 to 23 | a Streams group ([`StreamsRecord`]) | 0 |
 //!
 //! An offset in a transactional batch takes effect when the transaction commits (KIP-98). An offset
 //! tombstone, which appears only in ordinary batches, deletes both the partition's committed offset
@@ -35,6 +36,7 @@ pub(crate) use millrace_model::coordinator::{Form, Reader, Writer};
 pub use offset::OffsetValue;
 
 use crate::Record;
+use crate::streams::StreamsRecord;
 
 const OFFSET_KEY_LEGACY: i16 = 0;
 const OFFSET_KEY: i16 = 1;
@@ -59,6 +61,13 @@ pub enum GroupRecord {
         partition: u32,
         /// The committed offset.
         value: Option<OffsetValue>,
+    },
+    /// A part of a Streams group.
+    Streams {
+        /// The group.
+        group: String,
+        /// The rest of the key, and the value.
+        record: Box<StreamsRecord>,
     },
     /// A classic group.
     ClassicGroup {
@@ -125,6 +134,7 @@ impl GroupRecord {
     pub fn group(&self) -> &str {
         match self {
             Self::Offset { group, .. }
+            | Self::Streams { group, .. }
             | Self::ClassicGroup { group, .. }
             | Self::ConsumerGroup { group, .. }
             | Self::ConsumerMember { group, .. }
@@ -140,6 +150,7 @@ impl GroupRecord {
     pub const fn is_tombstone(&self) -> bool {
         match self {
             Self::Offset { value, .. } => value.is_none(),
+            Self::Streams { record, .. } => record.is_tombstone(),
             Self::ClassicGroup { value, .. } => value.is_none(),
             Self::ConsumerGroup { value, .. } => value.is_none(),
             Self::ConsumerMember { value, .. } => value.is_none(),
@@ -169,6 +180,7 @@ impl GroupRecord {
                     value: value.as_ref().map(OffsetValue::encode),
                 };
             }
+            Self::Streams { group, record } => return record.encode(group),
             Self::ClassicGroup { group, value } => (
                 CLASSIC_GROUP_KEY,
                 [Some(group), None],
@@ -245,6 +257,10 @@ impl GroupRecord {
                 topic: key.string()?,
                 partition: key.index()?,
                 value: value.map(OffsetValue::decode).transpose()?,
+            }),
+            _ if StreamsRecord::has_kind(kind) => Ok(Self::Streams {
+                group: key.string()?,
+                record: Box::new(StreamsRecord::decode(kind, key, value)?),
             }),
             CLASSIC_GROUP_KEY => Ok(Self::ClassicGroup {
                 group: key.string()?,

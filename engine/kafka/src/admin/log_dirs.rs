@@ -1,15 +1,18 @@
-//! DescribeLogDirs: the data directory, the sizes of its partitions, and its free space.
+//! DescribeLogDirs and AlterReplicaLogDirs, for the broker's single data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_config::file_system::{Space, space};
 use millrace_kafka::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopic, AlterReplicaLogDirTopicResult,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsPartition,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use millrace_model::{ErrorCode, LogId, PartitionId};
+use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::owners::ask_owners;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
@@ -24,8 +27,7 @@ pub(crate) async fn describe_log_dirs(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let wanted = wanted(shard, &request).await;
-    let data_dir = std::path::absolute(&shard.config().data_dir)
-        .unwrap_or_else(|_| shard.config().data_dir.clone());
+    let data_dir = data_dir(shard);
     let (topics, error) = match described(shard, wanted).await {
         Ok(topics) => (topics, ErrorCode::None),
         Err(refusal) => (Vec::new(), refusal.code),
@@ -42,9 +44,77 @@ pub(crate) async fn describe_log_dirs(
             topics,
             total_bytes: bytes(|space| space.total),
             usable_bytes: bytes(|space| space.usable),
+            is_cordoned: is_cordoned(shard),
         }],
         ..DescribeLogDirsResponse::default()
     }
+}
+
+/// Handles AlterReplicaLogDirs. The only valid destination is the directory that already holds the
+/// replicas, so nothing moves.
+pub(crate) async fn alter_replica_log_dirs(
+    shard: &Rc<Shard>,
+    _: &RequestContext,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let (data_dir, is_cordoned) = (data_dir(shard), is_cordoned(shard));
+    let (mut response, mut pace) = (AlterReplicaLogDirsResponse::default(), shard.pace());
+    for dir in request.dirs {
+        let is_data_dir = PathBuf::from(dir.path) == data_dir;
+        for topic in &dir.topics {
+            pace.steps(1 + topic.partitions.len()).await;
+            let known = names::find(shard, TopicRef::Name(&topic.name)).ok();
+            response.results.push(topic_result(topic, |index| {
+                match known.as_ref().and_then(|it| it.partition(index).ok()) {
+                    _ if !is_data_dir => ErrorCode::LogDirNotFound,
+                    _ if is_cordoned => ErrorCode::InvalidReplicaAssignment,
+                    Some(log) if shard.metadata().is_held(log) => ErrorCode::None,
+                    Some(_) => ErrorCode::ReplicaNotAvailable,
+                    None => ErrorCode::UnknownTopicOrPartition,
+                }
+            }));
+        }
+    }
+    response
+}
+
+/// Builds the response to an unauthorized AlterReplicaLogDirs request.
+pub(crate) fn deny_alter_replica_log_dirs(
+    request: &AlterReplicaLogDirsRequest,
+    refusal: &Refusal,
+) -> AlterReplicaLogDirsResponse {
+    let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
+    AlterReplicaLogDirsResponse {
+        results: topics
+            .map(|it| topic_result(it, |_| refusal.code))
+            .collect(),
+        ..Default::default()
+    }
+}
+
+fn topic_result(
+    topic: &AlterReplicaLogDirTopic,
+    code: impl Fn(i32) -> ErrorCode,
+) -> AlterReplicaLogDirTopicResult {
+    let result = |index: &i32| AlterReplicaLogDirPartitionResult {
+        partition_index: *index,
+        error_code: code(*index) as i16,
+    };
+    AlterReplicaLogDirTopicResult {
+        topic_name: topic.name.clone(),
+        partitions: topic.partitions.iter().map(result).collect(),
+    }
+}
+
+fn data_dir(shard: &Shard) -> PathBuf {
+    let config = shard.config();
+    std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone())
+}
+
+/// Returns whether the broker, and therefore its directory, receives no new replicas (KIP-1066).
+fn is_cordoned(shard: &Shard) -> bool {
+    let cluster = shard.metadata().cluster();
+    cluster.broker(shard.broker()).is_some_and(|it| it.cordoned)
 }
 
 /// Partitions by topic, sorted and without duplicates.

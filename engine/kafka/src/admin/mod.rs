@@ -32,7 +32,7 @@ pub(super) use cluster::{describe_cluster, describe_topic_partitions};
 pub(super) use configs::{describe_configs, list_config_resources};
 pub(super) use elections::elect_leaders;
 pub(super) use features::{update_features, with_features};
-pub(super) use log_dirs::describe_log_dirs;
+pub(super) use log_dirs::{alter_replica_log_dirs, deny_alter_replica_log_dirs, describe_log_dirs};
 pub(super) use partitions::create_partitions;
 pub(super) use quorum::{describe_quorum, unregister_broker};
 pub(super) use quotas::{alter_client_quotas, deny_alter_client_quotas, describe_client_quotas};

@@ -58,13 +58,9 @@ pub(super) async fn api_versions(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    let named = [
-        &request.client_software_name,
-        &request.client_software_version,
-    ];
-    if context.version >= 3 && !named.into_iter().all(|name| is_software(name)) {
+    if let Err(code) = check_api_versions(shard, context.version, &request) {
         return ApiVersionsResponse {
-            error_code: ErrorCode::InvalidRequest as i16,
+            error_code: code as i16,
             ..Default::default()
         };
     }
@@ -76,6 +72,27 @@ pub(super) async fn api_versions(
         false => versions(),
     };
     with_features(&cluster, context.version, versions)
+}
+
+/// Validates the client's software, and that it reached the broker that it expected (KIP-1242).
+fn check_api_versions(
+    shard: &Shard,
+    version: i16,
+    request: &ApiVersionsRequest,
+) -> Result<(), ErrorCode> {
+    let named = [
+        &request.client_software_name,
+        &request.client_software_version,
+    ];
+    if version >= 3 && !named.into_iter().all(|name| is_software(name)) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    match (&request.cluster_id, request.node_id) {
+        (None, NO_BROKER) => Ok(()),
+        (None, _) | (_, NO_BROKER) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if node == node_id(shard) && *cluster == cluster_id(shard) => Ok(()),
+        _ => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 /// Returns whether Kafka accepts this as a client software name or version: letters, digits, dots

@@ -69,6 +69,10 @@ impl ConnectionStats {
             Request::SyncGroup(sync) => self.speaks_for(&sync.group_id),
             Request::Heartbeat(heartbeat) => self.speaks_for(&heartbeat.group_id),
             // A negative epoch means that the member is leaving.
+            Request::StreamsGroupHeartbeat(heartbeat) => match heartbeat.member_epoch {
+                0.. => self.speaks_for(&heartbeat.group_id),
+                _ => self.group = None,
+            },
             Request::ConsumerGroupHeartbeat(heartbeat) if heartbeat.member_epoch >= 0 => {
                 self.speaks_for(&heartbeat.group_id);
             }
@@ -191,6 +195,7 @@ mod tests {
         let request = ApiVersionsRequest {
             client_software_name: long.clone(),
             client_software_version: long.clone(),
+            ..Default::default()
         };
         account.note(Some(&long), &request.into(), Instant::now());
         let kept = |text: &str| text.chars().count();

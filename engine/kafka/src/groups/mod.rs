@@ -8,12 +8,14 @@
 //! | `offsets` | OffsetCommit, OffsetFetch, OffsetDelete |
 //! | `transactional` | TxnOffsetCommit |
 //! | `listing` | DescribeGroups, ListGroups, DeleteGroups |
+//! | `streams` | StreamsGroupHeartbeat, StreamsGroupDescribe |
 //! | `consumer` | ConsumerGroupHeartbeat, ConsumerGroupDescribe |
 
 mod consumer;
 mod listing;
 mod membership;
 mod offsets;
+mod streams;
 mod transactional;
 
 use std::rc::Rc;
@@ -33,6 +35,7 @@ pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync
 pub(super) use offsets::{
     authorize_offset_commit, authorize_offset_delete, offset_commit, offset_delete, offset_fetch,
 };
+pub(super) use streams::{streams_group_describe, streams_group_heartbeat};
 pub(super) use transactional::{authorize_txn_offset_commit, txn_offset_commit};
 
 /// Returns whether a request may wait for other members, during a rebalance or as a held heartbeat.
@@ -48,7 +51,10 @@ pub(super) fn waits_for_members(request: &Request) -> bool {
 pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
     matches!(
         api,
-        ApiKey::JoinGroup | ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat
+        ApiKey::JoinGroup
+            | ApiKey::Heartbeat
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::ConsumerGroupHeartbeat
     )
 }
 

@@ -1,5 +1,6 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{
@@ -14,7 +15,7 @@ use millrace_kafka::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, TopicId};
 use millrace_operations::operations::Caller;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -29,6 +30,9 @@ use super::{ask_group, exists, failure};
 /// Wire value for an unknown offset or epoch.
 const NONE: i32 = -1;
 
+/// The first version of OffsetCommit and OffsetFetch that identifies topics by id.
+const FIRST_WITH_TOPIC_IDS: i16 = 10;
+
 /// Handles OffsetCommit. Unknown partitions are rejected individually; the rest are committed
 /// together.
 pub(in super::super) async fn offset_commit(
@@ -39,6 +43,10 @@ pub(in super::super) async fn offset_commit(
     let mut offsets = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        let name = match context.version >= FIRST_WITH_TOPIC_IDS {
+            true => name_of(shard, topic.topic_id),
+            false => Some(topic.name),
+        };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let partition_index = partition.partition_index;
@@ -47,7 +55,10 @@ pub(in super::super) async fn offset_commit(
                 leader_epoch: epoch(partition.committed_leader_epoch),
                 metadata: partition.committed_metadata.unwrap_or_default(),
             };
-            let wanted = offset_to_commit(shard, &topic.name, partition_index, committed);
+            let wanted = match &name {
+                Some(name) => offset_to_commit(shard, name, partition_index, committed),
+                None => Err(ErrorCode::UnknownTopicId),
+            };
             let error_code = match wanted {
                 Ok(offset) => {
                     offsets.push(offset);
@@ -61,7 +72,8 @@ pub(in super::super) async fn offset_commit(
             });
         }
         topics.push(OffsetCommitResponseTopic {
-            name: topic.name,
+            name: name.unwrap_or_default(),
+            topic_id: topic.topic_id,
             partitions,
         });
     }
@@ -92,6 +104,11 @@ pub(in super::super) async fn offset_commit(
         topics,
         ..OffsetCommitResponse::default()
     }
+}
+
+fn name_of(shard: &Shard, id: TopicId) -> Option<String> {
+    let cluster = shard.metadata().cluster();
+    cluster.topic(id).map(|topic| topic.name.to_string())
 }
 
 /// Placeholder for the error code that the coordinator will return.
@@ -152,7 +169,10 @@ pub(in super::super) async fn offset_fetch(
     let mut groups = Vec::with_capacity(request.groups.len());
     let mut pace = shard.pace();
     for group in request.groups {
-        let group = fetch_group(shard, context, group, require_stable).await;
+        let group = match context.version >= FIRST_WITH_TOPIC_IDS {
+            true => fetch_group_by_ids(shard, context, group, require_stable).await,
+            false => fetch_group(shard, context, group, require_stable).await,
+        };
         let offsets = group.topics.iter().map(|topic| topic.partitions.len());
         pace.steps(1 + offsets.sum::<usize>()).await;
         groups.push(group);
@@ -160,6 +180,54 @@ pub(in super::super) async fn offset_fetch(
     OffsetFetchResponse {
         groups,
         ..OffsetFetchResponse::default()
+    }
+}
+
+/// Translates topic ids to the names under which offsets are stored, and back.
+async fn fetch_group_by_ids(
+    shard: &Rc<Shard>,
+    context: &RequestContext,
+    mut group: OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> OffsetFetchResponseGroup {
+    let (mut ids, mut unknown, mut pace) = (BTreeMap::new(), Vec::new(), shard.pace());
+    if let Some(topics) = &mut group.topics {
+        for topic in std::mem::take(topics) {
+            pace.steps(1 + topic.partition_indexes.len()).await;
+            match name_of(shard, topic.topic_id) {
+                Some(name) => {
+                    ids.insert(name.clone(), topic.topic_id);
+                    topics.push(OffsetFetchRequestTopics { name, ..topic });
+                }
+                None => unknown.push(unknown_topic_id(topic)),
+            }
+        }
+    }
+    let mut fetched = fetch_group(shard, context, group, require_stable).await;
+    let with_id = |topic: OffsetFetchResponseTopics| {
+        let cluster = shard.metadata().cluster();
+        let current = || Some(cluster.topic_named(&topic.name)?.id);
+        let topic_id = ids.get(&topic.name).copied().or_else(current)?;
+        Some(OffsetFetchResponseTopics { topic_id, ..topic })
+    };
+    fetched.topics = pace.filter_map(fetched.topics, with_id).await;
+    if fetched.error_code == ErrorCode::None as i16 {
+        fetched.topics.extend(unknown);
+    }
+    fetched
+}
+
+fn unknown_topic_id(topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+    let partition = |partition_index| OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset: NONE.into(),
+        error_code: ErrorCode::UnknownTopicId as i16,
+        ..Default::default()
+    };
+    OffsetFetchResponseTopics {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: guard::each(topic.partition_indexes, partition),
     }
 }
 
@@ -172,12 +240,7 @@ async fn fetch_group(
     let group_id = group.group_id.clone();
     let topics = group.topics.map(|topics| {
         let topics = topics.into_iter();
-        let named = topics.map(
-            |OffsetFetchRequestTopics {
-                 name,
-                 partition_indexes,
-             }| { (name, numbers(partition_indexes)) },
-        );
+        let named = topics.map(|topic| (topic.name, numbers(topic.partition_indexes)));
         named.collect()
     });
     let (member, epoch) = (group.member_id, group.member_epoch);
@@ -185,6 +248,7 @@ async fn fetch_group(
     let topic = |name, offsets: Vec<DescribedOffset>| OffsetFetchResponseTopics {
         name,
         partitions: offsets.into_iter().map(batched_partition).collect(),
+        ..Default::default()
     };
     match ask(shard, context, fetch).await {
         Ok(offsets) => OffsetFetchResponseGroup {
@@ -372,6 +436,7 @@ pub(in super::super) async fn offset_delete(
 
 /// Authorizes the group and topics of an OffsetCommit request.
 pub(crate) fn authorize_offset_commit(
+    shard: &Shard,
     caller: &Caller<'_>,
     request: &mut OffsetCommitRequest,
 ) -> Verdict {
@@ -382,6 +447,7 @@ pub(crate) fn authorize_offset_commit(
                 error_code,
             }),
             name: topic.name,
+            topic_id: topic.topic_id,
         });
         OffsetCommitResponse {
             topics,
@@ -391,7 +457,14 @@ pub(crate) fn authorize_offset_commit(
     if let Err(code) = guard::may_read_group(caller, &request.group_id) {
         return guard::refuse(response(std::mem::take(&mut request.topics), code));
     }
-    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    let denied = guard::take(&mut request.topics, |topic| {
+        let may_read = |name: &str| caller.has_right(Operation::Read, Resource::topic(name));
+        match topic.name.is_empty() {
+            // The handler reports an unknown id, which reveals nothing because ids cannot be guessed.
+            true => name_of(shard, topic.topic_id).is_none_or(|name| may_read(&name)),
+            false => may_read(&topic.name),
+        }
+    });
     guard::withhold(response(denied, guard::TOPIC_DENIED))
 }
 

@@ -55,6 +55,13 @@ pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withhe
         Request::DeleteOffsets { partitions, .. } => {
             take_out(partitions, |(topic, _)| !uses(Operation::Read, topic))
         }
+        Request::StreamsHeartbeat(heartbeat) => {
+            for topic in heartbeat.topology.iter().flat_map(|it| it.topics()) {
+                caller.may(Operation::Describe, Resource::topic(topic))?;
+            }
+            Withheld::Nothing
+        }
+        Request::DescribeStreams { .. } => Withheld::FromLists,
         Request::FetchOffsets(fetch) => match &mut fetch.partitions {
             Some(topics) => {
                 let refused = topics.extract_if(.., |(topic, _)| !uses(Operation::Describe, topic));
@@ -128,6 +135,8 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
         Request::ConsumerHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
         Request::Commit(commit) => (Operation::Read, &commit.group),
         Request::CommitInTransaction(commit) => (Operation::Read, &commit.commit.group),
+        Request::StreamsHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
+        Request::DescribeStreams { group } => (Operation::Describe, group),
         Request::FetchOffsets(fetch) => (Operation::Describe, &fetch.group),
         Request::Describe { group, .. } => (Operation::Describe, group),
         Request::Delete { group } | Request::DeleteOffsets { group, .. } => {
@@ -176,6 +185,13 @@ impl Withheld {
             (Self::FromLists, Response::Offsets(mut offsets)) => {
                 offsets.retain(|offset| describes(&offset.topic));
                 Response::Offsets(offsets)
+            }
+            (Self::FromLists, Response::StreamsDescribed(group)) => {
+                if group.topology.topics().all(|topic| describes(topic)) {
+                    return Response::StreamsDescribed(group);
+                }
+                let message = "the group uses topics that the client may not describe";
+                refused(Refusal::new(REFUSED, message))
             }
             // The members' assignments reveal topic names.
             (Self::FromLists, Response::Described(group)) => {

@@ -107,6 +107,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         | ApiKey::CreateAcls
         | ApiKey::DeleteAcls
         | ApiKey::AlterUserScramCredentials => ALTERS_CLUSTER,
+        ApiKey::AlterReplicaLogDirs => needs![always(&[ALTER_CLUSTER], EACH_CLUSTER)],
         ApiKey::DescribeLogDirs
         | ApiKey::ListPartitionReassignments
         | ApiKey::DescribeQuorum
@@ -154,6 +155,15 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         ApiKey::WriteTxnMarkers => ALTERS_CLUSTER,
         ApiKey::DescribeTransactions => needs![always(&[DESCRIBE_TRANSACTION], EACH_TRANSACTION)],
         ApiKey::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
+        // Without the right to create an internal topic, the response has a status but no error.
+        ApiKey::StreamsGroupHeartbeat => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+        ],
+        ApiKey::StreamsGroupDescribe => needs![
+            always(&[DESCRIBE_GROUP], EACH_GROUP),
+            always(&[DESCRIBE_TOPIC], EACH_TOPIC),
+        ],
         ApiKey::ConsumerGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
             when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),

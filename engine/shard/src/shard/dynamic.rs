@@ -17,6 +17,7 @@ use millrace_config::config::{Config, Unlimited, differences};
 use millrace_controller::{ControllerSettings, Rebalance};
 use millrace_groups::OwnSettings;
 use millrace_groups::share::ShareSettings;
+use millrace_groups::streams::StreamsOverrides;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};
 use millrace_replication::{Override, Refusal};
@@ -205,6 +206,7 @@ pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
         let settings = cluster.named_configs(owner);
         let number = |name| find(settings, name)?.parse().ok();
         OwnSettings {
+            streams: StreamsOverrides::read(number),
             session_timeout_ms: number("consumer.session.timeout.ms"),
             heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
             share: settings

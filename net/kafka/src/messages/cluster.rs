@@ -64,6 +64,8 @@ messages! {
     ApiVersionsRequest {
         client_software_name: String [3.., else omitted],
         client_software_version: String [3.., else omitted],
+        cluster_id: Option<String> [5.., else omitted],
+        node_id: i32 [5.., else omitted] = -1,
     }
 
     /// The ApiVersions response.
@@ -98,6 +100,41 @@ messages! {
         min_version_level: i16,
     }
 
+    /// The AlterReplicaLogDirs request.
+    AlterReplicaLogDirsRequest {
+        dirs: Vec<AlterReplicaLogDir>,
+    }
+
+    /// Part of [`AlterReplicaLogDirsRequest`].
+    AlterReplicaLogDir {
+        path: String,
+        topics: Vec<AlterReplicaLogDirTopic>,
+    }
+
+    /// Part of [`AlterReplicaLogDirsRequest`].
+    AlterReplicaLogDirTopic {
+        name: String,
+        partitions: Vec<i32>,
+    }
+
+    /// The AlterReplicaLogDirs response.
+    AlterReplicaLogDirsResponse {
+        throttle_time_ms: i32,
+        results: Vec<AlterReplicaLogDirTopicResult>,
+    }
+
+    /// Part of [`AlterReplicaLogDirsResponse`].
+    AlterReplicaLogDirTopicResult {
+        topic_name: String,
+        partitions: Vec<AlterReplicaLogDirPartitionResult>,
+    }
+
+    /// Part of [`AlterReplicaLogDirsResponse`].
+    AlterReplicaLogDirPartitionResult {
+        partition_index: i32,
+        error_code: i16,
+    }
+
     /// The DescribeLogDirs request.
     DescribeLogDirsRequest {
         topics: Option<Vec<DescribableLogDirTopic>> = empty(),
@@ -123,6 +160,7 @@ messages! {
         topics: Vec<DescribeLogDirsTopic>,
         total_bytes: i64 [4.., else omitted] = -1,
         usable_bytes: i64 [4.., else omitted] = -1,
+        is_cordoned: bool [5.., else omitted],
     }
 
     /// Part of [`DescribeLogDirsResponse`].

@@ -1,5 +1,7 @@
 //! Committed group offsets: OffsetCommit, OffsetFetch and OffsetDelete.
 
+use millrace_model::TopicId;
+
 use crate::table::{empty, messages};
 
 messages! {
@@ -15,7 +17,8 @@ messages! {
 
     /// Part of [`OffsetCommitRequest`].
     OffsetCommitRequestTopic {
-        name: String,
+        name: String [0..=9, else omitted],
+        topic_id: TopicId [10.., else omitted],
         partitions: Vec<OffsetCommitRequestPartition>,
     }
 
@@ -35,7 +38,8 @@ messages! {
 
     /// Part of [`OffsetCommitResponse`].
     OffsetCommitResponseTopic {
-        name: String,
+        name: String [0..=9, else omitted],
+        topic_id: TopicId [10.., else omitted],
         partitions: Vec<OffsetCommitResponsePartition>,
     }
 
@@ -69,7 +73,8 @@ messages! {
 
     /// Part of [`OffsetFetchRequest`].
     OffsetFetchRequestTopics {
-        name: String,
+        name: String [0..=9, else omitted],
+        topic_id: TopicId [10.., else omitted],
         partition_indexes: Vec<i32>,
     }
 
@@ -105,7 +110,8 @@ messages! {
 
     /// Part of [`OffsetFetchResponse`].
     OffsetFetchResponseTopics {
-        name: String,
+        name: String [0..=9, else omitted],
+        topic_id: TopicId [10.., else omitted],
         partitions: Vec<OffsetFetchResponsePartitions>,
     }
 

@@ -477,6 +477,7 @@ fn features(cluster: &Cluster) {
     let request = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     };
     let Response::ApiVersions(told) = cluster.connect(1).ask(4, request) else {
         panic!("another response");

@@ -55,6 +55,7 @@ fn commit(kafka: &mut Kafka, group: &str, topic: &str, committed_offset: i64) ->
                 committed_leader_epoch: -1,
                 ..Default::default()
             }],
+            ..Default::default()
         }],
         ..Default::default()
     };

@@ -103,6 +103,7 @@ impl Committer {
                     committed_offset: offset,
                     ..OffsetCommitRequestPartition::default()
                 }],
+                ..Default::default()
             }],
             ..OffsetCommitRequest::default()
         }

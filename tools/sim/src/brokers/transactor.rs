@@ -443,6 +443,7 @@ impl Transactor {
                     committed_offset: i64::try_from(name.number).expect("the count is small"),
                     ..OffsetCommitRequestPartition::default()
                 }],
+                ..Default::default()
             }],
             ..OffsetCommitRequest::default()
         };

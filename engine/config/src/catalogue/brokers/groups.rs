@@ -88,41 +88,19 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Kafka Streams groups with broker-side task assignment.",
-        without_effect: Some("Kafka Streams uses the classic group protocol with Millrace"),
+        help: "Time for which changes are collected before a new task assignment is computed.",
+        without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
         rows: &[
             int("group.streams.assignment.interval.ms")
                 .is("1000")
                 .from(0)
                 .everywhere(),
-            int("group.streams.heartbeat.interval.ms")
-                .is("5000")
-                .from(1),
-            int("group.streams.initial.rebalance.delay.ms")
-                .is("3000")
-                .from(0),
             int("group.streams.max.assignment.interval.ms")
                 .is("15000")
                 .from(0),
-            int("group.streams.max.heartbeat.interval.ms")
-                .is("15000")
-                .from(1),
-            int("group.streams.max.session.timeout.ms")
-                .is("60000")
-                .from(1),
-            int("group.streams.max.size").is("2147483647").from(1),
-            int("group.streams.max.standby.replicas").is("2").from(0),
             int("group.streams.min.assignment.interval.ms")
                 .is("0")
                 .from(0),
-            int("group.streams.min.heartbeat.interval.ms")
-                .is("5000")
-                .from(1),
-            int("group.streams.min.session.timeout.ms")
-                .is("45000")
-                .from(1),
-            int("group.streams.num.standby.replicas").is("0").from(0),
-            int("group.streams.session.timeout.ms").is("45000").from(1),
         ],
     },
     Family {

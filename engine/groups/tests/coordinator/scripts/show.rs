@@ -123,6 +123,7 @@ fn record(record: &GroupRecord, topics: &TopicsImage) -> String {
             let value = value.as_ref().map(|value| current(value, topics));
             format!("current {group} {member} {}", text(value))
         }
+        GroupRecord::Streams { .. } => format!("{record:?}"),
         GroupRecord::Regex {
             group,
             regex,
@@ -278,6 +279,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
             format!("offsets{}", each.collect::<String>())
         }
         Response::Described(group) => described(group, topics),
+        Response::StreamsHeartbeat(_) | Response::StreamsDescribed(_) => format!("{response:?}"),
         Response::Listed(groups) => {
             let each = groups.iter().map(|group| {
                 format!(

@@ -517,6 +517,8 @@ fn group_of(request: &Request) -> Option<&str> {
         Request::Leave(leave) => Some(&leave.group),
         Request::ConsumerHeartbeat(heartbeat) => Some(&heartbeat.group),
         Request::Commit(commit) => Some(&commit.group),
+        Request::StreamsHeartbeat(heartbeat) => Some(&heartbeat.group),
+        Request::DescribeStreams { group } => Some(group),
         Request::FetchOffsets(fetch) => Some(&fetch.group),
         Request::DeleteOffsets { group, .. }
         | Request::Delete { group }

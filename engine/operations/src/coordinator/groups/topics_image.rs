@@ -119,6 +119,10 @@ impl Images {
         match request {
             Request::Commit(commit) => are_known(&commit.offsets),
             Request::CommitInTransaction(commit) => are_known(&commit.commit.offsets),
+            Request::StreamsHeartbeat(heartbeat) => {
+                let mut names = heartbeat.topology.iter().flat_map(|it| it.topics());
+                names.all(|name| is_known(name, 0))
+            }
             Request::ConsumerHeartbeat(heartbeat) => {
                 let mut names = heartbeat.subscribed_topics.iter().flatten();
                 let pattern = heartbeat.subscribed_regex.as_deref();

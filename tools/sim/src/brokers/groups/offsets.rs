@@ -105,6 +105,7 @@ impl Member {
                     committed_offset: number,
                     ..OffsetCommitRequestPartition::default()
                 }],
+                ..Default::default()
             }],
             ..OffsetCommitRequest::default()
         };

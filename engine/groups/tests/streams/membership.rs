@@ -1,0 +1,166 @@
+//! Request validation, fencing, group-wide statuses and commit epochs.
+
+use millrace_groups::streams::{StatusCode, StreamsHeartbeat, Task};
+use millrace_groups::{
+    AlterOffsets, CommitOffset, CommittedOffset, Request, SaidOffset, TransactionalCommit,
+};
+use millrace_model::ErrorCode::{
+    self, FencedMemberEpoch, GroupIdNotFound, GroupMaxSizeReached, IllegalGeneration,
+    InvalidRequest, NonEmptyGroup, StaleMemberEpoch, UnknownMemberId,
+};
+use millrace_model::{ProducerEpoch, ProducerId};
+
+use crate::rig::{REBALANCE_TIMEOUT_MS, Rig, codes, reading, thread};
+
+type Fault = fn(&mut StreamsHeartbeat);
+
+fn own(request: &mut StreamsHeartbeat, subtopology: &str, partition: u32) {
+    let task = Task {
+        subtopology: subtopology.into(),
+        partition,
+    };
+    request.owned.as_mut().unwrap().active.insert(task);
+}
+
+#[test]
+fn invalid_heartbeats_are_refused() {
+    let (mut rig, mut a) = (Rig::stateful(2), thread("a"));
+    rig.settings.streams.max_size = 1;
+    rig.reload();
+    let join = rig.request(&a);
+    rig.beat(&mut a);
+    let later = rig.request(&a);
+    let cases: [(_, Fault, ErrorCode); 15] = [
+        (&join, |it| drop(it.topology.take()), InvalidRequest),
+        (&join, |it| drop(it.process.take()), InvalidRequest),
+        (&join, |it| it.rebalance_timeout_ms = None, InvalidRequest),
+        (&join, |it| own(it, "0", 0), InvalidRequest),
+        (&join, |it| it.member.clear(), InvalidRequest),
+        (&join, |it| it.member = "m".repeat(256), InvalidRequest),
+        (&join, |it| it.member_epoch = 1, InvalidRequest),
+        (&join, |it| it.member.push('2'), GroupMaxSizeReached),
+        (&later, |it| own(it, "0", 2), InvalidRequest),
+        (&later, |it| own(it, "1", 0), InvalidRequest),
+        (&later, |it| it.process = Some("b".into()), InvalidRequest),
+        (&later, |it| it.member_epoch = -2, InvalidRequest),
+        (&later, |it| it.member_epoch += 1, FencedMemberEpoch),
+        (&later, |it| it.member.push('2'), UnknownMemberId),
+        (&later, |it| it.group.push('2'), GroupIdNotFound),
+    ];
+    for (request, fault, code) in cases {
+        let mut request = request.clone();
+        fault(&mut request);
+        assert_eq!(rig.send(request.clone()), Err(code), "{request:?}");
+    }
+}
+
+#[test]
+fn the_topology_changes_only_after_the_group_is_deleted() {
+    let mut rig = Rig::stateful(2);
+    let delete = Request::Delete { group: "g".into() };
+    rig.beat(&mut thread("a"));
+    assert_eq!(rig.ask(delete.clone()), Err(NonEmptyGroup));
+    rig.leave(&thread("a"));
+    rig.topology.subtopologies = vec![reading("0", &["in"])];
+    assert_eq!(rig.try_beat(&mut thread("a")), Err(InvalidRequest));
+    rig.ask(delete).unwrap();
+    rig.reload();
+    rig.settle(&mut [thread("a")]);
+}
+
+#[test]
+fn slow_and_silent_members_are_removed_also_after_a_load() {
+    let (mut rig, [mut a, mut b]) = (Rig::stateful(2), ["a", "b"].map(thread));
+    rig.beat(&mut a);
+    rig.beat(&mut b);
+    rig.send(rig.request(&a)).unwrap();
+    rig.reload();
+    rig.advance(REBALANCE_TIMEOUT_MS - 1);
+    rig.send(rig.request(&a)).unwrap();
+    rig.advance(1);
+    assert_eq!(rig.try_beat(&mut a), Err(UnknownMemberId));
+    rig.beat(&mut b);
+    assert_eq!(b.running.active.len(), 2);
+    rig.reload();
+    rig.advance(45_000);
+    assert_eq!(rig.describe().members, []);
+}
+
+#[test]
+fn the_first_assignment_is_delayed() {
+    let (mut rig, mut threads) = (Rig::stateful(2), ["a", "b"].map(thread));
+    rig.settings.streams.initial_rebalance_delay_ms = 3_000;
+    rig.reload();
+    for thread in &mut threads {
+        assert_eq!(codes(&rig.beat(thread)), [StatusCode::AssignmentDelayed]);
+        assert!(thread.running.active.is_empty());
+        rig.advance(1_500);
+    }
+    for thread in &mut threads {
+        assert_eq!(codes(&rig.beat(thread)), []);
+        assert_eq!(thread.running.active.len(), 1);
+    }
+}
+
+#[test]
+fn a_shutdown_request_lasts_until_the_group_is_empty() {
+    let (mut rig, mut threads) = (Rig::stateful(2), ["a", "b"].map(thread));
+    rig.settle(&mut threads);
+    let leave = StreamsHeartbeat {
+        member_epoch: -1,
+        shutdown_application: true,
+        ..rig.request(&threads[0])
+    };
+    rig.send(leave).unwrap();
+    assert_eq!(
+        codes(&rig.beat(&mut threads[1])),
+        [StatusCode::ShutdownApplication]
+    );
+    rig.leave(&threads[1]);
+    assert_eq!(codes(&rig.beat(&mut thread("c"))), []);
+}
+
+fn commit(epoch: i32, partition: u32) -> CommitOffset {
+    let committed = CommittedOffset {
+        offset: SaidOffset(7),
+        leader_epoch: None,
+        metadata: String::new(),
+    };
+    CommitOffset {
+        group: "g".into(),
+        generation_or_epoch: epoch,
+        member: "a".into(),
+        instance: None,
+        retention_ms: None,
+        offsets: vec![AlterOffsets {
+            topic: "in".into(),
+            partition,
+            committed,
+        }],
+    }
+}
+
+#[test]
+fn an_older_epoch_commits_only_tasks_owned_since_then() {
+    let (mut rig, mut threads) = (Rig::stateful(2), ["a", "b"].map(thread));
+    let errors =
+        |rig: &mut Rig, epoch| [0, 1].map(|it| rig.ask(Request::Commit(commit(epoch, it))).err());
+    let first = rig.beat(&mut threads[0]).member_epoch;
+    rig.settle(&mut threads);
+    assert_eq!(errors(&mut rig, first), [None, Some(StaleMemberEpoch)]);
+    rig.leave(&threads[1]);
+    let last = rig.beat(&mut threads[0]).member_epoch;
+    rig.log = rig.snapshot();
+    rig.reload();
+    assert_eq!(errors(&mut rig, first), [None, Some(StaleMemberEpoch)]);
+    assert_eq!(errors(&mut rig, last), [None; 2]);
+    assert_eq!(errors(&mut rig, last + 1), [Some(StaleMemberEpoch); 2]);
+    for (partition, error) in [(0, None), (1, Some(IllegalGeneration))] {
+        let request = TransactionalCommit {
+            commit: commit(first, partition),
+            producer: ProducerId(1),
+            epoch: ProducerEpoch(0),
+        };
+        assert_eq!(rig.ask(Request::CommitInTransaction(request)).err(), error);
+    }
+}
