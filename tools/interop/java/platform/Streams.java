@@ -12,6 +12,7 @@ import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StoreQueryParameters;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -37,32 +38,34 @@ final class Streams {
     private Streams() {}
 
     static void register(Suite suite) {
-        suite.behaviour("platform.streams", context -> count(context, StreamsConfig.AT_LEAST_ONCE));
-        suite.behaviour("platform.streams-once", context -> count(context, StreamsConfig.EXACTLY_ONCE_V2));
-        suite.behaviour("platform.streams-killed", Streams::killed);
+        suite.behaviour("platform.streams", context -> count(context, "classic", StreamsConfig.AT_LEAST_ONCE));
+        suite.behaviour("platform.streams-once", context -> count(context, "classic", StreamsConfig.EXACTLY_ONCE_V2));
+        suite.behaviour("platform.streams-killed", context -> killed(context, "classic"));
     }
 
-    private static void count(Suite.Context context, String guarantee) throws Exception {
-        String words = Clients.makeTopic(context, "words-" + guarantee, 2, Map.of());
+    static void count(Suite.Context context, String protocol, String guarantee) throws Exception {
+        String application = protocol + "-" + guarantee;
+        Map<String, Object> settings = Map.of("group.protocol", protocol, "processing.guarantee", guarantee);
+        String words = Clients.makeTopic(context, "words-" + application, 2, Map.of());
         Map<String, Long> wanted = new TreeMap<>();
-        try (Program program = new Program(context, guarantee, words(words), guarantee)) {
+        try (Program program = new Program(context, application, words(words), settings)) {
             for (int portion = 0; portion < PORTIONS; portion++) {
                 say(context, words, wanted);
                 program.has(wanted);
             }
         }
-        String changes = context.name(guarantee) + "-counts-changelog";
+        String changes = context.name(application) + "-counts-changelog";
         ConfigResource topic = new ConfigResource(ConfigResource.Type.TOPIC, changes);
         Suite.equal(Clients.get(Clients.admin(context).describeConfigs(List.of(topic)).all()).get(topic).get("cleanup.policy").value(), "compact", "policy of the changelog");
         // It begins without any state of its own.
-        try (Program program = new Program(context, guarantee, words(words), guarantee)) {
+        try (Program program = new Program(context, application, words(words), settings)) {
             program.has(wanted);
             say(context, words, wanted);
             program.has(wanted);
         }
     }
 
-    private static StreamsBuilder words(String topic) {
+    static StreamsBuilder words(String topic) {
         StreamsBuilder builder = new StreamsBuilder();
         counts(builder, topic, word -> word);
         return builder;
@@ -77,25 +80,26 @@ final class Streams {
     }
 
     /** Programs that count numbers by their last digit are killed while they work: each step of each count is told once. */
-    private static void killed(Suite.Context context) throws Exception {
-        String from = Clients.makeTopic(context, "streams-numbers", 2, Map.of());
-        String to = Clients.makeTopic(context, "streams-counts", 2, Map.of());
+    static void killed(Suite.Context context, String protocol) throws Exception {
+        String from = Clients.makeTopic(context, "streams-numbers-" + protocol, 2, Map.of());
+        String to = Clients.makeTopic(context, "streams-counts-" + protocol, 2, Map.of());
         Path place = Files.createTempDirectory("interop-streams-");
         Numbers numbers = new Numbers(context, from);
         try (Numbers.Committed counts = new Numbers.Committed(context, to)) {
-            Child running = new Child(place, "Streams", arguments(context, from, to));
+            Child running = new Child(place, "Streams", arguments(context, protocol, from, to));
             for (int kill = 0; kill < KILLS; kill++) {
                 counts.more(PORTION, "counts before kill " + kill);
                 // One that takes over is there already the first time, and comes later the second time.
-                Child next = kill == 0 ? new Child(place, "Streams", arguments(context, from, to)) : null;
+                Child next = kill == 0 ? new Child(place, "Streams", arguments(context, protocol, from, to)) : null;
                 counts.more(PORTION, "counts at kill " + kill);
                 running.kill();
-                running = next == null ? new Child(place, "Streams", arguments(context, from, to)) : next;
+                running = next == null ? new Child(place, "Streams", arguments(context, protocol, from, to)) : next;
             }
             counts.more(PORTION, "counts after the last kill");
             int count = numbers.finish();
             List<String> wanted = IntStream.range(0, count).mapToObj(number -> number % 10 + ":" + (number / 10 + 1)).toList();
             counts.atLeast(count, "counts");
+            Suite.equal(StreamsGroups.typeOf(context, "killed-" + protocol), protocol, "the group's type");
             running.close();
             counts.areEachOnce(wanted, "counts");
         } finally {
@@ -104,8 +108,8 @@ final class Streams {
         }
     }
 
-    private static List<String> arguments(Suite.Context context, String from, String to) {
-        return List.of(from, to, "--bootstrap", context.bootstrap, "--client", context.client, "--prefix", context.prefix);
+    private static List<String> arguments(Suite.Context context, String protocol, String from, String to) {
+        return List.of(from, to, "--protocol", protocol, "--bootstrap", context.bootstrap, "--client", context.client, "--prefix", context.prefix);
     }
 
     /** One of the programs that are killed. */
@@ -115,13 +119,15 @@ final class Streams {
         StreamsBuilder builder = new StreamsBuilder();
         counts(builder, arguments[0], number -> number.substring(number.length() - 1)).toStream()
             .mapValues((digit, count) -> digit + ":" + count).to(arguments[1], Produced.with(Serdes.String(), Serdes.String()));
-        Program program = new Program(new Suite.Context(options), "killed", builder, StreamsConfig.EXACTLY_ONCE_V2);
+        String protocol = options.get("--protocol");
+        Program program = new Program(new Suite.Context(options), "killed-" + protocol, builder,
+            Map.of("group.protocol", protocol, "processing.guarantee", StreamsConfig.EXACTLY_ONCE_V2));
         Runtime.getRuntime().addShutdownHook(new Thread(() -> program.streams.close(Duration.ofSeconds(15))));
         Thread.currentThread().join();
     }
 
     /** Writes a word again and again, each of them so often. */
-    private static void say(Suite.Context context, String topic, Map<String, Long> wanted) throws Exception {
+    static void say(Suite.Context context, String topic, Map<String, Long> wanted) throws Exception {
         List<ProducerRecord<byte[], byte[]>> records = new ArrayList<>();
         for (int word = 1; word <= 20; word++) {
             for (int time = 0; time < word; time++) records.add(Clients.record(topic, null, null, "word " + word));
@@ -131,11 +137,11 @@ final class Streams {
     }
 
     /** A program that counts. */
-    private static final class Program implements AutoCloseable {
+    static final class Program implements AutoCloseable {
         private final Path place;
-        private final KafkaStreams streams;
+        final KafkaStreams streams;
 
-        Program(Suite.Context context, String application, StreamsBuilder builder, String guarantee) throws Exception {
+        Program(Suite.Context context, String application, StreamsBuilder builder, Map<String, Object> more) throws Exception {
             place = Files.createTempDirectory("interop-streams-");
             Properties settings = new Properties();
             settings.putAll(Map.of(
@@ -145,10 +151,12 @@ final class Streams {
                 StreamsConfig.REPLICATION_FACTOR_CONFIG, 1,
                 StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 200,
                 StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0,
-                StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest",
-                StreamsConfig.consumerPrefix("session.timeout.ms"), 6000,
-                StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 500));
-            settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, guarantee);
+                StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest"));
+            if (more.get("group.protocol").equals("classic")) {
+                settings.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 6000);
+                settings.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 500);
+            }
+            settings.putAll(more);
             streams = new KafkaStreams(builder.build(), settings);
             streams.start();
         }
@@ -157,7 +165,7 @@ final class Streams {
             Suite.until(() -> counts().equals(wanted), () -> "the counts are " + counts() + " in state " + streams.state(), 30);
         }
 
-        private Map<String, Long> counts() {
+        Map<String, Long> counts() {
             Map<String, Long> counts = new TreeMap<>();
             try {
                 ReadOnlyKeyValueStore<String, Long> store =
@@ -173,7 +181,7 @@ final class Streams {
 
         @Override
         public void close() throws Exception {
-            streams.close(Duration.ofSeconds(15));
+            streams.close(CloseOptions.timeout(Duration.ofSeconds(15)).withGroupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
             Child.remove(place);
         }
     }

@@ -26,7 +26,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** Kafka's tools for clusters, and its consumer in a rack, against three brokers. The last behaviour is through when one of them is gone for good. */
+/** Kafka's tools for clusters, and its consumer in a rack, against three brokers. */
 final class Cluster {
     private Cluster() {}
 
@@ -39,7 +39,6 @@ final class Cluster {
         suite.behaviour("cluster.features", Cluster::features);
         suite.behaviour("cluster.transaction-level", Cluster::transactionLevel);
         suite.behaviour("cluster.follower-fetch", Cluster::followerFetch);
-        suite.behaviour("cluster.unregister", Cluster::unregister);
     }
 
     /** A topic of one partition on these brokers, the first of which is the preferred leader. */
@@ -62,7 +61,7 @@ final class Cluster {
         boolean ask() throws Exception;
     }
 
-    private static void await(String what, Question question) throws Exception {
+    static void await(String what, Question question) throws Exception {
         long end = System.nanoTime() + Duration.ofSeconds(30).toNanos();
         while (!question.ask()) {
             Suite.check(System.nanoTime() < end, what + " never happens");
@@ -236,7 +235,8 @@ final class Cluster {
         return held;
     }
 
-    private static void unregister(Suite.Context context) throws Exception {
+    /** Kills broker 3 for good, so it runs last, within the failover scenario of StreamsGroups. */
+    static void unregister(Suite.Context context) throws Exception {
         String topic = make(context, "dead", 1, 3);
         ProcessHandle.of(broker(context, 3).pid()).orElseThrow().destroyForcibly();
         await("a dead broker out of sync", () -> ids(describe(context, topic).isr()).equals(List.of(1)));
