@@ -41,6 +41,11 @@ bytes of a group id | engine/transactions/src/request.rs | MAX_NAME_LEN
 topics that a member names | engine/groups/src/consumer/limits.rs | MAX_SUBSCRIBED_TOPICS
 bytes of a member id | engine/groups/src/consumer/limits.rs | MAX_ID_LEN
 size of a subscription's | engine/groups/src/consumer/limits.rs | MAX_REGEX_LEN
+bytes of an id, rack or host in a Streams group | engine/groups/src/streams/limits.rs | MAX_ID_LEN
+size of a stream thread's client tags | engine/groups/src/streams/limits.rs | MAX_TAGS_LEN
+size of a Streams topology | engine/groups/src/streams/limits.rs | MAX_TOPOLOGY_LEN
+active tasks of a Streams group | engine/groups/src/streams/limits.rs | MAX_TASKS
+internal topics that one Streams heartbeat creates | engine/groups/src/streams/limits.rs | MAX_CREATIONS
 different regular expressions | engine/groups/src/consumer/limits.rs | MAX_GROUP_REGEXES
 open transactions with | engine/groups/src/pending.rs | MAX_PRODUCERS
 bytes of a pattern | engine/transactions/src/list.rs | MAX_PATTERN_LEN
