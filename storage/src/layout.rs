@@ -1,7 +1,7 @@
 //! Names of files and directories.
 
 use crate::position::Position;
-use millrace_model::{LogId, Offset, PartitionId, TopicId};
+use millrace_model::{Companion, LogId, Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 
 /// Directory of all logs, below the data directory.
@@ -58,13 +58,16 @@ pub(crate) fn log_dir(root: &Path, id: LogId) -> PathBuf {
     root.join(LOGS_DIR).join(id.to_string())
 }
 
-/// Parses a log id from a directory name, `<topic id>-<partition>`.
+/// Parses a log id from a directory name: `<topic id>-<partition>`, with a suffix for a companion.
 pub(crate) fn log_id(name: &str) -> Option<LogId> {
-    let (topic, partition) = name.rsplit_once('-')?;
+    let (topic, partition) = name.split('.').next()?.rsplit_once('-')?;
     let topic: TopicId = topic.parse().ok()?;
     let partition: PartitionId = partition.parse().ok()?;
     let id = LogId { topic, partition };
-    (id.to_string() == name).then_some(id)
+    let companions = Companion::ALL.map(|kind| id.companion(kind));
+    std::iter::once(id)
+        .chain(companions)
+        .find(|id| id.to_string() == name)
 }
 
 #[cfg(test)]
@@ -96,6 +99,13 @@ mod tests {
             partition: PartitionId(7),
         };
         assert_eq!(log_id(&id.to_string()), Some(id));
+        for (kind, suffix) in Companion::ALL
+            .into_iter()
+            .zip(["share-state", "waiting", "schedule"])
+        {
+            assert_eq!(log_id(&format!("{id}.{suffix}")), Some(id.companion(kind)));
+        }
+        assert_eq!(log_id(&format!("{id}.copy")), None);
         for name in ["", "x-1", "abababababababababababababababab-07", "abab-1"] {
             assert_eq!(log_id(name), None, "{name}");
         }

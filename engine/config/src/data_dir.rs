@@ -47,6 +47,10 @@ const LAYOUT_WITH_TRANSACTIONS: u32 = 2;
 /// releases would ignore the journals and lose the batches that are only stored there.
 const LAYOUT_WITH_JOURNALS: u32 = 3;
 
+/// The layout version set before the first companion log is created. Earlier releases would ignore
+/// these logs and discard their batches in the journals.
+const LAYOUT_WITH_COMPANIONS: u32 = 4;
+
 /// Serializes updates of `meta.properties` by different shards.
 static CHANGING: Mutex<()> = Mutex::new(());
 
@@ -90,7 +94,7 @@ pub enum DataDirError {
     },
     /// The layout version is from a later Millrace release.
     #[error(
-        "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_JOURNALS}; run the version that made it or a later one"
+        "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_COMPANIONS}; run the version that made it or a later one"
     )]
     Version {
         /// The path of `meta.properties`.
@@ -320,7 +324,7 @@ impl Meta {
                 .map_err(|_| damaged(format!("{key} is not a number")))
         };
         let version = number("version")?;
-        if !(FIRST_LAYOUT..=LAYOUT_WITH_JOURNALS).contains(&version) {
+        if !(FIRST_LAYOUT..=LAYOUT_WITH_COMPANIONS).contains(&version) {
             return Err(DataDirError::Version {
                 path: path.to_owned(),
                 version,
@@ -355,6 +359,15 @@ pub fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
 /// `meta.properties` is corrupt, or an I/O error occurred.
 pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_JOURNALS)
+}
+
+/// Durably raises the layout version of this process's data directory so that it may contain
+/// companion logs. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_COMPANIONS)
 }
 
 fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {

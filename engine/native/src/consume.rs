@@ -20,7 +20,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::fetch::{self, Cursor, Opened};
-use millrace_operations::operations::names::Operation;
+use millrace_operations::operations::names::{Operation, refuse_companion};
 use millrace_operations::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use millrace_operations::operations::records::Position;
 use millrace_replication::Refusal;
@@ -135,6 +135,7 @@ async fn open_source(
     open: ConsumeOpen,
     reads: ConsumeOptions,
 ) -> Result<Source, Refusal> {
+    refuse_companion(open.log)?;
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
         let partition = reads.source.replica(shard, open.log).await?;

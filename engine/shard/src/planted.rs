@@ -22,4 +22,8 @@ millrace_model::planted_faults! {
     OutdatedBrokerServes,
     /// Requests about transactions wait for a direct link.
     NoRelay,
+    /// A follower joins the ISR when it has caught up in any one log of a partition.
+    JoinWithOneLog,
+    /// Only one log of a partition waits for a follower that is joining the ISR.
+    JoinCountedInOneLog,
 }

@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Bumps the epoch of an otherwise unchanged partition, which fences earlier proposals.
-    fn renew(&mut self, log: LogId) -> Option<Changed> {
+    pub(super) fn renew(&mut self, log: LogId) -> Option<Changed> {
         if self.feature_level < WITHDRAWN_PROPOSALS {
             return None;
         }

@@ -180,6 +180,12 @@ pub enum Command {
         /// The changes, with unique keys.
         changes: Vec<QuotaChange>,
     },
+    /// Gives each partition of a topic a companion log for the state of share groups. Requires
+    /// feature level [`super::QUEUES`].
+    AddShareState {
+        /// The topic.
+        topic: TopicId,
+    },
 }
 
 /// The resignation of one partition's leader.

@@ -161,7 +161,7 @@ impl Cluster {
     /// Returns the next leader of a partition whose current leader is shutting down.
     #[must_use]
     pub fn successor(&self, log: LogId) -> Option<BrokerId> {
-        let partition = self.partition(log)?;
+        let partition = self.partition_of(log)?;
         let leader = self.broker(partition.leader?)?;
         let is_leaving = leader.state == BrokerState::ShuttingDown;
         is_leaving.then(|| self.first_in_sync(partition)).flatten()

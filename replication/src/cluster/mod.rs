@@ -44,6 +44,7 @@ mod answer;
 mod balance;
 mod broker;
 mod command;
+mod companions;
 mod configs;
 mod difference;
 mod disk_faults;
@@ -105,7 +106,7 @@ use tally::Tally;
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: LARGE_METADATA,
+    most: QUEUES,
 };
 
 /// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
@@ -139,6 +140,10 @@ pub const TRANSACTIONS: u16 = 5;
 /// in total, and settings longer than 1,024 bytes (`limits.rs`). The controller raises the level
 /// when a request first needs it.
 pub const LARGE_METADATA: u16 = 6;
+
+/// The feature level that adds companion logs, share groups, delayed delivery, Streams groups and
+/// delegation tokens. It is raised when one of them is first used.
+pub const QUEUES: u16 = 7;
 
 /// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
 /// in each snapshot.
@@ -242,6 +247,7 @@ impl Cluster {
             Command::AlterAcls { remove, add } => self.alter_acls(index, remove, add),
             Command::AlterUser { name, changes } => self.alter_user(name, changes),
             Command::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),
+            Command::AddShareState { topic } => self.add_share_state(*topic),
         }
     }
 
@@ -304,7 +310,7 @@ impl Cluster {
         self.topic(self.names.by_name.get(name)?.id)
     }
 
-    /// Returns the state of a partition.
+    /// Returns the state of a partition. For companion logs, see [`Self::partition_of`].
     #[must_use]
     pub fn partition(&self, log: LogId) -> Option<&Partition> {
         let partition = usize::try_from(log.partition.0).ok()?;

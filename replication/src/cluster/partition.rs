@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, LeaderEpoch, LogId, PartitionEpoch, PartitionId, TopicId};
+use millrace_model::{
+    BrokerId, Companions, LeaderEpoch, LogId, PartitionEpoch, PartitionId, TopicId,
+};
 
 use super::MAX_REPLICAS;
 use crate::metadata::Override;
@@ -18,6 +20,8 @@ pub struct ClusterTopic {
     pub overrides: Vec<Override>,
     /// The partitions, in order.
     pub partitions: Vec<Arc<Partition>>,
+    /// The companion logs that each partition has. None is ever removed.
+    pub companions: Companions,
 }
 
 impl ClusterTopic {

@@ -11,7 +11,7 @@ use super::configs::canonical_changes;
 use super::topics::count_of;
 use super::{
     Acl, AclFilter, Cluster, ClusterTopic, Command, ConfigOwner, CredentialChange, NamedOwner,
-    NewTopic, QuotaChange, QuotaEntity, refuse,
+    NewTopic, QUEUES, QuotaChange, QuotaEntity, refuse,
 };
 use crate::metadata::{Override, Refusal, merge_overrides, refuse_internal};
 
@@ -181,6 +181,11 @@ impl Cluster {
     /// # Errors
     /// Those of [`Self::plan`] and [`Self::apply`].
     pub fn rehearse(&self, request: ClusterRequest) -> Result<(), Refusal> {
+        if self.feature_level < QUEUES && request.creates_companions() {
+            let mut raised = self.clone();
+            raised.set_feature_level(QUEUES)?;
+            return raised.rehearse(request);
+        }
         // Cloning is cheap because unchanged parts are shared.
         let mut copy = self.clone();
         let command = match (self.plan(request.clone()), self.with_large_limits()) {
@@ -297,6 +302,7 @@ impl Cluster {
         let set = overrides.into_iter();
         let set = set.map(|(name, value)| (name, Some(value)));
         let overrides = self.merged(&[], set.collect())?;
+        self.check_delays(&overrides)?;
         Ok(Command::CreateTopic(NewTopic {
             name,
             id,

@@ -4,7 +4,8 @@
 //! provides the checksum. Version 2 prepends the settings of [`NamedOwner`]s, and version 3
 //! prepends users, ACLs and quotas to that. Each version is written only if such data exists, so
 //! that older brokers can read the snapshots of a cluster without it. Version 4 has the layout of
-//! version 3 and is written at feature level [`LARGE_METADATA`] and above.
+//! version 3 and is written at feature level [`LARGE_METADATA`]. Version 5 prepends the topics'
+//! companion logs, and is written from feature level [`QUEUES`].
 //!
 //! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
 //! whole.
@@ -12,20 +13,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, ClusterId, TopicId};
+use millrace_model::{BrokerId, ClusterId, Companions, TopicId};
 use rkyv::rancor;
 
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
 use super::{
     Broker, Cluster, ClusterTopic, ConfigOwner, LARGE_METADATA, NamedOwner, Partition,
-    PartitionFault,
+    PartitionFault, QUEUES,
 };
 use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
 use crate::quorum::Index;
 
 const MAGIC: [u8; 4] = *b"MRCS";
-const VERSION: u16 = 4;
+const VERSION: u16 = 5;
+
+/// The version at feature level [`LARGE_METADATA`].
+const LARGE: u16 = 4;
 
 /// The version for a state within the limits that apply below [`LARGE_METADATA`].
 const SMALL: u16 = 3;
@@ -45,6 +49,13 @@ struct Image {
     brokers: Vec<Broker>,
     configs: Vec<Configs>,
     topics: Vec<TopicImage>,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct QueuesImage {
+    /// The [`Companions::bits`] of each topic, in the order of the topics.
+    companions: Vec<u8>,
+    rest: GuardedImage,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -145,8 +156,20 @@ impl Cluster {
             return encode(MAGIC, OPEN, &body);
         };
         let image = GuardedImage { access, rest };
+        if self.feature_level >= QUEUES {
+            let image = QueuesImage {
+                companions: self
+                    .topics
+                    .values()
+                    .map(|it| it.companions.bits())
+                    .collect(),
+                rest: image,
+            };
+            let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
+            return encode(MAGIC, VERSION, &body);
+        }
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-        encode(MAGIC, if is_large { VERSION } else { SMALL }, &body)
+        encode(MAGIC, if is_large { LARGE } else { SMALL }, &body)
     }
 
     /// Decodes and validates a snapshot.
@@ -154,14 +177,12 @@ impl Cluster {
     /// # Errors
     /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
-        let body = decode(MAGIC, VERSION, bytes).or_else(|_| decode(MAGIC, SMALL, bytes));
-        let GuardedImage { access, rest } = match body {
-            Ok(body) => rkyv::from_bytes::<GuardedImage, rancor::Error>(&body)
+        let QueuesImage { companions, rest } = match decode(MAGIC, VERSION, bytes) {
+            Ok(body) => rkyv::from_bytes::<QueuesImage, rancor::Error>(&body)
                 .map_err(|error| damaged(error.to_string()))?,
-            Err(PrefixError::Version(earlier @ (OPEN | UNNAMED))) => open(bytes, earlier)?,
-            Err(PrefixError::Magic) => return Err(ClusterSnapshotError::Magic),
-            Err(PrefixError::Version(found)) => return Err(ClusterSnapshotError::Version(found)),
+            Err(_) => before_queues(bytes)?,
         };
+        let GuardedImage { access, rest } = rest;
         let NamedImage { named, rest: image } = rest;
         if image.next_producer_id < 0 {
             return Err(damaged("a negative producer id"));
@@ -186,13 +207,22 @@ impl Cluster {
             state.check_stored(&overrides)?;
             state.replace_named_configs(owner, overrides);
         }
-        for topic in image.topics {
-            state.restore_topic(topic)?;
+        if companions.len() != image.topics.len() {
+            return Err(damaged("the companion logs do not match the topics"));
+        }
+        for (topic, bits) in image.topics.into_iter().zip(companions) {
+            let companions = Companions::from_bits(bits);
+            let companions = companions.ok_or_else(|| damaged("an unknown companion log"))?;
+            state.restore_topic(topic, companions)?;
         }
         Ok(state)
     }
 
-    fn restore_topic(&mut self, topic: TopicImage) -> Result<(), ClusterSnapshotError> {
+    fn restore_topic(
+        &mut self,
+        topic: TopicImage,
+        companions: Companions,
+    ) -> Result<(), ClusterSnapshotError> {
         self.check_stored(&topic.overrides)?;
         for partition in &topic.partitions {
             partition
@@ -220,6 +250,7 @@ impl Cluster {
             id: topic.id,
             overrides: topic.overrides,
             partitions: topic.partitions.into_iter().map(Arc::new).collect(),
+            companions,
         });
         Ok(())
     }
@@ -235,6 +266,21 @@ impl Cluster {
         let unknown = |broker: &&BrokerId| self.broker(**broker).is_none();
         replicas.iter().find(unknown).copied()
     }
+}
+
+/// Decodes a snapshot of version 1 to 4.
+fn before_queues(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
+    let rest = match decode(MAGIC, LARGE, bytes).or_else(|_| decode(MAGIC, SMALL, bytes)) {
+        Ok(body) => rkyv::from_bytes::<GuardedImage, rancor::Error>(&body)
+            .map_err(|error| damaged(error.to_string()))?,
+        Err(PrefixError::Version(earlier @ (OPEN | UNNAMED))) => open(bytes, earlier)?,
+        Err(PrefixError::Magic) => return Err(ClusterSnapshotError::Magic),
+        Err(PrefixError::Version(found)) => return Err(ClusterSnapshotError::Version(found)),
+    };
+    Ok(QueuesImage {
+        companions: vec![0; rest.rest.rest.topics.len()],
+        rest,
+    })
 }
 
 /// Decodes a snapshot of version 1 or 2.

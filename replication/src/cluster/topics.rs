@@ -118,6 +118,7 @@ impl Cluster {
             name: name.into(),
             id,
             overrides: overrides.to_vec(),
+            companions: self.initial_companions(overrides),
             partitions,
         });
         Changed::TopicCreated(id)

@@ -130,6 +130,16 @@ impl InSync {
         id
     }
 
+    /// Starts a proposal that the partition's other logs also send. Their copies count as an
+    /// earlier attempt, so a rejection withdraws it instead of rolling it back.
+    pub(super) fn propose_jointly(&mut self, wanted: BTreeSet<BrokerId>) -> ProposalId {
+        let id = self.propose(wanted);
+        if let Some(pending) = &mut self.pending {
+            pending.attempts += 1;
+        }
+        id
+    }
+
     /// Starts the next attempt of the pending proposal if it is due. Also clears an expired
     /// backoff, so that it no longer yields a deadline.
     pub(super) fn retry(&mut self, now: Timestamp) -> Option<ProposalId> {
@@ -301,6 +311,15 @@ mod tests {
         });
         assert_eq!(counted(&machine), set(&[1]));
         assert!(machine.may_propose(Timestamp(12)));
+    }
+
+    #[test]
+    fn a_joint_proposal_still_counts_after_its_first_rejection() {
+        let mut machine = in_sync(&[1]);
+        let id = machine.propose_jointly(set(&[1, 2]));
+        machine.answered(id, &AlterAnswer::NotAttempted, Timestamp(5), &SETTINGS);
+        assert_eq!(machine.wanted(), Some(&set(&[1])));
+        assert_eq!(counted(&machine), set(&[1, 2]));
     }
 
     #[test]

@@ -20,8 +20,8 @@ use super::in_sync::InSync;
 use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
 use super::{
-    AlterAnswer, Assignment, BrokerStatus, Effect, FollowerMessage, InSyncState, LeaderMessage,
-    LogEnds, LogView, ProposalId, PullClass, ReplicaSettings, SessionId, Watermark,
+    AlterAnswer, Assignment, BrokerStatus, Effect, Expansion, FollowerMessage, InSyncState,
+    LeaderMessage, LogEnds, LogView, ProposalId, PullClass, ReplicaSettings, SessionId, Watermark,
 };
 
 /// The initial state of a leadership.
@@ -91,6 +91,9 @@ pub enum LeaderInput {
         /// The error code.
         code: ErrorCode,
     },
+    /// Proposes an expansion of a shared in-sync set. [`Leader::expansion`] must have allowed it
+    /// since the last input.
+    Expand(Expansion),
     /// The controller has responded to a proposal.
     Answered {
         /// The proposal.
@@ -145,6 +148,8 @@ pub struct Leader {
     compacted_end: Offset,
     settings: ReplicaSettings,
     resigned: bool,
+    /// Whether other logs have the same in-sync set.
+    shares_in_sync: bool,
 }
 
 impl Leader {
@@ -190,6 +195,7 @@ impl Leader {
             log,
             settings,
             resigned: false,
+            shares_in_sync: false,
         }
     }
 
@@ -247,6 +253,7 @@ impl Leader {
                     send(effects, to, session, LeaderMessage::Refused(code));
                 }
             }
+            LeaderInput::Expand(expansion) => self.expand(now, &expansion, effects),
             LeaderInput::Answered { id, answer } => {
                 self.in_sync.answered(id, &answer, now, &self.settings);
                 if let AlterAnswer::Committed(state) = answer {

@@ -76,6 +76,7 @@
 
 mod departures;
 mod effect;
+mod expansion;
 mod follower;
 mod in_sync;
 mod leader;
@@ -88,6 +89,7 @@ mod settings;
 
 pub use departures::in_sync_floor;
 pub use effect::Effect;
+pub use expansion::Expansion;
 pub use follower::{Follower, FollowerInput};
 pub use in_sync::{AlterAnswer, InSyncState, Proposal, ProposalId};
 pub use leader::{Acks, Admission, Leader, LeaderInput, Leadership};

@@ -119,6 +119,7 @@ pub struct Replica {
     high_watermark: Offset,
     settings: ReplicaSettings,
     failed: bool,
+    shares_in_sync: bool,
 }
 
 impl Replica {
@@ -144,6 +145,7 @@ impl Replica {
             standings: BTreeMap::new(),
             settings,
             failed: false,
+            shares_in_sync: false,
         }
     }
 
@@ -198,6 +200,15 @@ impl Replica {
             self.next_deadline(),
             self.role
         );
+    }
+
+    /// Declares that other logs have the same in-sync set. From now on, followers join it only
+    /// through [`LeaderInput::Expand`].
+    pub fn share_in_sync(&mut self) {
+        self.shares_in_sync = true;
+        if let Role::Leader(leader) = &mut self.role {
+            leader.share_in_sync();
+        }
     }
 
     /// Returns the current role.
@@ -355,6 +366,9 @@ impl Replica {
             high_watermark: known,
         };
         let mut leader = Leader::new(leadership, log, self.settings.clone(), now);
+        if self.shares_in_sync {
+            leader.share_in_sync();
+        }
         leader.handle(now, LeaderInput::Tick, effects);
         self.role = Role::Leader(Box::new(leader));
     }

@@ -202,17 +202,18 @@ impl LogId {
 
     /// Returns the shard that owns this partition on a broker with `shards` shards:
     /// `(hash(topic) + partition) mod shards`. Clients use the same formula to connect directly to
-    /// the owning core.
+    /// the owning core. A companion log is on its partition's shard.
     #[must_use]
     pub fn shard(&self, shards: ShardCount) -> ShardId {
         let topic = u64::from(crc32c::crc32c(&self.topic.0));
-        let shard = (topic + u64::from(self.partition.0)) % u64::from(shards.get());
+        let shard = (topic + u64::from(self.parent().partition.0)) % u64::from(shards.get());
         ShardId(u8::try_from(shard).expect("a remainder of a u8 fits in a u8"))
     }
 }
 
 impl fmt::Display for LogId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
+        let suffix = self.companion_kind().map_or("", crate::Companion::suffix);
+        write!(f, "{}-{}{suffix}", self.topic, self.parent().partition)
     }
 }

@@ -7,6 +7,7 @@
 pub mod batch;
 mod cleanup;
 mod cluster_ids;
+mod companion;
 pub mod coordinator;
 pub mod delay_headers;
 mod epochs;
@@ -31,6 +32,7 @@ pub use batch::{
 };
 pub use cleanup::{CleanupPolicy, DirtyRatio, NotARatio};
 pub use cluster_ids::{BrokerEpoch, ClusterId, IdentityError, IncarnationId, PartitionEpoch};
+pub use companion::{Companion, Companions};
 pub use coordinator::coordinator_partition;
 pub use epochs::{EpochStart, LeaderEpochs};
 pub use error_code::ErrorCode;

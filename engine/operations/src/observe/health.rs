@@ -168,7 +168,7 @@ fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
     let offline = shard.offline().into_iter();
     let offline = offline.map(|(log, refusal, since)| TroubleEntry {
         topic: shard.metadata().name(log.topic).to_string(),
-        partition: log.partition.0,
+        partition: log.parent().partition.0,
         trouble: "offline".to_owned(),
         since_ms: since.0,
         message: refusal.message,

@@ -85,7 +85,7 @@ async fn held_back_here(shard: &Shard) -> Vec<HeldBackEntry> {
     let held_back = shard.held_back().await.into_iter();
     let entry = held_back.map(|(log, held_back)| HeldBackEntry {
         topic: shard.metadata().name(log.topic).to_string(),
-        partition: log.partition.0,
+        partition: log.parent().partition.0,
         producer_id: held_back.producer.0,
         producer_epoch: held_back.epoch.0,
         start_offset: held_back.start.0,

@@ -98,7 +98,7 @@ fn kept(shard: &Shard) -> Vec<SlowEntry> {
             Some(topic) => topic.name.to_string(),
             None => batch.log.topic.to_string(),
         },
-        partition: batch.log.partition.0,
+        partition: batch.log.parent().partition.0,
         bytes: batch.trace.len,
         peer: batch.peer.to_string(),
         protocol: batch.protocol.to_owned(),

@@ -163,7 +163,7 @@ pub async fn read(
     log: LogId,
     wanted: RecordRange,
 ) -> Result<RecordPage, Refusal> {
-    names::may_use(shard, caller, Operation::Read, log.topic)?;
+    names::may_use_log(shard, caller, Operation::Read, log)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let decoder = Decoder::of(&shard, log);
@@ -183,7 +183,7 @@ pub async fn read(
 /// # Errors
 /// The same as [`read`].
 pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
-    names::may_use(shard, caller, Operation::Read, log.topic)?;
+    names::may_use_log(shard, caller, Operation::Read, log)?;
     let ends = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         Ok(Ends {
@@ -206,7 +206,7 @@ pub async fn value(
     log: LogId,
     offset: Offset,
 ) -> Result<Option<Bytes>, Refusal> {
-    names::may_use(shard, caller, Operation::Read, log.topic)?;
+    names::may_use_log(shard, caller, Operation::Read, log)?;
     let value = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let reading = async move {

@@ -51,7 +51,7 @@ fn figures(shard: &Shard, partition: &Partition) -> Figures {
         high_watermark: partition.high_watermark(),
         log_end: log.accepted_end(),
         segments: stats.segments,
-        bytes: stats.disk_bytes,
+        bytes: shard.open_disk_bytes(partition.id()),
     }
 }
 

@@ -91,6 +91,32 @@ pub fn may_use(
     }
 }
 
+/// Like [`may_use`], for a log ID that a client has sent.
+///
+/// # Errors
+/// Those of [`may_use`] and [`refuse_companion`].
+pub fn may_use_log(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    operation: Operation,
+    log: LogId,
+) -> Result<(), Refusal> {
+    may_use(shard, caller, operation, log.topic)?;
+    refuse_companion(log)
+}
+
+/// Hides companion logs from clients.
+///
+/// # Errors
+/// `UNKNOWN_TOPIC_OR_PARTITION` if the log is a companion.
+pub fn refuse_companion(log: LogId) -> Result<(), Refusal> {
+    if log.companion_kind().is_none() {
+        return Ok(());
+    }
+    let message = format!("partition {} does not exist", log.partition);
+    Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
+}
+
 impl ResolvedTopic {
     /// Returns the log id of one of its partitions.
     ///

@@ -143,7 +143,7 @@ pub(super) fn allowed<Q>(
 ) -> Questions<Q> {
     let question = |question: Result<(LogId, Q), Refusal>| {
         let (log, question) = question?;
-        names::may_use(shard, caller, operation, log.topic)?;
+        names::may_use_log(shard, caller, operation, log)?;
         Ok((log, question))
     };
     questions.into_iter().map(question).collect()
@@ -165,7 +165,7 @@ pub fn admit_producer(
     caller: &Caller<'_>,
     log: LogId,
 ) -> Result<ProduceSettings, Refusal> {
-    names::may_use(shard, caller, Operation::Write, log.topic)?;
+    names::may_use_log(shard, caller, Operation::Write, log)?;
     let settings = shard.metadata().settings_for_producers(log)?;
     Ok(ProduceSettings {
         longest_batch: longest_batch(shard, &settings),
@@ -220,7 +220,7 @@ pub async fn describe(
     caller: &Caller<'_>,
     log: LogId,
 ) -> Result<PartitionStatus, Refusal> {
-    names::may_use(shard, caller, Operation::Describe, log.topic)?;
+    names::may_use_log(shard, caller, Operation::Describe, log)?;
     let describe = move |shard: Rc<Shard>| async move {
         let partition = shard.partition(log).await?;
         let (log, stats) = (partition.log(), partition.log().stats());
@@ -231,7 +231,7 @@ pub async fn describe(
             log_end: log.accepted_end(),
             leader_epoch: partition.leader_epoch(),
             segments: stats.segments,
-            bytes: stats.disk_bytes,
+            bytes: shard.open_disk_bytes(partition.id()),
         })
     };
     ask_owner(shard, log, describe).await

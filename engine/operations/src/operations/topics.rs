@@ -3,7 +3,7 @@
 use millrace_controller::random_topic_id;
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation};
+use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation, QUEUES};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::dynamic::check_deletion;
 use millrace_shard::shard::{Shard, default_replication};
@@ -114,6 +114,14 @@ pub async fn create(
             (partitions, replication, request)
         }
     };
+    if settings.delays()
+        && intent == Intent::Make
+        && shard.metadata().cluster().feature_level() < QUEUES
+    {
+        // An invalid request must not raise the level, which prevents downgrades.
+        change(shard, request.clone(), Intent::Rehearse).await?;
+        shard.require_feature_level(QUEUES).await?;
+    }
     change(shard, request, intent).await?;
     if intent == Intent::Make {
         caller.audit_change("topic created", Operation::Create, "topic", &topic.name);

@@ -15,7 +15,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
+use millrace_model::{BrokerId, Companion, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ReadError;
@@ -170,7 +170,8 @@ pub fn reader_id(address: IpAddr, client_id: Option<&str>) -> u64 {
 
 /// Returns the `topic-partition` name used in log messages.
 pub fn partition_name(topic: &str, log: LogId) -> Rc<str> {
-    format!("{topic}-{}", log.partition).into()
+    let suffix = log.companion_kind().map_or("", Companion::suffix);
+    format!("{topic}-{}{suffix}", log.parent().partition).into()
 }
 
 #[cfg(test)]

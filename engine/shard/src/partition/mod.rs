@@ -11,6 +11,7 @@
 //! frames before it releases the log. So when a log recovers from a full disk and assigns the same
 //! offsets again, the new frames cannot be mistaken for the lost ones.
 
+mod companions;
 mod confirmation;
 mod damage;
 mod deletion;
@@ -41,8 +42,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{
-    ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings, TransactionFlow,
-    TransactionMarker,
+    Companion, Companions, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp,
+    TopicSettings, TransactionFlow, TransactionMarker,
 };
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Acks, Input};
@@ -90,6 +91,8 @@ pub struct Partition {
     /// A reference to itself, for spawned tasks.
     me: Weak<Self>,
     role: RoleState,
+    /// The companions of this log's topic.
+    companions: Cell<Companions>,
     waiting: Waiting,
     memory: FrameMemory,
     writer: WriterState,
@@ -192,6 +195,7 @@ impl Partition {
             me: Weak::clone(me),
             role: RoleState::new(log.log_start()),
             log,
+            companions: Cell::default(),
             waiting: Waiting::default(),
             memory: FrameMemory::default(),
             writer: WriterState::default(),
@@ -442,7 +446,10 @@ impl Partition {
         place: LaneSlot,
         acks: Acks,
     ) {
-        self.stats.appended(&stored, trace.len);
+        // The other companions hold the broker's own records, which are not the topic's traffic.
+        if matches!(self.id.companion_kind(), None | Some(Companion::Waiting)) {
+            self.stats.appended(&stored, trace.len);
+        }
         let log_start = self.log.log_start();
         let frame = Unsettled {
             end: stored.next_offset,

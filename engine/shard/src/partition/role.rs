@@ -16,9 +16,9 @@ use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
-    Acks, Admission, BrokerStatus, Effect, FollowerInput, FollowerMessage, FramesHeader, Input,
-    Leader, LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId,
-    Watermark,
+    Acks, Admission, BrokerStatus, Effect, Expansion, FollowerInput, FollowerMessage, FramesHeader,
+    Input, Leader, LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role,
+    SessionId, Watermark,
 };
 use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
@@ -135,6 +135,11 @@ impl Partition {
             *self.role.replica.borrow_mut() =
                 Some(Replica::new(identity.0, identity.1, view, settings));
             self.role.told.set(ends);
+        }
+        if self.shares_in_sync()
+            && let Some(replica) = self.role.replica.borrow_mut().as_mut()
+        {
+            replica.share_in_sync();
         }
         let epoch = self.role.epoch.get().max(assignment.leader_epoch);
         self.role.epoch.set(epoch);
@@ -420,7 +425,7 @@ impl Partition {
     }
 
     /// Queues an input and drains the queue, unless an outer call is already doing so.
-    fn input(&self, input: Input) {
+    pub(super) fn input(&self, input: Input) {
         let role = &self.role;
         if role.replica.borrow().is_none() {
             return;
@@ -444,6 +449,18 @@ impl Partition {
         *role.effects.borrow_mut() = effects;
         role.busy.set(false);
         self.schedule_wake();
+        if self.shares_in_sync() {
+            self.expand_shared_in_sync();
+        }
+    }
+
+    /// Returns the followers that have caught up in this log, if it can propose them immediately.
+    pub(super) fn expansion(&self) -> Option<Expansion> {
+        if self.role.busy.get() || self.ended.raised().is_some() {
+            return None;
+        }
+        let replica = self.role.replica.borrow();
+        replica.as_ref()?.as_leader()?.expansion(self.now())
     }
 
     /// Returns the state machine's time. A sole replica needs no clock.

@@ -102,7 +102,11 @@ impl Troubles {
                 None => TroubleChange::Nothing,
             };
         };
-        let (kind, what) = (TroubleKind::of(trouble), trouble.to_string().into());
+        let kind = TroubleKind::of(trouble);
+        let what = match log.companion_kind() {
+            Some(companion) => format!("in the {} log: {trouble}", companion.suffix()).into(),
+            None => trouble.to_string().into(),
+        };
         let before = known.get(&log).filter(|before| before.kind == kind);
         let since = before.map_or(now, |before| before.since);
         let is_full = before.is_none() && kind == TroubleKind::DiskFull;
@@ -148,7 +152,7 @@ impl Troubles {
         let trouble = |(log, known): (&LogId, &TroubleEntry)| Trouble {
             log: *log,
             topic: name_of(log.topic),
-            partition: log.partition,
+            partition: log.parent().partition,
             kind: known.kind,
             since: known.since,
             what: Arc::clone(&known.what),

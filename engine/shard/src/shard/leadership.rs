@@ -61,7 +61,7 @@ impl Shard {
     /// Returns the latest leader epoch of a partition that this shard knows.
     pub fn leader_epoch(&self, log: LogId) -> LeaderEpoch {
         let cluster = self.metadata.cluster();
-        let partition = cluster.partition(log);
+        let partition = cluster.partition_of(log);
         partition.map_or_else(LeaderEpoch::default, |partition| partition.leader_epoch)
     }
 }

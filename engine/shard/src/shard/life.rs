@@ -15,6 +15,7 @@ use millrace_storage::{Storage, StorageLimits};
 use super::access::{Access, SharedRules};
 use super::budgets::ShardBudgets;
 use super::certificates::LoadedCertificates;
+use super::companions::CompanionLogs;
 use super::deleted_logs::DeletedLogs;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
@@ -122,6 +123,7 @@ impl Shard {
             ),
             storage,
             partitions: Partitions::default(),
+            companions: CompanionLogs::default(),
             openings: Openings::new(config.shard_memory_bytes.as_usize()),
             replicas: OnceCell::new(),
             throttle: parts.throttle,
@@ -168,6 +170,7 @@ impl Shard {
 
     /// Starts the maintenance tasks.
     pub fn maintain(self: &Rc<Self>) {
+        self.announce_all_companions();
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
         let unopened = maintenance::keep_unopened_logs(Rc::clone(self));

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{
-    BrokerId, CleanupPolicy, CompressionType, ErrorCode, LeaderEpoch, LogId, SHORT_BATCH_LEN,
-    TimestampType, TopicId, TopicSettings, is_internal_topic,
+    BrokerId, CleanupPolicy, Companion, Companions, CompressionType, ErrorCode, LeaderEpoch, LogId,
+    MAX_BATCH_LEN, SHORT_BATCH_LEN, TimestampType, TopicId, TopicSettings, is_internal_topic,
 };
 use millrace_replication::cluster::{
     BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FOUNDING_SETTING, LONG_FRAMES,
@@ -25,11 +25,14 @@ use crate::notice::Notice;
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const SUCCESSION: Duration = Duration::from_millis(500);
 
+/// Identifies the partitions of a topic, or their companions of one kind.
+type SettingsKey = (TopicId, Option<Companion>);
+
 /// A shard's copy of the cluster metadata and the topic settings derived from it.
 pub struct MetadataImage {
     broker: BrokerId,
     cluster: RefCell<Cluster>,
-    settings: RefCell<HashMap<TopicId, Rc<TopicSettings>>>,
+    settings: RefCell<HashMap<SettingsKey, Rc<TopicSettings>>>,
     /// The topic defaults from this broker's configuration.
     configured: RefCell<TopicSettings>,
     /// The same defaults with dynamic broker settings applied.
@@ -60,7 +63,9 @@ impl MetadataImage {
         for change in changes {
             match change {
                 Changed::TopicConfigs(id) | Changed::TopicDeleted { id, .. } => {
-                    self.settings.borrow_mut().remove(id);
+                    for kind in Companion::ALL.map(Some).into_iter().chain([None]) {
+                        self.settings.borrow_mut().remove(&(*id, kind));
+                    }
                 }
                 Changed::BrokerConfigs(_) => are_defaults_others = true,
                 Changed::NamedConfigs(owner) if owner.kind == NamedKind::Broker => {
@@ -112,11 +117,16 @@ impl MetadataImage {
         name.unwrap_or_else(|| topic.to_string().into())
     }
 
+    /// Returns the companion logs that each partition of a topic has.
+    pub fn companions(&self, topic: TopicId) -> Companions {
+        self.cluster.borrow().companions(topic)
+    }
+
     /// Returns the settings of a partition's topic, if the partition exists.
     pub fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
-        Ok(self.known_settings(topic))
+        Ok(self.known_settings(topic, log.companion_kind()))
     }
 
     /// Like `settings`, for a partition that clients may write to.
@@ -127,16 +137,22 @@ impl MetadataImage {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         refuse_internal(topic)?;
-        Ok(self.known_settings(topic))
+        Ok(self.known_settings(topic, log.companion_kind()))
     }
 
-    fn known_settings(&self, topic: &ClusterTopic) -> Rc<TopicSettings> {
-        if topic.overrides.is_empty() && !is_internal_topic(&topic.name) {
+    fn known_settings(&self, topic: &ClusterTopic, kind: Option<Companion>) -> Rc<TopicSettings> {
+        if kind.is_none() && topic.overrides.is_empty() && !is_internal_topic(&topic.name) {
             return self.defaults();
         }
         let mut settings = self.settings.borrow_mut();
-        let known = settings.entry(topic.id);
-        Rc::clone(known.or_insert_with(|| Rc::new(of_topic(&self.defaults(), topic))))
+        let known = settings.entry((topic.id, kind));
+        Rc::clone(known.or_insert_with(|| {
+            let settings = of_topic(&self.defaults(), topic);
+            Rc::new(match kind {
+                Some(kind) => of_companion(settings, kind),
+                None => settings,
+            })
+        }))
     }
 
     /// Returns the epoch in which this broker leads a partition.
@@ -165,7 +181,7 @@ impl MetadataImage {
         // The only code that makes every client refresh its metadata.
         Err(match partition.replicas.contains(&self.broker) {
             true => {
-                let (topic, partition) = (&topic.name, log.partition);
+                let (topic, partition) = (&topic.name, log.parent().partition);
                 let message =
                     format!("this broker's replica of {topic}-{partition} is not in sync");
                 Refusal::new(ErrorCode::NotLeaderOrFollower, message)
@@ -219,7 +235,7 @@ impl MetadataImage {
     pub fn is_held(&self, log: LogId) -> bool {
         let cluster = self.cluster.borrow();
         cluster
-            .partition(log)
+            .partition_of(log)
             .is_some_and(|partition| partition.replicas.contains(&self.broker))
     }
 }
@@ -242,9 +258,7 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
         );
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     };
-    let partition = usize::try_from(log.partition.0).ok();
-    let partition = partition.and_then(|at| topic.partitions.get(at));
-    Ok((topic, partition.ok_or_else(missing)?))
+    Ok((topic, topic.partition_of(log).ok_or_else(missing)?))
 }
 
 fn refuse_internal(topic: &ClusterTopic) -> Result<(), Refusal> {
@@ -259,7 +273,7 @@ fn refuse_internal(topic: &ClusterTopic) -> Result<(), Refusal> {
 }
 
 fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Refusal {
-    let (topic, partition) = (&topic.name, log.partition);
+    let (topic, partition) = (&topic.name, log.parent().partition);
     let message = match leader {
         Some(leader) => format!("broker {leader} leads {topic}-{partition}"),
         None => format!("{topic}-{partition} has no leader at present"),
@@ -299,21 +313,54 @@ pub fn settings_of(shard: &super::Shard, topic: &ClusterTopic) -> TopicSettings 
 fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
     let settings = resolve(defaults, &topic.overrides);
     match is_internal_topic(&topic.name) {
-        true => TopicSettings {
-            cleanup_policy: CleanupPolicy::Delete,
-            compression_type: CompressionType::Producer,
-            max_message_bytes: settings.max_message_bytes.max(LONGEST_OWN_BATCH),
-            message_timestamp_after_max_ms: ANY_TIME,
-            message_timestamp_before_max_ms: ANY_TIME,
-            message_timestamp_type: TimestampType::CreateTime,
-            retention_bytes: None,
-            retention_ms: None,
-            write_caching: false,
-            ..settings
-        },
+        true => written_by_broker(settings),
         false => settings,
     }
 }
+
+/// Derives a companion's settings from its topic's. `min.insync.replicas` must stay the same,
+/// because it decides which replicas are eligible to lead all logs of the partition.
+fn of_companion(settings: TopicSettings, kind: Companion) -> TopicSettings {
+    match kind {
+        Companion::ShareState => TopicSettings {
+            segment_bytes: SHARE_STATE_SEGMENT_BYTES,
+            segment_ms: i64::MAX as u64,
+            ..written_by_broker(settings)
+        },
+        Companion::Waiting => trimmed_by_broker(settings),
+        Companion::Schedule => TopicSettings {
+            max_message_bytes: MAX_BATCH_LEN as u32,
+            ..written_by_broker(settings)
+        },
+    }
+}
+
+/// Returns the settings of a log that keeps its batches durable and unchanged until the broker
+/// advances the log start offset.
+fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
+    TopicSettings {
+        cleanup_policy: CleanupPolicy::Delete,
+        compression_type: CompressionType::Producer,
+        retention_bytes: None,
+        retention_ms: None,
+        write_caching: false,
+        ..settings
+    }
+}
+
+/// Like [`trimmed_by_broker`], for a log that must accept the broker's own batches.
+fn written_by_broker(settings: TopicSettings) -> TopicSettings {
+    TopicSettings {
+        max_message_bytes: settings.max_message_bytes.max(LONGEST_OWN_BATCH),
+        message_timestamp_after_max_ms: ANY_TIME,
+        message_timestamp_before_max_ms: ANY_TIME,
+        message_timestamp_type: TimestampType::CreateTime,
+        ..trimmed_by_broker(settings)
+    }
+}
+
+/// The segment size of share state. It is small because a checkpoint frees only whole segments.
+const SHARE_STATE_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The maximum size of the batches that the broker writes to internal topics.
 const LONGEST_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;

@@ -8,11 +8,13 @@ pub mod access;
 mod budgets;
 pub mod certificates;
 mod compaction;
+mod companions;
 pub mod condition;
 mod deadlines;
 mod deleted_logs;
 pub mod dynamic;
 mod endpoints;
+mod features;
 mod in_sync_changes;
 mod inbox;
 mod info;
@@ -66,6 +68,7 @@ use crate::tasks;
 use access::Access;
 use budgets::ShardBudgets;
 use certificates::Certificates;
+use companions::CompanionLogs;
 use deleted_logs::DeletedLogs;
 use dynamic::LiveConfig;
 use endpoints::ClientEndpoints;
@@ -95,6 +98,7 @@ pub struct Shard {
     config: LiveConfig,
     storage: Storage<ShardDisk>,
     partitions: Partitions,
+    companions: CompanionLogs,
     openings: Openings,
     /// The context shared by the shard's partitions, created on first use.
     replicas: OnceCell<Rc<ReplicaContext>>,

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_controller::Published;
-use millrace_model::{ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
+use millrace_model::{Companions, ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Changed, NamedKind};
+use millrace_replication::cluster::{Changed, ClusterTopic, NamedKind};
 use millrace_runtime::sleep;
 use millrace_storage::disk::DiskError;
 use millrace_storage::{OpenError, RecoveryReport};
@@ -84,12 +84,23 @@ impl Shard {
         self.partitions.all_open()
     }
 
-    /// Returns a partition's size on disk, without opening it.
+    /// Returns a partition's size on disk, including its companion logs, without opening it.
     pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
-        match self.partitions.open(id) {
-            Some(partition) => Ok(partition.log().stats().disk_bytes),
-            None => self.storage.closed_log_bytes(id).await,
+        let mut bytes = 0;
+        for log in self.metadata.companions(id.topic).logs(id) {
+            bytes += match self.partitions.open(log) {
+                Some(partition) => partition.log().stats().disk_bytes,
+                None => self.storage.closed_log_bytes(log).await?,
+            };
         }
+        Ok(bytes)
+    }
+
+    /// Like [`Self::disk_bytes`], but counts only the logs that are open.
+    pub fn open_disk_bytes(&self, id: LogId) -> u64 {
+        let logs = self.metadata.companions(id.topic).logs(id);
+        let open = logs.filter_map(|log| self.partitions.open(log));
+        open.map(|it| it.log().stats().disk_bytes).sum()
     }
 
     /// Applies a metadata change on this shard.
@@ -105,6 +116,7 @@ impl Shard {
             &published.cluster,
             &published.changes,
         );
+        let before = self.metadata.cluster().clone();
         self.metadata
             .become_image(&published.cluster, &published.changes);
         if let Some(peers) = &self.peers {
@@ -121,7 +133,7 @@ impl Shard {
         for change in &published.changes {
             match change {
                 Changed::TopicDeleted { id, partitions, .. } => {
-                    deleted.extend(self.own_logs(*id, *partitions))
+                    deleted.extend(self.own_logs_of(*id, *partitions, before.companions(*id)));
                 }
                 Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
@@ -142,6 +154,7 @@ impl Shard {
             }
         }
         if !deleted.is_empty() {
+            self.announce_companions(deleted.iter().copied());
             self.remove_deleted(deleted);
         }
         if published.changes.iter().any(is_about_access) {
@@ -158,9 +171,11 @@ impl Shard {
                 self.assign(&partition);
             }
             self.open_replicas(None);
+            self.announce_all_companions();
         } else if brokers_changed {
             self.standings_changed();
         }
+        self.announce_changed_companions(&published.changes);
     }
 
     /// Returns whether no other broker is known to have this replica's data.
@@ -172,11 +187,21 @@ impl Shard {
         })
     }
 
-    /// Returns this shard's partitions of a topic with `partitions` partitions.
-    fn own_logs(&self, topic: TopicId, partitions: u32) -> impl Iterator<Item = LogId> {
+    /// Returns this shard's partitions of a topic, and their companion logs.
+    pub(super) fn own_logs(&self, topic: &ClusterTopic) -> impl Iterator<Item = LogId> {
+        self.own_logs_of(topic.id, partition_count(topic), topic.companions)
+    }
+
+    fn own_logs_of(
+        &self,
+        topic: TopicId,
+        partitions: u32,
+        companions: Companions,
+    ) -> impl Iterator<Item = LogId> {
         let logs = (0..partitions).map(PartitionId);
         let logs = logs.map(move |partition| LogId { topic, partition });
         logs.filter(|log| self.owns(*log))
+            .flat_map(move |log| companions.logs(log))
     }
 
     /// Closes the partitions of deleted topics and removes their files.
@@ -197,8 +222,11 @@ impl Shard {
         let open = match topic {
             None => self.partitions.all_open(),
             Some(id) => {
-                let count = self.metadata.cluster().topic(id).map_or(0, partition_count);
-                let logs = self.own_logs(id, count);
+                let cluster = self.metadata.cluster();
+                let logs = cluster
+                    .topic(id)
+                    .into_iter()
+                    .flat_map(|it| self.own_logs(it));
                 logs.filter_map(|log| self.partitions.open(log)).collect()
             }
         };
@@ -261,6 +289,7 @@ async fn recover(
     id: LogId,
     settings: Rc<TopicSettings>,
 ) -> Result<Rc<Partition>, Refusal> {
+    shard.prepare_layout(id).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
     let result = shard

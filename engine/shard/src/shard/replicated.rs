@@ -110,11 +110,12 @@ impl Shard {
         let cluster = self.metadata.cluster();
         let (Some(broker_epoch), Some(state)) = (
             self.membership.broker_epoch(),
-            cluster.partition(partition.id()),
+            cluster.partition_of(partition.id()),
         ) else {
             return;
         };
         let standings = image::standings(&cluster, state);
+        partition.set_companions(cluster.companions(partition.id().topic));
         partition.assigned(state, standings, broker_epoch);
     }
 
@@ -131,7 +132,7 @@ impl Shard {
     pub(super) fn standings_changed(&self) {
         let cluster = self.metadata.cluster();
         for partition in self.partitions.all_open() {
-            if let Some(state) = cluster.partition(partition.id()) {
+            if let Some(state) = cluster.partition_of(partition.id()) {
                 partition.standings(&image::standings(&cluster, state));
             }
         }
@@ -143,6 +144,12 @@ impl Shard {
         if !self.owns(log) {
             return;
         }
+        for log in self.metadata.companions(log.topic).logs(log) {
+            self.assignment_changed(log);
+        }
+    }
+
+    fn assignment_changed(self: &Rc<Self>, log: LogId) {
         if let Some(partition) = self.partitions.open(log) {
             self.assign(&partition);
         }
@@ -177,9 +184,10 @@ impl Shard {
                 Some(id) => cluster.topic(id).into_iter().collect(),
                 None => cluster.topics().collect(),
             };
-            let logs = wanted.into_iter().flat_map(ClusterTopic::logs);
-            let logs = logs.map(|(log, _)| log);
-            logs.filter(|log| self.owns(*log)).collect()
+            wanted
+                .into_iter()
+                .flat_map(|it| self.own_logs(it))
+                .collect()
         };
         for log in logs.into_iter().filter(|log| self.metadata.is_held(*log)) {
             self.open_if_replicated(log);
@@ -190,7 +198,7 @@ impl Shard {
     pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
         let is_replicated = {
             let cluster = self.metadata.cluster();
-            let partition = cluster.partition(log);
+            let partition = cluster.partition_of(log);
             partition.is_some_and(|partition| partition.replicas.len() > 1)
         };
         let is_held = self.metadata.is_held(log);

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use millrace_latency::sample::{PartitionSample, ShardCounters, ShardSample};
+use millrace_model::Companion;
 
 use super::Shard;
 use super::snapshot::gather_ring;
@@ -69,7 +70,12 @@ impl Shard {
         let (mut recent, mut pace) = (BinaryHeap::new(), self.pace());
         for partition in self.partitions.all_open() {
             pace.step().await;
-            let (log, bytes) = (partition.id(), partition.taken().bytes);
+            let log = partition.id();
+            if log.companion_kind().is_some() {
+                continue;
+            }
+            let waiting = self.partitions.open(log.companion(Companion::Waiting));
+            let bytes = waiting.as_ref().unwrap_or(&partition).taken().bytes;
             let state = self.metadata.partition(log).ok();
             let Some(state) = state.filter(|it| it.leader == Some(self.broker())) else {
                 continue;

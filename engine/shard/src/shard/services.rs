@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ConnectionEntry};
+use millrace_model::{LeaderEpoch, LogId};
 use millrace_replication::cluster::Changed;
 
 use super::Shard;
@@ -21,6 +22,12 @@ pub trait Service: Any {
     /// Called after the shard's metadata image has changed.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let _ = (shard, changes);
+    }
+
+    /// Called when the metadata makes this shard the leader of a companion log in a new `epoch`,
+    /// and with `None` when that ends. The log may not be open yet.
+    fn companion_leadership(&self, shard: &Rc<Shard>, log: LogId, epoch: Option<LeaderEpoch>) {
+        let _ = (shard, log, epoch);
     }
 
     /// Called after the configuration has been reloaded.

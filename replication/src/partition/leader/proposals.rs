@@ -8,7 +8,9 @@ use super::Leader;
 use crate::partition::departures::Departures;
 use crate::partition::member::Member;
 use crate::partition::planted::{Planted, is_planted};
-use crate::partition::{Assignment, BrokerStatus, Effect, InSyncState, Proposal, ProposalId};
+use crate::partition::{
+    Assignment, BrokerStatus, Effect, Expansion, InSyncState, Proposal, ProposalId,
+};
 
 impl Leader {
     pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, BrokerStatus>) {
@@ -52,32 +54,60 @@ impl Leader {
         }
     }
 
-    pub(super) fn propose_joining(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        let everyone = self.in_sync.committed().len() > self.members.len();
-        if everyone || !self.in_sync.may_propose(now) {
-            return;
+    /// Returns the followers that may join the in-sync set now, judged by this log alone.
+    #[must_use]
+    pub fn expansion(&self, now: Timestamp) -> Option<Expansion> {
+        let committed = self.in_sync.committed();
+        let everyone = committed.len() > self.members.len();
+        if everyone || self.resigned || !self.in_sync.may_propose(now) {
+            return None;
         }
         let least = match is_planted(Planted::JoinBelowEpochStart) {
             true => self.high_watermark,
             false => self.high_watermark.max(self.epoch_start),
         };
-        let is_short = self.in_sync.committed().len() < self.departures().floor();
-        let committed = self.in_sync.committed();
-        let mut joining = Vec::new();
-        for (replica, member) in &mut self.members {
+        let is_short = committed.len() < self.departures().floor();
+        let joining = self.members.iter().filter(|(replica, member)| {
             let is_welcome = is_short || !member.has_disk_fault();
-            if is_welcome && !committed.contains(replica) && member.may_join(least) {
+            is_welcome && !committed.contains(replica) && member.may_join(least)
+        });
+        let joining = joining.map(|(replica, _)| *replica).collect();
+        Expansion::new(self.in_sync.partition_epoch(), joining)
+    }
+
+    pub(super) fn propose_joining(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if !self.shares_in_sync
+            && let Some(expansion) = self.expansion(now)
+        {
+            self.expand(now, &expansion, effects);
+        }
+    }
+
+    pub(super) fn expand(
+        &mut self,
+        now: Timestamp,
+        expansion: &Expansion,
+        effects: &mut Vec<Effect>,
+    ) {
+        let mut wanted = self.in_sync.committed().clone();
+        for (replica, member) in &mut self.members {
+            if expansion.adds(*replica) {
                 // The follower may never have reached the leader's end, and would otherwise leave
                 // again immediately.
                 member.restart_lag(now);
-                joining.push(*replica);
+                wanted.insert(*replica);
             }
         }
-        if !joining.is_empty() {
-            let wanted = committed.iter().copied().chain(joining).collect();
-            let id = self.in_sync.propose(wanted);
-            self.send_proposal(id, effects);
-        }
+        let id = match self.shares_in_sync {
+            true => self.in_sync.propose_jointly(wanted),
+            false => self.in_sync.propose(wanted),
+        };
+        self.send_proposal(id, effects);
+    }
+
+    /// See [`crate::partition::Replica::share_in_sync`].
+    pub(in crate::partition) fn share_in_sync(&mut self) {
+        self.shares_in_sync = true;
     }
 
     pub(super) fn propose_leaving(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {

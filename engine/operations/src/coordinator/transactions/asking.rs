@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Command, TRANSACTIONS};
+use millrace_replication::cluster::TRANSACTIONS;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, ListFilter, ListedTransaction, Request, Response};
@@ -197,31 +197,9 @@ impl<'a> Transactions<'a> {
 
     /// Returns the coordinator's log, creating the transaction topic on first use.
     async fn begin(self, id: &str) -> Result<LogId, Refusal> {
-        self.raise_level().await?;
+        self.shard.require_feature_level(TRANSACTIONS).await?;
         let topic = TransactionMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(id))
-    }
-
-    /// Raises the feature level, so that all brokers must support transactions from now on.
-    async fn raise_level(self) -> Result<(), Refusal> {
-        {
-            let cluster = self.shard.metadata().cluster();
-            if cluster.feature_level() >= TRANSACTIONS {
-                return Ok(());
-            }
-            cluster.check_feature_level(TRANSACTIONS)?;
-        }
-        let level = TRANSACTIONS;
-        let raised = self
-            .shard
-            .controller()
-            .propose(Command::SetFeatureLevel { level })
-            .await;
-        match raised {
-            // It was raised concurrently.
-            Err(_) if self.shard.metadata().cluster().feature_level() >= level => Ok(()),
-            raised => raised.map(drop),
-        }
     }
 }
 

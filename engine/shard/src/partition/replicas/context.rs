@@ -25,6 +25,7 @@ use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
+use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::troubles::Troubles;
 use crate::partition::{DeviceWatch, Journaling, Partition};
@@ -96,6 +97,7 @@ pub struct ReplicaContext {
     /// The shard's logs that are damaged, have failed or are out of space.
     pub troubles: Troubles,
     pub(crate) follower_waits: FollowerWaits,
+    pub(crate) sharing_logs: SharingLogs,
     begun: Instant,
 }
 
@@ -126,6 +128,7 @@ impl ReplicaContext {
             dirty: Rc::default(),
             troubles: Troubles::new(parts.full_files),
             follower_waits: FollowerWaits::default(),
+            sharing_logs: SharingLogs::default(),
             begun: millrace_runtime::now(),
         })
     }
@@ -183,13 +186,14 @@ impl ReplicaContext {
 
     /// Proposes an in-sync set. The response is delivered to the partition.
     pub fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
-        self.proposals.add(partition, log, proposal);
+        self.proposals.add(partition, log.parent(), proposal);
     }
 
     /// Resigns the leadership of a partition in `epoch` because its log has failed.
     pub(crate) fn resign(&self, partition: &Weak<Partition>, log: LogId, epoch: LeaderEpoch) {
         let broker_epoch = self.broker_epoch.get();
-        self.resignations.add(partition, log, epoch, broker_epoch);
+        self.resignations
+            .add(partition, log.parent(), epoch, broker_epoch);
     }
 
     /// Sends a follower's message to its leader. If the leader cannot be addressed, the partition

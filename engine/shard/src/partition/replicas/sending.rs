@@ -285,7 +285,7 @@ impl FollowerStream {
     /// Returns the replication throttles that apply to a job's replica.
     fn throttled(&self, context: &ReplicaContext, job: &Job) -> Throttled {
         let settings = job.partition.log().settings();
-        let (partition, follower) = (job.partition.id().partition, self.follower);
+        let (partition, follower) = (job.partition.id().parent().partition, self.follower);
         let by_follower = settings.follower_throttled.contains(partition, follower);
         Throttled {
             by_leader: settings

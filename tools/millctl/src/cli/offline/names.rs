@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use millrace_controller::{DiskMetadataLog, QUORUM_DIR};
-use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicId};
+use millrace_model::{Companion, LeaderEpoch, LogId, Timestamp, TopicId};
 use millrace_replication::cluster::{Cluster, Command};
 use millrace_replication::quorum::Payload;
 
@@ -54,6 +54,7 @@ impl Names {
     /// Returns `topic-partition`, if the topic is known.
     pub(super) fn of(&self, log: LogId) -> Option<String> {
         let topic = self.0.get(&log.topic)?;
-        Some(format!("{topic}-{}", log.partition))
+        let suffix = log.companion_kind().map_or("", Companion::suffix);
+        Some(format!("{topic}-{}{suffix}", log.parent().partition))
     }
 }

@@ -1,0 +1,74 @@
+//! Expands the in-sync set that a partition shares with its companion logs, once a follower has
+//! caught up in all of them. [`Expansion`] has the rules.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use millrace_model::{Companions, LogId};
+use millrace_replication::partition::{Expansion, Input, LeaderInput};
+
+use super::Partition;
+use crate::planted::{Planted, is_planted};
+
+/// The open logs of a shard that share their in-sync set with other logs.
+#[derive(Default)]
+pub(crate) struct SharingLogs(RefCell<BTreeMap<LogId, Weak<Partition>>>);
+
+impl SharingLogs {
+    fn insert(&self, partition: &Partition) {
+        let mut logs = self.0.borrow_mut();
+        let is_new = logs
+            .insert(partition.id, Weak::clone(&partition.me))
+            .is_none();
+        // Prune only occasionally, to keep the amortized cost low.
+        if is_new && logs.len().is_power_of_two() {
+            logs.retain(|_, log| log.strong_count() > 0);
+        }
+    }
+
+    fn find(&self, log: LogId) -> Option<Rc<Partition>> {
+        self.0.borrow().get(&log)?.upgrade()
+    }
+}
+
+impl Partition {
+    /// Sets the companions of this log's topic. Must precede the [`Self::assigned`] call for the
+    /// same metadata image.
+    pub(crate) fn set_companions(&self, companions: Companions) {
+        if !is_planted(Planted::JoinWithOneLog) && self.companions.replace(companions) != companions
+        {
+            self.context.sharing_logs.insert(self);
+        }
+    }
+
+    /// Returns whether this log is a companion or has one.
+    pub(super) fn shares_in_sync(&self) -> bool {
+        !self.companions.get().is_empty()
+    }
+
+    /// Proposes the followers that have caught up in every log of the partition. Each log calls
+    /// this after its inputs, so the last one to become ready starts the expansion.
+    pub(super) fn expand_shared_in_sync(&self) {
+        let Some(expansion) = self.joint_expansion() else {
+            return;
+        };
+        for log in self.all_logs().flatten() {
+            if log.id == self.id || !is_planted(Planted::JoinCountedInOneLog) {
+                log.input(Input::Leader(LeaderInput::Expand(expansion.clone())));
+            }
+        }
+    }
+
+    fn joint_expansion(&self) -> Option<Expansion> {
+        let own = self.expansion()?;
+        self.all_logs()
+            .try_fold(own, |joint, log| joint.intersect(&log?.expansion()?))
+    }
+
+    /// Returns each log of the partition, or `None` for one that is not open.
+    fn all_logs(&self) -> impl Iterator<Item = Option<Rc<Self>>> {
+        let logs = self.companions.get().logs(self.id);
+        logs.map(|log| self.context.sharing_logs.find(log))
+    }
+}

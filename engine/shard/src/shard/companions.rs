@@ -1,0 +1,103 @@
+//! The companion logs of a shard: adds them to topics, prepares the data directory for them, and
+//! notifies the services of their leadership.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use millrace_config::data_dir::admit_companions;
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, TopicId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Changed, ClusterTopic, Command, QUEUES};
+use millrace_runtime::blocking;
+
+use super::Shard;
+
+/// A shard's state for its companion logs.
+#[derive(Default)]
+pub(super) struct CompanionLogs {
+    /// The leaderships that the services know of.
+    led: RefCell<BTreeMap<LogId, LeaderEpoch>>,
+    /// Whether the layout version is known to allow companion logs.
+    has_layout: Cell<bool>,
+}
+
+impl Shard {
+    /// Gives a topic its [`Companion::ShareState`] logs, unless it has them.
+    ///
+    /// # Errors
+    /// Those of [`Self::require_feature_level`], or `UNKNOWN_TOPIC_ID`.
+    pub async fn require_share_state(&self, topic: TopicId) -> Result<(), Refusal> {
+        if self
+            .metadata
+            .companions(topic)
+            .contains(Companion::ShareState)
+        {
+            return Ok(());
+        }
+        self.require_feature_level(QUEUES).await?;
+        let command = Command::AddShareState { topic };
+        self.controller.propose(command).await.map(drop)
+    }
+
+    /// Durably raises the layout version of the data directory, if `log` requires that.
+    pub(super) async fn prepare_layout(&self, log: LogId) -> Result<(), Refusal> {
+        if log.companion_kind().is_none() || self.companions.has_layout.get() {
+            return Ok(());
+        }
+        let directory = self.config().data_dir.clone();
+        let raised = blocking(move || admit_companions(&directory)).await;
+        raised.map_err(|error| {
+            millrace_log::error!(%error, "cannot enable companion logs in the data directory");
+            Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+        })?;
+        self.companions.has_layout.set(true);
+        Ok(())
+    }
+
+    /// Notifies the services of the leaderships that `changes` have started or moved.
+    pub(super) fn announce_changed_companions(self: &Rc<Self>, changes: &[Changed]) {
+        let cluster = self.metadata.cluster().clone();
+        for change in changes {
+            match change {
+                Changed::TopicCreated(id) => self.announce_topics(cluster.topic(*id)),
+                Changed::Partition { log, .. } if self.owns(*log) => {
+                    self.announce_companions(cluster.companions(log.topic).logs(*log));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Notifies the services of all leaderships that they do not know of yet.
+    pub(super) fn announce_all_companions(self: &Rc<Self>) {
+        let cluster = self.metadata.cluster().clone();
+        self.announce_topics(cluster.topics());
+    }
+
+    fn announce_topics<'a>(self: &Rc<Self>, topics: impl IntoIterator<Item = &'a ClusterTopic>) {
+        for topic in topics.into_iter().filter(|it| !it.companions.is_empty()) {
+            self.announce_companions(self.own_logs(topic));
+        }
+    }
+
+    /// Notifies the services of each companion among `logs` whose leadership has changed.
+    pub(super) fn announce_companions(self: &Rc<Self>, logs: impl Iterator<Item = LogId>) {
+        // An earlier image may list the leaderships of the broker's previous run.
+        if !self.membership.is_registered() {
+            return;
+        }
+        for log in logs.filter(|log| log.companion_kind().is_some()) {
+            let epoch = self.metadata.led(log).ok();
+            let known = match epoch {
+                Some(epoch) => self.companions.led.borrow_mut().insert(log, epoch),
+                None => self.companions.led.borrow_mut().remove(&log),
+            };
+            if known != epoch {
+                for service in self.services.iter() {
+                    service.companion_leadership(self, log, epoch);
+                }
+            }
+        }
+    }
+}

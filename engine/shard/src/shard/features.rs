@@ -1,0 +1,30 @@
+//! Raises the cluster's feature level when a feature is first used.
+
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Command;
+
+use super::Shard;
+
+impl Shard {
+    /// Raises the feature level to `level`, unless it is already that high. Brokers that do not
+    /// support the level cannot join the cluster afterwards.
+    ///
+    /// # Errors
+    /// `FEATURE_UPDATE_FAILED` if a broker does not support the level, or the controller's error.
+    pub async fn require_feature_level(&self, level: u16) -> Result<(), Refusal> {
+        let is_reached = || self.metadata.cluster().feature_level() >= level;
+        if is_reached() {
+            return Ok(());
+        }
+        self.metadata.cluster().check_feature_level(level)?;
+        match self
+            .controller
+            .propose(Command::SetFeatureLevel { level })
+            .await
+        {
+            // It was raised concurrently.
+            Err(_) if is_reached() => Ok(()),
+            raised => raised.map(drop),
+        }
+    }
+}
