@@ -27,7 +27,7 @@ const MODULES: &str = "\
     data_dir dev device_memory faults file_system health http join kafka lane lockstep logging \
     metrics native neighbours notice observe operations otlp pages partition peers planted process \
     reader_memory refusal refused_sequences reload shard signals stall supervisor tasks \
-    tls_client trace tune watchdog";
+    tls_client trace tune watchdog log_io queues";
 
 /// The libraries of the broker, which log under their own names.
 const LIBRARIES: &str = "\

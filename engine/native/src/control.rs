@@ -13,6 +13,7 @@ use millrace_operations::operations::records::{self, FoundOffset, PartitionStatu
 use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_operations::operations::{Caller, Intent};
+use millrace_operations::queues::append_dead_letters;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
@@ -168,8 +169,15 @@ async fn answer(
         // The connection has already recorded the client id.
         Request::Introduce { .. } => Ok(Response::Done),
         Request::Relay(relayed) if caller.broker().is_some() => shard.relay(*relayed).await,
+        Request::DeadLetters(letters) if caller.broker().is_some() => {
+            let (log, batch) = *letters;
+            append_dead_letters(shard, log, batch).await?;
+            Ok(Response::Done)
+        }
         // A broker's `Peer` request is handled before this point.
-        Request::Peer(_) | Request::Relay(_) => Err(super::peers::no_broker()),
+        Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => {
+            Err(super::peers::no_broker())
+        }
     }
 }
 

@@ -5,8 +5,10 @@
 
 pub mod cluster_queries;
 pub mod coordinator;
+mod log_io;
 pub mod observe;
 pub mod operations;
+pub mod queues;
 
 /// See `millrace_log`.
 const LOG_TARGET: &str = "millrace_engine";

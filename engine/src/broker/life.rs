@@ -24,6 +24,7 @@ use millrace_operations::cluster_queries::LagHistory;
 use millrace_operations::coordinator;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
+use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{quiesce, sleep};
 use millrace_shard::audit::Trail;
 use millrace_shard::clock;
@@ -219,6 +220,7 @@ fn compose(
             Box::new(kafka),
             Box::new(NativeConnections::default()),
             Box::new(Logins::default()),
+            Box::new(Queues::default()),
             groups,
             transactions,
             Box::new(LagHistory::default()),
@@ -340,6 +342,7 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     native::serve(&shard, endpoint.clone());
     shard.maintain();
     coordinator::start(&shard);
+    queues::start(&shard);
     shard.told_to_stop().await;
     endpoint
         .shut_down("the broker is shutting down", FAREWELL)

@@ -349,6 +349,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         NativeApi::Login => vec![request(Request::Introduce { client_id: t() })],
         NativeApi::BetweenBrokers => vec![
             request(Request::Peer(Vec::new())),
+            request(Request::DeadLetters(Box::new((log, Vec::new())))),
             request(Request::Relay(Box::new(millrace_wire::Relayed {
                 broker: millrace_model::BrokerId(2),
                 shard: millrace_model::ShardId(0),

@@ -82,6 +82,13 @@ bytes of a sampled group's id | engine/operations/src/cluster_queries/lag.rs | M
 committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
 topics whose sizes | engine/operations/src/cluster_queries/answer.rs | MAX_TOPICS
+ranges of unfinished records | engine/queues/src/share_partition/acquire.rs | MAX_RANGES
+record data in a ShareFetch | engine/operations/src/queues/fetch.rs | MAX_RESPONSE
+partitions with records in a ShareFetch | engine/operations/src/queues/fetch.rs | ROUND_PARTITIONS
+time that an acknowledgement waits | engine/operations/src/queues/requests.rs | TIMEOUT
+dead letters in one batch | engine/operations/src/queues/dead_letters.rs | MAX_LETTERS
+batches of dead letters in flight | engine/operations/src/queues/dead_letters.rs | MAX_WRITERS
+time that a batch of dead letters | engine/operations/src/queues/dead_letters.rs | TIMEOUT
 connections in one list | engine/operations/src/observe/connections.rs | MAX_LIMIT
 size of a Fetch response | engine/kafka/src/fetch/collect.rs | MAX_RESPONSE
 idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG

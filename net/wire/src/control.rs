@@ -104,6 +104,9 @@ pub enum Request {
     /// Asks the broker to forward a request to a third broker: [`Response::Transaction`]. Accepted
     /// only from a broker of the same cluster. Older brokers respond with `INVALID_REQUEST`.
     Relay(Box<Relayed>),
+    /// Appends a record batch to a partition of a dead-letter topic: [`Response::Done`] once it is
+    /// committed. Accepted only from a broker of the same cluster.
+    DeadLetters(Box<(LogId, Vec<u8>)>),
 }
 
 /// The response to a [`Request`].

@@ -305,17 +305,7 @@ impl<M: Machine> Coordinator<M> {
         };
         shard.metrics().count(M::COUNTERS.checkpoints);
         let partition = Rc::clone(self.coordinator_log.partition());
-        shard.spawn(async move {
-            let moved = partition.log().set_log_start(start).await;
-            // Resume writing: moving the log start may have occupied the device while batches were
-            // appended.
-            partition.settle();
-            partition.write();
-            if let Err(error) = moved {
-                // The next checkpoint tries again.
-                millrace_log::warn!(partition = partition.name(), %error, "cannot advance the start offset of a coordinator log");
-            }
-        });
+        shard.spawn(crate::log_io::advance_log_start(partition, start));
     }
 
     /// Discards the machine after a failed write and reloads it. State that is not in the log is

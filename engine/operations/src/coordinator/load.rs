@@ -20,6 +20,7 @@ use super::checkpoint::{Checkpoints, least_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
 use super::machine::{Machine, Replayed};
+use crate::log_io::all_committed;
 
 /// Bytes read from the log at a time.
 const READ_LEN: usize = 256 << 10;
@@ -126,21 +127,6 @@ struct IgnoreResult;
 
 impl Settle for IgnoreResult {
     fn settle(&self, _place: LaneSlot, _outcome: Outcome) {}
-}
-
-/// Waits until the whole log is committed. The previous leader may have acknowledged more than this
-/// one initially knows to be committed.
-async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
-    let end = partition.log().accepted_end();
-    loop {
-        let changed = partition.log().changed();
-        partition.check_leads()?;
-        // Do not wait for records that were rolled back after a full disk.
-        if partition.high_watermark() >= end.min(partition.log().accepted_end()) {
-            return Ok(());
-        }
-        changed.await;
-    }
 }
 
 /// Statistics of a replay.

@@ -18,6 +18,7 @@
 //! | `timeline` | get the write volume over time |
 //! | `readers` | choose which replicas may be read |
 //! | `fetch` | consume a partition |
+//! | `queues` | fetch and acknowledge as a share consumer |
 //! | `producers` | list the producers of a partition |
 //! | `groups` | call group coordinators |
 //! | `transactions` | call transaction coordinators and write markers |
@@ -57,6 +58,7 @@ pub mod owners;
 pub mod produce;
 pub mod producers;
 pub mod progress;
+pub mod queues;
 pub mod quotas;
 pub mod readers;
 pub mod records;

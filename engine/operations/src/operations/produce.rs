@@ -8,17 +8,15 @@ use futures_lite::future::or;
 use millrace_model::batch::Header;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Offset};
 use millrace_replication::Refusal;
-use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
-use millrace_shard::lane::{LaneSlot, Outcome, Settle};
-use millrace_shard::notice::Signal;
-use millrace_shard::partition::{BatchInput, ProducedBatch, ValidationLevel};
+use millrace_shard::partition::ValidationLevel;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owner;
 use super::{Caller, records};
+use crate::log_io;
 
 /// Timeout for replication. A replica that takes longer is unlikely to finish soon.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,38 +69,10 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
     let partition = shard.partition(log).await?;
     let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
     let growth = checked.await.map_err(|refused| refused.refusal)?;
-    let (fate, now) = (Rc::new(Completion::default()), millrace_runtime::now());
-    partition.append(ProducedBatch {
-        sent: BatchInput::Batch(&batch),
-        memory: None,
-        receive_nanos: 0,
-        whole: now,
-        turn: now,
-        growth,
-        completion: Rc::clone(&fate) as Rc<dyn Settle>,
-        place: LaneSlot(0),
-        acks: Acks::All,
-    })?;
     let too_late = async {
         sleep(TIMEOUT).await;
-        None
-    };
-    let Some(outcome) = or(async { Some(fate.0.wait().await) }, too_late).await else {
         let message = "not all replicas have the record yet; it may still be stored";
-        return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
-    match ErrorCode::from_i16(outcome.ack.code) {
-        ErrorCode::None => Ok(outcome.ack.base_offset),
-        code => Err(Refusal::new(code, "the record was not stored")),
-    }
-}
-
-/// Receives the result of the append.
-#[derive(Default)]
-struct Completion(Signal<Outcome>);
-
-impl Settle for Completion {
-    fn settle(&self, _: LaneSlot, outcome: Outcome) {
-        self.0.raise(outcome);
-    }
+    or(log_io::append(&partition, &batch, growth), too_late).await
 }

@@ -132,7 +132,7 @@ impl NativeApi {
                 | TransactionRequest::WriteMarkers(_)
                 | TransactionRequest::LeaderEpoch { .. } => Self::BetweenBrokers,
             },
-            Request::Peer(_) | Request::Relay(_) => Self::BetweenBrokers,
+            Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => Self::BetweenBrokers,
             Request::Access(ask) => Self::of_access(ask),
             Request::Login(_) | Request::Introduce { .. } => Self::Login,
         }

@@ -249,6 +249,15 @@ impl BatchHeader {
         batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&self.crc.to_be_bytes());
     }
 
+    /// Returns the bytes of this header, with the CRC for `records`, which are stored elsewhere.
+    pub(super) fn sealed_before(mut self, records: &[u8]) -> [u8; BATCH_HEADER_LEN] {
+        let mut bytes = [0; BATCH_HEADER_LEN];
+        self.write_sealed(&mut bytes);
+        let crc = crc32c::crc32c_append(self.crc, records);
+        bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+        bytes
+    }
+
     fn check_counts(&self) -> Result<(), BatchError> {
         let delta = u64::from(self.last_offset_delta);
         if u64::from(self.record_count) > delta + 1 {

@@ -15,6 +15,7 @@ mod header;
 mod marker;
 mod recompress;
 mod record;
+mod slice;
 mod survey;
 mod varint;
 
@@ -24,6 +25,7 @@ pub use filter::{BatchFilter, FILTER_LIMIT, Filtered};
 pub use header::{Attributes, BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchHeader, TimestampType};
 pub use marker::{MARKER_BATCH_LEN, TransactionMarker, TransactionResult};
 pub use record::{Header, Headers, MIN_RECORD_LEN, Record, Records};
+pub use slice::BatchSlice;
 pub use survey::{RecordFault, RecordRules, RecordSummary, Unpacked};
 
 use crate::ErrorCode;

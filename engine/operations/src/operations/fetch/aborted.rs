@@ -1,12 +1,12 @@
 //! Removes the records of aborted transactions from the data sent to a consumer. The markers are
 //! kept: clients skip them and so advance their position.
 
-use millrace_model::{BatchHeader, ErrorCode};
+use millrace_model::ErrorCode;
 use millrace_shard::pages::Run;
 use millrace_shard::partition::Partition;
 use millrace_storage::AbortedTransaction;
 
-use super::aborted_in;
+use crate::log_io::{aborted_in, headers, is_aborted};
 
 /// Returns the frames without those of aborted transactions.
 ///
@@ -32,18 +32,6 @@ pub(super) async fn without_aborted(
 
 fn has_transactions(run: &Run) -> bool {
     headers(run).any(|(_, header)| header.attributes.is_transactional())
-}
-
-/// Returns the position and header of each batch.
-pub(super) fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
-    let bytes = run.as_bytes();
-    run.batches().map(|batch| {
-        let header = BatchHeader::parse(&bytes[batch.clone()]);
-        (
-            batch.start,
-            header.expect("the log has validated the frame"),
-        )
-    })
 }
 
 /// Splits a run into the parts between aborted batches.
@@ -77,15 +65,4 @@ fn cut(run: &Run, aborted: &[AbortedTransaction]) -> Vec<Run> {
         is_cut = false;
     }
     parts
-}
-
-fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
-    let base = header.base_offset;
-    let is_of = |transaction: &AbortedTransaction| {
-        transaction.producer == header.producer_id
-            && (transaction.first..transaction.marker).contains(&base)
-    };
-    header.attributes.is_transactional()
-        && !header.attributes.is_control()
-        && aborted.iter().any(is_of)
 }

@@ -9,8 +9,9 @@ use millrace_shard::pages::Run;
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
 
-use super::aborted::{headers, without_aborted};
-use super::{Source, check_offset, read};
+use super::aborted::without_aborted;
+use super::check_offset;
+use crate::log_io::{Source, headers, read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
 

@@ -10,8 +10,9 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
+use super::check_offset;
 use super::nearest::{ConsumerLocation, nearer};
-use super::{Source, aborted_in, check_offset, read};
+use crate::log_io::{Source, aborted_in, read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
 

@@ -1,0 +1,175 @@
+//! Reads and appends on the shard that owns a log, for consumers, coordinators and queues.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_lite::future::poll_once;
+use millrace_model::{BatchHeader, ErrorCode, Offset};
+use millrace_replication::Refusal;
+use millrace_replication::partition::Acks;
+use millrace_shard::budget::Permit;
+use millrace_shard::join::immediately;
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::metrics::Counter;
+use millrace_shard::notice::Signal;
+use millrace_shard::pages::Run;
+use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
+use millrace_shard::shard::Shard;
+use millrace_storage::{AbortedTransaction, ReadError};
+
+/// Where the frames of a read came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Memory,
+    Device,
+}
+
+/// Reads frames of `range`: up to `limit` bytes, or a single larger frame.
+///
+/// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
+/// for the device. All other reads run on the catch-up queue.
+pub(crate) async fn read(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    range: Range<Offset>,
+    limit: usize,
+    before: Source,
+) -> Result<(Vec<Run>, Source), ErrorCode> {
+    let log = partition.log();
+    if before == Source::Memory
+        && log.is_in_tail(range.start)
+        && let Some(Ok(runs)) = immediately(log.read(range.start, limit, range.end))
+    {
+        shard.metrics().count(Counter::CacheHits);
+        return Ok((runs, Source::Memory));
+    }
+    let reader = Rc::clone(partition);
+    let mut reading =
+        Box::pin(async move { reader.log().read(range.start, limit, range.end).await });
+    let at_once = match before {
+        Source::Memory => poll_once(reading.as_mut()).await,
+        Source::Device => None,
+    };
+    let (runs, source) = match at_once {
+        Some(runs) => (runs, Source::Memory),
+        None => {
+            let cold = async move {
+                match poll_once(reading.as_mut()).await {
+                    Some(runs) if before == Source::Device => (runs, Source::Memory),
+                    Some(runs) => (runs, Source::Device),
+                    None => (reading.await, Source::Device),
+                }
+            };
+            shard.spawn_catch_up(cold).await
+        }
+    };
+    shard.metrics().count(match source {
+        Source::Memory => Counter::CacheHits,
+        Source::Device => Counter::CacheMisses,
+    });
+    Ok((runs.map_err(|error| failed(partition, &error))?, source))
+}
+
+/// Returns the aborted transactions that have records or markers in `range`.
+pub(crate) async fn aborted_in(
+    partition: &Partition,
+    range: Range<Offset>,
+) -> Result<Vec<AbortedTransaction>, ErrorCode> {
+    let aborted = partition.log().aborted_transactions(range).await;
+    aborted.map_err(|error| failed(partition, &error))
+}
+
+/// Returns the error code for a failed read.
+fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
+    let code = partition.read_failed(error);
+    if code != ErrorCode::OffsetOutOfRange {
+        millrace_log::debug!(partition = partition.name(), %error, "cannot serve a consumer");
+    }
+    code
+}
+
+/// Returns the position and header of each batch.
+pub(crate) fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
+    let bytes = run.as_bytes();
+    run.batches().map(|batch| {
+        let header = BatchHeader::parse(&bytes[batch.clone()]);
+        (
+            batch.start,
+            header.expect("the log has validated the frame"),
+        )
+    })
+}
+
+pub(crate) fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
+    let base = header.base_offset;
+    let is_of = |transaction: &AbortedTransaction| {
+        transaction.producer == header.producer_id
+            && (transaction.first..transaction.marker).contains(&base)
+    };
+    header.attributes.is_transactional()
+        && !header.attributes.is_control()
+        && aborted.iter().any(is_of)
+}
+
+/// Waits until the whole log is committed. The previous leader may have acknowledged more than this
+/// one initially knows to be committed.
+pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
+    let end = partition.log().accepted_end();
+    loop {
+        let changed = partition.log().changed();
+        partition.check_leads()?;
+        // Do not wait for records that were rolled back after a full disk.
+        if partition.high_watermark() >= end.min(partition.log().accepted_end()) {
+            return Ok(());
+        }
+        changed.await;
+    }
+}
+
+/// Deletes the records before a committed checkpoint.
+pub(crate) async fn advance_log_start(partition: Rc<Partition>, start: Offset) {
+    let moved = partition.log().set_log_start(start).await;
+    // Resume writing: moving the log start may have occupied the device while batches were appended.
+    partition.settle();
+    partition.write();
+    if let Err(error) = moved {
+        // The next checkpoint tries again.
+        millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset to a checkpoint");
+    }
+}
+
+/// Appends a batch, and returns its offset once all in-sync replicas have it.
+pub(crate) async fn append(
+    partition: &Rc<Partition>,
+    batch: &Bytes,
+    growth: Option<Permit>,
+) -> Result<Offset, Refusal> {
+    let (completion, now) = (Rc::new(Completion::default()), millrace_runtime::now());
+    partition.append(ProducedBatch {
+        sent: BatchInput::Batch(batch),
+        memory: None,
+        receive_nanos: 0,
+        whole: now,
+        turn: now,
+        growth,
+        completion: Rc::clone(&completion) as Rc<dyn Settle>,
+        place: LaneSlot(0),
+        acks: Acks::All,
+    })?;
+    let ack = completion.0.wait().await.ack;
+    match ErrorCode::from_i16(ack.code) {
+        ErrorCode::None => Ok(ack.base_offset),
+        code => Err(Refusal::new(code, "the record was not stored")),
+    }
+}
+
+/// Receives the result of the append.
+#[derive(Default)]
+struct Completion(Signal<Outcome>);
+
+impl Settle for Completion {
+    fn settle(&self, _: LaneSlot, outcome: Outcome) {
+        self.0.raise(outcome);
+    }
+}

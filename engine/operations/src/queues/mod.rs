@@ -1,0 +1,294 @@
+//! The partition leader's side of share groups: the I/O around `millrace-queues`.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `session` | a consumer's partitions, shared between its shard and theirs |
+//! | `fetch` | collects records from several shards within one budget, and waits |
+//! | `read` | acquires and reads the records of one partition |
+//! | `batches` | finds the deliverable records of a read, and builds the response's bytes |
+//! | `requests` | acknowledgements, state changes and statistics |
+//! | `queue` | the loaded state of one partition, with its timer and waiting consumers |
+//! | `share_log` | replays and writes the companion log |
+//! | `dead_letters`, `letter` | send and build dead letters |
+//!
+//! Every led partition with a share log is loaded without waiting for a request, because it may
+//! have dead letters to write. Callers are authorized in [`crate::operations::queues`].
+
+mod batches;
+mod dead_letters;
+mod fetch;
+mod letter;
+mod queue;
+mod read;
+mod requests;
+mod session;
+mod share_log;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Changed;
+use millrace_runtime::sleep;
+use millrace_shard::metrics::Gauge;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::partition_name;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::Work;
+use millrace_shard::shard::services::{Service, ServiceFuture};
+
+pub use dead_letters::append_dead_letters;
+pub(crate) use fetch::collect;
+pub use fetch::{Delivery, FetchLimits, PartitionRecords};
+pub use millrace_queues::{
+    AcknowledgeType, Acknowledgement, AcquireMode, AcquiredRange, StateEpoch,
+};
+use queue::Queue;
+pub(crate) use requests::apply_acknowledgements;
+pub use requests::{
+    StartPosition, StateChange, Statistics, all_statistics, change_state, statistics,
+};
+use session::Consumers;
+pub use session::ShareSession;
+
+/// The first and the longest pause before a failed load or write is repeated.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// The partitions with a share log that a shard leads.
+#[derive(Default)]
+pub struct Queues {
+    slots: RefCell<BTreeMap<LogId, Rc<Slot>>>,
+    letter_writers: dead_letters::Writers,
+    deferred: RefCell<Vec<Work>>,
+    work_deferred: Notice,
+}
+
+/// One partition during one leader epoch.
+struct Slot {
+    epoch: LeaderEpoch,
+    /// `None` during the first load.
+    queue: RefCell<Option<Result<Rc<Queue>, Refusal>>>,
+    /// The consumers that wait for the first load.
+    early: RefCell<Consumers>,
+    changed: Notice,
+    retired: Signal<()>,
+}
+
+/// Starts the task that runs deferred work.
+pub fn start(shard: &Rc<Shard>) {
+    let task = Rc::clone(shard);
+    shard.spawn(async move {
+        let queues = task.service::<Queues>();
+        loop {
+            let added = queues.work_deferred.notified();
+            queues
+                .deferred
+                .take()
+                .into_iter()
+                .for_each(|work| work(&task));
+            added.await;
+        }
+    });
+}
+
+/// Returns the duration of a group's acquisition locks.
+pub fn lock_ms(shard: &Shard, group: &str) -> u32 {
+    shard.share_settings(group).record_lock_duration_ms
+}
+
+impl Service for Queues {
+    fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
+        let is_relevant = |it: &Changed| {
+            matches!(
+                it,
+                Changed::BrokerConfigs(_)
+                    | Changed::NamedConfigs(_)
+                    | Changed::TopicConfigs(_)
+                    | Changed::Acls
+            )
+        };
+        if changes.iter().any(is_relevant) {
+            self.configured(shard);
+        }
+    }
+
+    fn companion_leadership(&self, shard: &Rc<Shard>, log: LogId, epoch: Option<LeaderEpoch>) {
+        if log.companion_kind() == Some(Companion::ShareState) {
+            match epoch {
+                Some(_) => drop(self.slot(shard, log.parent())),
+                None => self.retire(log.parent()),
+            }
+        }
+    }
+
+    fn configured(&self, _: &Rc<Shard>) {
+        self.all_loaded()
+            .iter()
+            .for_each(|queue| queue.reconfigure());
+    }
+
+    fn clock_turned(&self) {
+        self.all_loaded().iter().for_each(|queue| queue.review());
+    }
+
+    fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
+        Box::pin(async move {
+            let all = requests::statistics_of_shard(shard).await;
+            let set = |gauge, of: fn(&Statistics) -> u64| {
+                shard
+                    .metrics()
+                    .set(gauge, all.iter().map(|it| of(&it.2)).sum());
+            };
+            set(Gauge::SharePartitions, |_| 1);
+            set(Gauge::ShareRecordsWaiting, |it| it.waiting);
+            set(Gauge::ShareRecordsInFlight, |it| it.in_flight);
+            set(Gauge::ShareRecordsRetried, |it| it.retried);
+            set(Gauge::ShareDeadLettersPending, |it| it.pending_dead_letters);
+        })
+    }
+}
+
+impl Queues {
+    /// Returns the slot of a led partition, or `None` if it has no share log.
+    fn slot(&self, shard: &Rc<Shard>, log: LogId) -> Result<Option<Rc<Slot>>, Refusal> {
+        if log.companion_kind().is_some() {
+            let message = "there is no such partition";
+            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        }
+        let epoch = shard
+            .metadata()
+            .led(log)
+            .inspect_err(|_| self.retire(log))?;
+        if let Some(slot) = self.slots.borrow().get(&log).filter(|it| it.epoch == epoch) {
+            return Ok(Some(Rc::clone(slot)));
+        }
+        self.retire(log);
+        if !share_log::exists(shard, log.topic) {
+            return Ok(None);
+        }
+        let slot = Rc::new(Slot {
+            epoch,
+            queue: RefCell::default(),
+            early: RefCell::default(),
+            changed: Notice::default(),
+            retired: Signal::default(),
+        });
+        self.slots.borrow_mut().insert(log, Rc::clone(&slot));
+        let (task, served) = (Rc::clone(shard), Rc::clone(&slot));
+        shard.spawn(async move { or(served.retired.wait(), served.serve(&task, log)).await });
+        Ok(Some(slot))
+    }
+
+    fn loaded(&self, log: LogId) -> Option<Rc<Queue>> {
+        self.slots.borrow().get(&log)?.queue()?.ok()
+    }
+
+    fn all_loaded(&self) -> Vec<Rc<Queue>> {
+        let slots = self.slots.borrow();
+        slots
+            .values()
+            .filter_map(|slot| slot.queue()?.ok())
+            .collect()
+    }
+
+    /// Runs `work` soon. Destructors use this, because they may run while the executor ends, when
+    /// no task can be spawned.
+    fn defer(&self, work: Work) {
+        self.deferred.borrow_mut().push(work);
+        self.work_deferred.notify();
+    }
+
+    fn retire(&self, log: LogId) {
+        let slot = self.slots.borrow_mut().remove(&log);
+        if let Some(slot) = slot {
+            slot.retired.raise(());
+            slot.set(log, Err(not_leader()));
+        }
+    }
+}
+
+impl Slot {
+    fn queue(&self) -> Option<Result<Rc<Queue>, Refusal>> {
+        let queue = self.queue.borrow().clone()?;
+        Some(queue.and_then(|queue| queue.check_leads().map(|()| queue)))
+    }
+
+    async fn once_loaded(&self) -> Result<Rc<Queue>, Refusal> {
+        loop {
+            match self.queue() {
+                Some(queue) => return queue,
+                None => self.changed.notified().await,
+            }
+        }
+    }
+
+    fn set(&self, log: LogId, queue: Result<Rc<Queue>, Refusal>) {
+        if let Some(Ok(previous)) = self.queue.replace(Some(queue)) {
+            previous.end();
+        }
+        self.early.take().wake_all(log);
+        self.changed.notify();
+    }
+
+    /// Loads and runs the partition's queue, and loads it again if a log is reopened.
+    async fn serve(&self, shard: &Rc<Shard>, log: LogId) {
+        let (mut retry, mut reported) = (Retry::default(), None);
+        while shard.draining().raised().is_none() {
+            let loading = Box::pin(share_log::load(Rc::clone(shard), log, self.epoch));
+            let refusal = match shard.spawn_catch_up(loading).await {
+                Ok(queue) => {
+                    self.set(log, Ok(Rc::clone(&queue)));
+                    queue.run(shard).await;
+                    not_leader()
+                }
+                Err(refusal) => refusal,
+            };
+            if refusal.code != ErrorCode::NotLeaderOrFollower
+                && reported.replace(refusal.code) != Some(refusal.code)
+            {
+                let name = partition_name(&shard.metadata().name(log.topic), log);
+                millrace_log::error!(partition = %name, %refusal, "share state cannot be loaded");
+            }
+            self.set(log, Err(refusal));
+            retry.pause().await;
+        }
+    }
+}
+
+/// Exponentially growing pauses between attempts.
+#[derive(Default)]
+struct Retry(Duration);
+
+impl Retry {
+    fn is_first(&self) -> bool {
+        self.0.is_zero()
+    }
+
+    async fn pause(&mut self) {
+        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        sleep(self.0).await;
+    }
+}
+
+fn not_leader() -> Refusal {
+    let message = "this broker does not lead the share-partition";
+    Refusal::new(ErrorCode::NotLeaderOrFollower, message)
+}
+
+/// Fails with `REQUEST_TIMED_OUT` unless `work` completes within `limit`.
+async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let late = async {
+        sleep(limit).await;
+        let message = "the partition's replicas did not respond in time; the outcome is unknown";
+        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+    };
+    or(work, late).await
+}

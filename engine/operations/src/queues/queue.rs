@@ -1,0 +1,375 @@
+//! The loaded share state of one partition, with its timer and its waiting consumers.
+//!
+//! The timer runs only while there is a lock or a backoff, and is only ever moved earlier.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use millrace_groups::share::ShareSettings;
+use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp};
+use millrace_queues::{Activity, Context, Settings, SharePartition, StateEpoch};
+use millrace_replication::Refusal;
+use millrace_runtime::Sleep;
+use millrace_shard::clock;
+use millrace_shard::metrics::Counter;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::{Partition, Watcher};
+use millrace_shard::shard::Shard;
+
+use super::session::{Consumer, Consumers};
+use super::share_log::ShareLog;
+use super::{dead_letters, not_leader};
+
+/// The loaded share state of one partition.
+pub(super) struct Queue {
+    partition: Rc<Partition>,
+    epoch: LeaderEpoch,
+    pub(super) log: ShareLog,
+    groups: RefCell<BTreeMap<Arc<str>, Rc<Group>>>,
+    alarm: Rc<Alarm>,
+    /// The log end offset at the last review.
+    log_end: Cell<Offset>,
+    ended: Signal<()>,
+}
+
+/// The part of a share-partition that is not in the state machine. A reset replaces it.
+pub(super) struct Group {
+    pub(super) name: Arc<str>,
+    pub(super) epoch: StateEpoch,
+    pub(super) consumers: RefCell<Consumers>,
+    settings: RefCell<Option<Rc<ShareSettings>>>,
+    is_replaced: Cell<bool>,
+    is_writing_letters: Cell<bool>,
+}
+
+/// Schedules the next review of all groups.
+#[derive(Default)]
+struct Alarm {
+    at: Cell<Option<Instant>>,
+    moved: Notice,
+    is_watching: Cell<bool>,
+    is_ended: Cell<bool>,
+}
+
+impl Queue {
+    pub(super) fn new(partition: Rc<Partition>, epoch: LeaderEpoch, log: ShareLog) -> Rc<Self> {
+        let names: Vec<_> = log.state().groups().cloned().collect();
+        let queue = Rc::new(Self {
+            log_end: Cell::new(partition.log().accepted_end()),
+            partition,
+            epoch,
+            log,
+            groups: RefCell::default(),
+            alarm: Rc::default(),
+            ended: Signal::default(),
+        });
+        names.iter().for_each(|name| queue.state_changed(name));
+        queue
+    }
+
+    /// Writes the state and serves the timer until one of the logs is closed.
+    pub(super) async fn run(self: &Rc<Self>, shard: &Rc<Shard>) {
+        let closed = async {
+            or(self.partition.ended(), self.log.companion().ended()).await;
+        };
+        or(
+            closed,
+            or(self.review_when_due(shard), self.log.write_all(shard)),
+        )
+        .await;
+    }
+
+    /// Fails everything that waits for this queue.
+    pub(super) fn end(&self) {
+        self.ended.raise(());
+        self.alarm.is_ended.set(true);
+        self.log.fail(not_leader());
+        self.groups
+            .take()
+            .values()
+            .for_each(|it| it.retire(self.partition.id()));
+    }
+
+    /// Follows an initialization, a reset or a deletion in the state machine.
+    pub(super) fn state_changed(&self, name: &Arc<str>) {
+        let (epoch, mut groups) = (self.log.state().epoch(name), self.groups.borrow_mut());
+        if groups.get(name).map(|it| it.epoch) == epoch {
+            return;
+        }
+        if let Some(previous) = groups.remove(name) {
+            previous.retire(self.partition.id());
+        }
+        if let Some(epoch) = epoch {
+            let group = Group {
+                name: Arc::clone(name),
+                epoch,
+                consumers: RefCell::default(),
+                settings: RefCell::default(),
+                is_replaced: Cell::new(false),
+                is_writing_letters: Cell::new(false),
+            };
+            groups.insert(Arc::clone(name), Rc::new(group));
+        }
+    }
+
+    /// Applies changed settings or ACLs. Parked consumers are authorized again.
+    pub(super) fn reconfigure(&self) {
+        for group in self.groups() {
+            group.settings.take();
+            group.consumers.borrow_mut().wake_all(self.partition.id());
+        }
+        self.review();
+    }
+
+    /// Schedules an immediate review of all groups.
+    pub(super) fn review(&self) {
+        self.alarm.set(Duration::ZERO);
+    }
+
+    /// Runs an operation on a group's state and carries out its consequences.
+    pub(super) fn update<T>(
+        &self,
+        shard: &Shard,
+        name: &str,
+        operation: impl FnOnce(&mut SharePartition, &Context) -> T,
+    ) -> Option<T> {
+        let group = self.group(name)?;
+        let result = self.apply(shard, &group, operation);
+        self.follow_up(shard, &group);
+        result
+    }
+
+    /// Wakes a consumer of the group if records are available.
+    pub(super) fn refresh(&self, shard: &Shard, name: &str) {
+        self.update(shard, name, |_, _| ());
+    }
+
+    /// Brings a group's state up to date and runs an operation on it. The caller must call
+    /// [`Self::follow_up`] afterwards. Returns `None` if the state was replaced.
+    pub(super) fn apply<T>(
+        &self,
+        shard: &Shard,
+        group: &Group,
+        operation: impl FnOnce(&mut SharePartition, &Context) -> T,
+    ) -> Option<T> {
+        if group.is_replaced.get() {
+            return None;
+        }
+        let uptime = millrace_runtime::elapsed(shard.begun()) + clock::ahead();
+        let context = Context {
+            settings: group.delivery_settings(shard),
+            monotonic: Timestamp(i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX)),
+            wall: clock::timestamp(),
+            random: millrace_runtime::random(),
+        };
+        self.log.change(|state| {
+            state.update(&group.name, |it| {
+                it.advance_log_start(self.partition.log_start());
+                it.tick(&context);
+                operation(it, &context)
+            })
+        })
+    }
+
+    /// Sets the timer, updates the metrics and wakes a consumer. Returns whether records are
+    /// available.
+    pub(super) fn follow_up(&self, shard: &Shard, group: &Group) -> bool {
+        // With write.caching, a full disk can take back records that were delivered.
+        if self.partition.log().settings().write_caching {
+            self.watch();
+        }
+        let end = self.readable_end(shard, group);
+        let next = self.apply(shard, group, |state, context| {
+            count(shard, state.take_activity());
+            if let Some(deadline) = state.next_lock_deadline() {
+                self.alarm.set(Duration::from_millis(
+                    deadline.0.abs_diff(context.monotonic.0),
+                ));
+            }
+            if let Some(wait) = state.next_backoff_end().and_then(clock::until) {
+                self.alarm.set(wait);
+            }
+            if !group.is_writing_letters.get() && state.archiving().next().is_some() {
+                self.review();
+            }
+            state.next_available(Offset::ZERO..end, &context.settings)
+        });
+        let (is_available, mut consumers) =
+            (next.flatten().is_some(), group.consumers.borrow_mut());
+        if is_available {
+            consumers.wake_one(self.partition.id());
+        }
+        if consumers.has_parked() {
+            self.watch();
+        }
+        is_available
+    }
+
+    /// Parks a consumer until records are available.
+    pub(super) fn park(&self, group: &Group, consumer: &Arc<Consumer>) {
+        if !group.is_replaced.get() {
+            group
+                .consumers
+                .borrow_mut()
+                .park(consumer, self.partition.id());
+            self.watch();
+        }
+    }
+
+    pub(super) fn leave(&self, consumer: &Consumer) {
+        if let Some(group) = self.group(&consumer.group) {
+            group
+                .consumers
+                .borrow_mut()
+                .leave(consumer, self.partition.id());
+        }
+    }
+
+    pub(super) fn partition(&self) -> &Rc<Partition> {
+        &self.partition
+    }
+
+    pub(super) fn group(&self, name: &str) -> Option<Rc<Group>> {
+        self.groups.borrow().get(name).cloned()
+    }
+
+    pub(super) fn groups(&self) -> Vec<Rc<Group>> {
+        self.groups.borrow().values().cloned().collect()
+    }
+
+    /// Returns the offset up to which a group may acquire.
+    pub(super) fn readable_end(&self, shard: &Shard, group: &Group) -> Offset {
+        match group.settings(shard).read_committed {
+            true => self.partition.stable_end(),
+            false => self.partition.readable_end(),
+        }
+    }
+
+    pub(super) fn check_leads(&self) -> Result<(), Refusal> {
+        let leads = self.ended.raised().is_none() && self.partition.leads_in() == Some(self.epoch);
+        leads.then_some(()).ok_or_else(not_leader)
+    }
+
+    fn watch(&self) {
+        if !self.alarm.is_watching.replace(true) {
+            self.partition
+                .watch(&(Rc::clone(&self.alarm) as Rc<dyn Watcher>));
+        }
+        self.log_end
+            .set(self.log_end.get().max(self.partition.log().accepted_end()));
+    }
+
+    async fn review_when_due(self: &Rc<Self>, shard: &Rc<Shard>) {
+        loop {
+            let end = self.partition.log().accepted_end();
+            if end < self.log_end.replace(end) {
+                self.log.change(|state| state.truncate(end));
+            }
+            let mut pace = shard.pace();
+            for group in self.groups() {
+                self.start_letters(shard, &group);
+                self.follow_up(shard, &group);
+                pace.step().await;
+            }
+            drop(pace);
+            self.alarm.rung().await;
+        }
+    }
+
+    fn start_letters(self: &Rc<Self>, shard: &Rc<Shard>, group: &Rc<Group>) {
+        let first = self.apply(shard, group, |it, _| it.archiving().next());
+        if first.flatten().is_some() && !group.is_writing_letters.replace(true) {
+            let (task, queue, group) = (Rc::clone(shard), Rc::clone(self), Rc::clone(group));
+            shard.spawn_catch_up_detached(async move {
+                let ended = or(queue.ended.wait(), task.draining().wait());
+                let written = async {
+                    dead_letters::write_all(&task, &queue, &group).await;
+                    group.is_writing_letters.set(false);
+                    queue.follow_up(&task, &group);
+                };
+                or(ended, written).await;
+            });
+        }
+    }
+}
+
+impl Group {
+    pub(super) fn settings(&self, shard: &Shard) -> Rc<ShareSettings> {
+        let mut cached = self.settings.borrow_mut();
+        Rc::clone(cached.get_or_insert_with(|| Rc::new(shard.share_settings(&self.name))))
+    }
+
+    pub(super) fn delivery_settings(&self, shard: &Shard) -> Settings {
+        let settings = self.settings(shard);
+        Settings {
+            lock_ms: settings.record_lock_duration_ms,
+            delivery_limit: settings.delivery_count_limit,
+            max_locks: settings.max_record_locks,
+            allows_renewal: settings.renew_enabled,
+            backoff_ms: settings.retry_backoff_ms.into(),
+            backoff_max_ms: settings.retry_backoff_max_ms.into(),
+            has_dead_letters: settings.dead_letter_topic.is_some(),
+        }
+    }
+
+    fn retire(&self, log: LogId) {
+        self.is_replaced.set(true);
+        self.consumers.take().wake_all(log);
+    }
+}
+
+impl Alarm {
+    fn set(&self, wait: Duration) {
+        let at = millrace_runtime::now() + wait;
+        if self.at.get().is_none_or(|before| at < before) {
+            self.at.set(Some(at));
+            self.moved.notify();
+        }
+    }
+
+    async fn rung(&self) {
+        let is_due = || {
+            self.at
+                .get()
+                .is_some_and(|at| at <= millrace_runtime::now())
+        };
+        if is_due() {
+            millrace_runtime::yield_to_all().await;
+        }
+        while !is_due() {
+            match self.at.get() {
+                Some(at) => or(self.moved.notified(), Sleep::until(at)).await,
+                None => self.moved.notified().await,
+            }
+        }
+        self.at.set(None);
+    }
+}
+
+impl Watcher for Alarm {
+    fn id(&self) -> Option<usize> {
+        (!self.is_ended.get()).then(|| std::ptr::from_ref(self).addr())
+    }
+
+    fn changed(&self, _: LogId) {
+        self.is_watching.set(false);
+        self.set(Duration::ZERO);
+    }
+}
+
+fn count(shard: &Shard, activity: Activity) {
+    if activity == Activity::default() {
+        return;
+    }
+    let metrics = shard.metrics();
+    metrics.add(Counter::ShareRecordsAcquired, activity.acquired);
+    metrics.add(Counter::ShareRecordsAccepted, activity.accepted);
+    metrics.add(Counter::ShareRecordsReleased, activity.released);
+    metrics.add(Counter::ShareLockTimeouts, activity.timed_out);
+    metrics.add(Counter::ShareRecordsDead, activity.dead);
+    metrics.add(Counter::ShareRecordsExpired, activity.expired);
+}

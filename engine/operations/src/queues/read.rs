@@ -1,0 +1,208 @@
+//! Acquires and reads records on the shard that owns their partition.
+//!
+//! Batches are read first and acquired afterwards, so a read that waits for the disk holds no lock,
+//! and every acquired offset has its batch in the response.
+
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_model::{ErrorCode, LogId, Offset, ShardId};
+use millrace_net::Stint;
+use millrace_queues::{AcquireRequest, Acquisition};
+use millrace_shard::partition::reader_id;
+use millrace_shard::shard::Shard;
+
+use super::batches::{Chunks, Portion};
+use super::queue::Group;
+use super::session::Consumer;
+use super::{FetchLimits, PartitionRecords, Queue, Queues};
+
+/// Maximum bytes of one read.
+const READ_LEN: usize = 512 << 10;
+
+/// Maximum reads of one visit to a partition, so that aborted batches do not delay other partitions.
+const MAX_READS: usize = 1024;
+
+/// The part of a fetch that runs on one shard.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) consumer: Arc<Consumer>,
+    pub(super) fetch: u64,
+    /// The consumer's shard.
+    pub(super) origin: ShardId,
+    /// What is left of the fetch's limits.
+    pub(super) limits: FetchLimits,
+    /// The bytes that the fetch has collected.
+    pub(super) len: usize,
+}
+
+/// What a visit has taken from one partition.
+struct Taken {
+    acquisition: Acquisition,
+    chunks: Chunks,
+}
+
+impl Visit {
+    /// Visits partitions until the limits are exhausted.
+    pub(super) async fn run(
+        mut self,
+        shard: Rc<Shard>,
+        logs: Vec<LogId>,
+    ) -> (Self, Vec<PartitionRecords>) {
+        let (mut found, mut stint) = (Vec::new(), Stint::default());
+        for log in logs {
+            if self.limits.is_exhausted() {
+                break;
+            }
+            match self.partition(&shard, log, &mut stint).await {
+                Ok(records) => found.extend(records),
+                Err(code) => found.push(PartitionRecords::failed(log, code)),
+            }
+        }
+        (self, found)
+    }
+
+    async fn partition(
+        &mut self,
+        shard: &Rc<Shard>,
+        log: LogId,
+        stint: &mut Stint,
+    ) -> Result<Option<PartitionRecords>, ErrorCode> {
+        // Kafka reports a share-partition that was never initialized with this code.
+        const NO_STATE: ErrorCode = ErrorCode::UnknownServerError;
+        let slot = shard.service::<Queues>().slot(shard, log);
+        let slot = slot.map_err(|it| it.code)?.ok_or(NO_STATE)?;
+        let Some(queue) = slot.queue().transpose().map_err(|it| it.code)? else {
+            slot.early.borrow_mut().park(&self.consumer, log);
+            return Ok(None);
+        };
+        let group = queue.group(&self.consumer.group).ok_or(NO_STATE)?;
+        queue.log.check_writable().map_err(|it| it.code)?;
+        let request = AcquireRequest {
+            holder: self.consumer.holder.clone(),
+            fetch: self.fetch,
+            max_records: self.limits.max_records,
+            mode: self.limits.mode,
+            batch_size: self.limits.batch_size,
+            sessions: group.consumers.borrow_mut().join(&self.consumer),
+            is_first: self.len == 0,
+        };
+        let mut taken = Taken {
+            acquisition: Acquisition::new(request, &group.delivery_settings(shard)),
+            chunks: Chunks::default(),
+        };
+        let result = self.acquire(shard, &queue, &group, &mut taken, stint).await;
+        self.consumer.visited(log);
+        let is_exhausted = !queue.follow_up(shard, &group);
+        let Taken {
+            acquisition,
+            chunks,
+        } = taken;
+        if is_exhausted && result.is_ok() {
+            queue.park(&group, &self.consumer);
+        }
+        if acquisition.records() == 0 {
+            return result.map(|()| None);
+        }
+        let records = u32::try_from(acquisition.records()).unwrap_or(u32::MAX);
+        self.limits.max_records = match acquisition.is_exclusive() {
+            true => 0,
+            false => self.limits.max_records.saturating_sub(records),
+        };
+        let batches = match self.origin == shard.id() {
+            true => chunks.finish(),
+            false => shard.lender().lend(chunks.finish()),
+        };
+        Ok(Some(PartitionRecords {
+            log,
+            error: None,
+            batches,
+            acquired: acquisition.into_ranges(),
+        }))
+    }
+
+    async fn acquire(
+        &mut self,
+        shard: &Shard,
+        queue: &Queue,
+        group: &Group,
+        taken: &mut Taken,
+        stint: &mut Stint,
+    ) -> Result<(), ErrorCode> {
+        let partition = queue.partition();
+        // The first read is a single batch, whose record size determines the length of the next.
+        let (mut position, mut read_len) = (Offset::ZERO, 1);
+        for _ in 0..MAX_READS {
+            let end = queue.readable_end(shard, group);
+            let next = queue.apply(shard, group, |it, context| {
+                it.next_available(position..end, &context.settings)
+            });
+            let Some(from) = next.flatten() else {
+                return match partition.is_damaged() {
+                    true => Err(ErrorCode::CorruptMessage),
+                    false => Ok(()),
+                };
+            };
+            if partition.is_lost_at(from) {
+                // Lost records are reported once to each group, in a response without records.
+                let reader = reader_id(Ipv4Addr::UNSPECIFIED.into(), Some(&group.name));
+                if taken.acquisition.records() > 0 || partition.tells_loss(from, reader) {
+                    return Err(ErrorCode::CorruptMessage);
+                }
+            }
+            if from > position {
+                read_len = 1;
+            }
+            let settings = group.settings(shard);
+            let portion =
+                match Portion::read(shard, partition, from..end, read_len, &settings).await {
+                    Err(ErrorCode::OffsetOutOfRange) if from < partition.log_start() => continue,
+                    portion => portion?,
+                };
+            queue.check_leads().map_err(|it| it.code)?;
+            if !self.consumer.may_acquire(self.fetch, partition.id()) {
+                self.limits.max_records = 0;
+                return Err(ErrorCode::OffsetNotAvailable);
+            }
+            self.take(shard, queue, group, &portion, taken);
+            if taken.acquisition.remaining() == 0 || self.limits.is_exhausted() {
+                break;
+            }
+            position = portion.end;
+            read_len = portion.estimate_len(taken.acquisition.remaining());
+            read_len = read_len.min(self.limits.max_bytes).min(READ_LEN);
+            stint.go_on().await;
+        }
+        Ok(())
+    }
+
+    /// Acquires the available records of a read.
+    fn take(
+        &mut self,
+        shard: &Shard,
+        queue: &Queue,
+        group: &Group,
+        portion: &Portion,
+        taken: &mut Taken,
+    ) {
+        queue.apply(shard, group, |state, context| {
+            for hole in &portion.holes {
+                state.skip(hole.clone());
+            }
+            for batch in &portion.batches {
+                if self.len > 0 && batch.len() > self.limits.max_bytes {
+                    self.limits.max_bytes = 0;
+                    break;
+                }
+                if let Some(offsets) =
+                    state.acquire(&mut taken.acquisition, batch.offsets(), context)
+                {
+                    let len = taken.chunks.push(queue.partition(), batch, offsets);
+                    self.len += len;
+                    self.limits.max_bytes = self.limits.max_bytes.saturating_sub(len);
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,289 @@
+//! Acknowledgements, state changes and statistics, for partitions on any shard of this broker.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
+use millrace_queues::{Acknowledgement, StateEpoch};
+use millrace_replication::Refusal;
+use millrace_shard::join;
+use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::shard::Shard;
+use serde::{Deserialize, Serialize};
+
+use super::queue::Group;
+use super::session::{Consumer, by_owner};
+use super::{Queue, Queues, ShareSession, not_leader, within};
+
+/// How long a request waits for its partitions to load and commit.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A coordinator's change to a share-partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// Replaces any state with one that starts at this position.
+    Initialize(StartPosition),
+    Delete,
+}
+
+/// Where a share-partition starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartPosition {
+    Earliest,
+    Latest,
+    /// The first record with this timestamp or a later one, or else the end.
+    Since(Timestamp),
+    At(Offset),
+}
+
+/// The state of a share-partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    pub state_epoch: u64,
+    pub leader_epoch: u32,
+    /// The first unfinished offset.
+    pub start: u64,
+    /// The offset up to which the group can read.
+    pub end: u64,
+    /// The sum of `waiting`, `in_flight` and `pending_dead_letters`.
+    pub lag: u64,
+    pub waiting: u64,
+    pub in_flight: u64,
+    /// The part of `waiting` that was delivered before.
+    pub retried: u64,
+    pub pending_dead_letters: u64,
+    /// Records that were rejected or reached the delivery limit, since initialization.
+    pub dead: u64,
+    /// Records that were deleted from the log while waiting, since initialization.
+    pub expired: u64,
+}
+
+/// Applies acknowledgements and waits until they are committed. The first poll applies or sends
+/// all of them.
+pub(crate) async fn apply_acknowledgements(
+    shard: &Rc<Shard>,
+    session: &ShareSession,
+    partitions: Vec<(LogId, Vec<Acknowledgement>)>,
+) -> Vec<Result<(), Refusal>> {
+    let consumer = Arc::clone(&session.0);
+    on_owners(shard, partitions, move |shard, log, acknowledgements| {
+        let applied = acknowledge(shard, &consumer, log, &acknowledgements);
+        // A repeated acknowledgement also waits, because the first one may not be committed yet.
+        let applied = applied.map(|queue| (queue.log.barrier(), queue));
+        async move {
+            let (write, queue) = applied?;
+            queue.log.committed(write).await
+        }
+    })
+    .await
+}
+
+fn acknowledge(
+    shard: &Rc<Shard>,
+    consumer: &Consumer,
+    log: LogId,
+    acknowledgements: &[Acknowledgement],
+) -> Result<Rc<Queue>, Refusal> {
+    let unknown = || {
+        let message = "the share-partition is not loaded on this broker";
+        Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
+    };
+    let slot = shard.service::<Queues>().slot(shard, log)?;
+    let queue = slot.and_then(|it| it.queue()).ok_or_else(unknown)??;
+    queue.log.check_writable()?;
+    let applied = queue.update(shard, &consumer.group, |state, context| {
+        state.acknowledge(&consumer.holder.member, acknowledgements, context)
+    });
+    applied
+        .ok_or_else(unknown)?
+        .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+    Ok(queue)
+}
+
+/// Initializes, resets or deletes share-partitions, and waits until that is committed. A change
+/// with the current state epoch succeeds without effect.
+///
+/// # Errors
+/// Per partition: `FENCED_STATE_EPOCH` if the state has a higher epoch. Other errors are retriable
+/// unless the topic was deleted.
+pub async fn change_state(
+    shard: &Rc<Shard>,
+    group: &str,
+    changes: Vec<(LogId, StateEpoch, StateChange)>,
+) -> Vec<Result<(), Refusal>> {
+    let group = Arc::<str>::from(group);
+    let changes = changes
+        .into_iter()
+        .map(|(log, epoch, change)| (log, (epoch, change)));
+    on_owners(
+        shard,
+        changes.collect(),
+        move |shard, log, (epoch, change)| {
+            change_one(Rc::clone(shard), Arc::clone(&group), log, epoch, change)
+        },
+    )
+    .await
+}
+
+async fn change_one(
+    shard: Rc<Shard>,
+    group: Arc<str>,
+    log: LogId,
+    epoch: StateEpoch,
+    change: StateChange,
+) -> Result<(), Refusal> {
+    let slot = shard.service::<Queues>().slot(&shard, log)?;
+    let queue = slot.ok_or_else(not_leader)?.once_loaded().await?;
+    let start = match change {
+        StateChange::Initialize(position) => {
+            Some(resolve(&shard, queue.partition(), &group, position).await?)
+        }
+        StateChange::Delete => None,
+    };
+    queue.check_leads()?;
+    let log_end = queue.partition().log().accepted_end();
+    let changed = queue
+        .log
+        .change(|state| state.reset(&group, epoch, start, log_end));
+    queue.state_changed(&group);
+    // The higher epoch that fences this change must be committed too.
+    queue.log.committed(queue.log.barrier()).await?;
+    changed.map_err(|error| Refusal::new(ErrorCode::FencedStateEpoch, error.to_string()))
+}
+
+async fn resolve(
+    shard: &Shard,
+    partition: &Partition,
+    group: &str,
+    position: StartPosition,
+) -> Result<Offset, Refusal> {
+    let log = partition.log();
+    let end = || -> Result<Offset, Refusal> {
+        let end = partition.visible_end().ok_or_else(end_unknown)?;
+        Ok(match shard.share_settings(group).read_committed {
+            true => log.last_stable_offset(end),
+            false => end,
+        })
+    };
+    let start = match position {
+        StartPosition::Earliest => Offset::ZERO,
+        StartPosition::Latest => end()?,
+        StartPosition::At(offset) => offset,
+        StartPosition::Since(timestamp) => {
+            let (end, found) = (end()?, log.find_timestamp(timestamp).await);
+            let found = found.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+            found.map_or(end, |(offset, _)| offset.min(end))
+        }
+    };
+    Ok(start.max(log.log_start()))
+}
+
+/// Returns a group's statistics for each partition, or `None` where it has no state.
+pub async fn statistics(
+    shard: &Rc<Shard>,
+    group: &str,
+    logs: Vec<LogId>,
+) -> Vec<Result<Option<Statistics>, Refusal>> {
+    let group = Arc::<str>::from(group);
+    let logs = logs.into_iter().map(|log| (log, Arc::clone(&group)));
+    on_owners(shard, logs.collect(), |shard, log, group| {
+        let shard = Rc::clone(shard);
+        async move {
+            let Some(slot) = shard.service::<Queues>().slot(&shard, log)? else {
+                return Ok(None);
+            };
+            let queue = slot.once_loaded().await?;
+            queue.partition().visible_end().ok_or_else(end_unknown)?;
+            Ok(queue
+                .group(&group)
+                .and_then(|group| describe(&shard, &queue, &group)))
+        }
+    })
+    .await
+}
+
+/// Returns the group, the partition and the statistics of all loaded share-partitions.
+///
+/// # Errors
+/// A shard has ended.
+pub async fn all_statistics(
+    shard: &Rc<Shard>,
+) -> Result<Vec<(String, LogId, Statistics)>, Refusal> {
+    let mut all = Vec::new();
+    for part in shard
+        .on_all(async |shard: Rc<Shard>| statistics_of_shard(&shard).await)
+        .await
+    {
+        all.extend(part?);
+    }
+    Ok(all)
+}
+
+pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<(String, LogId, Statistics)> {
+    let (mut all, mut pace) = (Vec::new(), shard.pace());
+    for queue in shard.service::<Queues>().all_loaded() {
+        for group in queue.groups() {
+            let found = describe(shard, &queue, &group);
+            all.extend(found.map(|it| (group.name.to_string(), queue.partition().id(), it)));
+            pace.step().await;
+        }
+    }
+    all
+}
+
+fn describe(shard: &Shard, queue: &Queue, group: &Group) -> Option<Statistics> {
+    let end = queue.readable_end(shard, group);
+    let summary = queue.apply(shard, group, |state, _| state.summary(end))?;
+    queue.follow_up(shard, group);
+    Some(Statistics {
+        state_epoch: group.epoch.0,
+        leader_epoch: queue.partition().leader_epoch().0,
+        start: summary.start.0,
+        end: end.0,
+        lag: summary.lag(),
+        waiting: summary.waiting,
+        in_flight: summary.in_flight,
+        retried: summary.retried,
+        pending_dead_letters: summary.archiving,
+        dead: summary.dead,
+        expired: summary.expired,
+    })
+}
+
+/// Calls `begin` for each partition as soon as the message reaches its shard, and awaits the
+/// futures concurrently, so that their writes overlap. Returns the results in order.
+async fn on_owners<Q, A, F>(
+    shard: &Rc<Shard>,
+    requests: Vec<(LogId, Q)>,
+    begin: impl Fn(&Rc<Shard>, LogId, Q) -> F + Clone + Send + 'static,
+) -> Vec<Result<A, Refusal>>
+where
+    Q: Send + 'static,
+    A: Send + 'static,
+    F: Future<Output = Result<A, Refusal>> + 'static,
+{
+    let groups = by_owner(requests.into_iter().enumerate(), |(_, (log, _))| {
+        shard.owner(*log)
+    });
+    let calls = groups.into_iter().map(async |(owner, group)| {
+        let (places, requests): (Vec<usize>, Vec<_>) = group.into_iter().unzip();
+        let begin = begin.clone();
+        let work = move |owner: Rc<Shard>| {
+            let begun = requests
+                .into_iter()
+                .map(|(log, it)| within(TIMEOUT, begin(&owner, log, it)));
+            join::all(begun.collect::<Vec<_>>(), usize::MAX)
+        };
+        let results = shard.on(owner, work).await;
+        let results = results.unwrap_or_else(|it| places.iter().map(|_| Err(it.clone())).collect());
+        places.into_iter().zip(results)
+    });
+    let mut results: Vec<_> = join::all(calls, usize::MAX)
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+    results.sort_unstable_by_key(|(place, _)| *place);
+    results.into_iter().map(|(_, result)| result).collect()
+}
