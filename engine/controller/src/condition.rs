@@ -197,6 +197,7 @@ impl Core {
             return Some(Outdated::Fenced);
         }
         let timeout_ms = self.identity().isolation_timeout_ms?;
+        let timeout_ms = timeout_ms.saturating_add(self.monitor.overload.grace_ms(now));
         let is_silent = |voter: &&BrokerId| {
             let answered_at = lapse.answered_at.get(voter).unwrap_or(&lapse.since);
             **voter != self.identity().broker

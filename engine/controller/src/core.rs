@@ -234,6 +234,14 @@ impl Core {
         self.tend_asks(now);
     }
 
+    /// Extends the failure detection timeouts if the controller runs later than it was `due`.
+    pub(super) fn woke(&mut self, now: Timestamp, due: Timestamp) {
+        self.monitor.overload.woke(now, due);
+        let grace_ms = self.monitor.overload.grace_ms(now);
+        self.quorum.set_grace(grace_ms);
+        self.leases.set_grace(grace_ms);
+    }
+
     /// Returns the next time at which [`Self::tick`] has work to do.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         if self.failure.is_some() {

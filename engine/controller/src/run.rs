@@ -109,7 +109,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             for message in network.messages {
                 out.send(message.to, message.to_bytes());
             }
-            for call in network.calls {
+            for mut call in network.calls {
+                call.timeout += Duration::from_millis(core.monitor.overload.grace_ms(time.now()));
                 let carried = carry(Rc::clone(&out), time.clone(), call);
                 work.calls.push(Box::pin(carried));
             }
@@ -132,13 +133,17 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
                 let data = T::compute(move || Bytes::from(cluster.to_snapshot()));
                 work.encoding = Some(Box::pin(async move { (index, data.await) }));
             }
-            let timer = wait_until(&time, core.deadline(time.now()));
+            let now = time.now();
+            let due = core.deadline(now).map(|due| due.max(now));
+            let timer = wait_until(&time, due);
             let working = poll_fn(|cx| work.poll(cx, &time));
             let event = or(working, or(next_of(&inbox), timer)).await;
             if matches!(event, Event::Gone) {
                 return;
             }
-            take(&mut core, time.now(), event);
+            let now = time.now();
+            core.woke(now, due.unwrap_or(now));
+            take(&mut core, now, event);
             take_burst(&mut core, &time, &inbox);
         }
     }

@@ -134,6 +134,7 @@ struct Report {
 #[derive(Debug)]
 pub struct Leases {
     settings: LeaseSettings,
+    grace_ms: u64,
     leads: bool,
     leases: BTreeMap<BrokerId, Lease>,
     /// Closed-port reports for broker epochs that are still registered.
@@ -146,10 +147,16 @@ impl Leases {
     pub fn new(settings: LeaseSettings) -> Self {
         Self {
             settings,
+            grace_ms: 0,
             leads: false,
             leases: BTreeMap::new(),
             reports: BTreeMap::new(),
         }
+    }
+
+    /// Sets the time by which leases may be overdue while this node is overloaded.
+    pub fn set_grace(&mut self, grace_ms: u64) {
+        self.grace_ms = grace_ms;
     }
 
     /// Handles one input. `cluster` is this node's applied state.
@@ -183,7 +190,7 @@ impl Leases {
     /// Returns the time at which the next lease expires.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        let due = |lease: &Lease| lease.until.max(lease.patient_until);
+        let due = |lease: &Lease| later(lease.until, self.grace_ms).max(lease.patient_until);
         self.leases.values().map(due).min()
     }
 
@@ -271,7 +278,8 @@ impl Leases {
             return;
         }
         self.meet(now, cluster);
-        let is_due = |lease: &Lease| now >= lease.until && now >= lease.patient_until;
+        let is_due =
+            |lease: &Lease| now >= later(lease.until, self.grace_ms) && now >= lease.patient_until;
         let due: Vec<BrokerId> = self
             .leases
             .iter()

@@ -121,6 +121,8 @@ pub struct Quorum {
     applied: Index,
     /// The time at which a follower or candidate starts the next election.
     election_deadline: Timestamp,
+    /// See [`Quorum::set_grace`].
+    grace_ms: u64,
     /// Until this time, the node supports the leader that it last heard from and ignores
     /// candidates.
     loyal_until: Timestamp,
@@ -178,6 +180,7 @@ impl Quorum {
             commit: base,
             applied: base,
             election_deadline: now,
+            grace_ms: 0,
             loyal_until: now,
             incoming: None,
             restoring: None,
@@ -234,8 +237,21 @@ impl Quorum {
     pub fn deadline(&self) -> Timestamp {
         match &self.role {
             Role::Leader(leader) => leader.heartbeat_at.min(leader.quorum_until),
-            _ => self.election_deadline,
+            _ => self.campaign_at(),
         }
+    }
+
+    /// Sets the time that is added to the election timeout while this node is overloaded.
+    pub fn set_grace(&mut self, grace_ms: u64) {
+        self.grace_ms = grace_ms;
+    }
+
+    /// The grace protects a known leader. It does not delay the election of a missing one.
+    fn campaign_at(&self) -> Timestamp {
+        election::later(
+            self.election_deadline,
+            self.leader().map_or(0, |_| self.grace_ms),
+        )
     }
 
     /// Returns this node's ID.
@@ -247,7 +263,7 @@ impl Quorum {
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if matches!(self.role, Role::Leader(_)) {
             self.leader_tick(now, effects);
-        } else if now >= self.election_deadline {
+        } else if now >= self.campaign_at() {
             self.campaign(now, effects);
         }
     }

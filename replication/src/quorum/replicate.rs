@@ -27,7 +27,8 @@ impl Quorum {
 
     /// Returns whether the leader has heard from this member within the election timeout.
     pub(super) fn hears(&self, now: Timestamp, leader: &Leader, member: BrokerId) -> bool {
-        let recently = |peer: &Peer| later(peer.heard, self.settings.election_timeout_ms) >= now;
+        let timeout_ms = self.settings.election_timeout_ms + self.grace_ms;
+        let recently = |peer: &Peer| later(peer.heard, timeout_ms) >= now;
         member == self.id || leader.peers.get(&member).is_some_and(recently)
     }
 

@@ -10,6 +10,8 @@ use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::cluster::{DiskFault, DiskHealth};
 use millrace_replication::quorum::Index;
 
+use super::overload::Overload;
+
 /// This broker's health, as reported to the shards and to operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
@@ -113,6 +115,7 @@ pub(crate) struct Monitor {
     pub(crate) unapplied: Option<(Index, Timestamp)>,
     pub(crate) renewed_at: Timestamp,
     pub(crate) lapse: Option<Lapse>,
+    pub(crate) overload: Overload,
 }
 
 /// State collected while heartbeats fail to renew the lease.
@@ -137,6 +140,7 @@ impl Monitor {
             unapplied: None,
             renewed_at: now,
             lapse: None,
+            overload: Overload::default(),
         }
     }
 

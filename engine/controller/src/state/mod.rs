@@ -11,6 +11,7 @@ pub(crate) mod foundings;
 pub(crate) mod leader;
 pub(crate) mod leader_discovery;
 pub(crate) mod lifecycle;
+pub(crate) mod overload;
 pub(crate) mod port_probes;
 pub(crate) mod replies;
 
