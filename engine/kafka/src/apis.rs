@@ -151,6 +151,10 @@ apis! {
     DescribeLogDirs => admin::describe_log_dirs, cluster(error_code);
     SaslAuthenticate => connection::authentication_out_of_turn, none;
     CreatePartitions => admin::create_partitions, handler;
+    CreateDelegationToken => admin::create_token, handler;
+    RenewDelegationToken => admin::renew_token, none;
+    ExpireDelegationToken => admin::expire_token, none;
+    DescribeDelegationToken => admin::describe_tokens, handler;
     DeleteGroups => groups::delete_groups, handler;
     ElectLeaders => admin::elect_leaders, cluster(error_code);
     IncrementalAlterConfigs => admin::incremental_alter_configs, handler;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use millrace_operations::operations::delegation_tokens::LoginKind;
 use millrace_operations::operations::{Caller, CallerIdentity, Intent, Protocol, Rights};
 use millrace_replication::Refusal;
 use millrace_security::Principal;
@@ -24,6 +25,7 @@ use super::listener::ServedListener;
 pub(crate) struct RequestContext {
     /// The authenticated principal, if any.
     pub user: Option<Principal>,
+    pub(crate) login: LoginKind,
     /// The ACLs, or `None` if everything is allowed.
     pub rules: Option<Arc<Rules>>,
     /// The connection's cached permissions.

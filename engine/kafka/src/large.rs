@@ -52,6 +52,7 @@ fn is_listing(request: &Request) -> bool {
         Request::ListGroups(_)
         | Request::ListTransactions(_)
         | Request::ListConfigResources(_)
+        | Request::DescribeDelegationToken(_)
         | Request::DescribeAcls(_) => true,
         _ => false,
     }

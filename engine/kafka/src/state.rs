@@ -73,7 +73,7 @@ impl KafkaShard {
 
 impl Service for KafkaShard {
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
-        let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_));
+        let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_) | Changed::Tokens);
         if changes.iter().any(is_of_a_user) {
             self.connections.end_revoked(&shard.metadata().cluster());
         }

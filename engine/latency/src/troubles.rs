@@ -23,6 +23,9 @@ pub struct TroublesDocument {
     /// versions do not report it.
     #[serde(default)]
     pub certificates: Vec<String>,
+    /// The fingerprint of `delegation.token.secret.key`, if it is set. `/readyz` omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delegation_key: Option<u16>,
     /// The total number of partitions with problems. The list may be truncated.
     pub total: u64,
     /// The partitions, by topic.

@@ -34,6 +34,7 @@ pub fn login(data: &[u8]) {
     let secret = Secret::default();
     let tokens = verifier(KEYS);
     let by = Verifiers {
+        delegation: None,
         settings: &settings,
         users: &Cluster::default(),
         jaas_users: &JaasUsers::default(),

@@ -9,6 +9,7 @@
 //! | [`enforcement`] | who must log in, and whether access rules apply |
 //! | [`sasl`] | which requests a connection may send, and whether a login succeeds |
 //! | [`credentials`] | what is stored for a password, and which changes are valid |
+//! | [`delegation`] | which HMAC a delegation token has |
 //! | [`native`] | how users and rules are represented in the native protocol |
 //! | [`token`] | whether a token from an OpenID provider is valid |
 //! | [`certificate`] | which user a client certificate maps to, and when a certificate is valid |
@@ -26,6 +27,7 @@
 
 pub mod certificate;
 pub mod credentials;
+pub mod delegation;
 pub mod enforcement;
 pub mod fuzz;
 pub mod native;

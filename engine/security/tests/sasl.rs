@@ -100,6 +100,7 @@ impl Broker {
 
     fn verifiers(&mut self) -> Verifiers<'_> {
         Verifiers {
+            delegation: None,
             settings: &self.settings,
             users: &self.users,
             jaas_users: &self.jaas_users,
@@ -601,6 +602,7 @@ fn nothing_of_a_login_is_in_its_text() {
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
     let by = Verifiers {
+        delegation: None,
         settings: &broker.settings,
         users: &broker.users,
         jaas_users: &broker.jaas_users,

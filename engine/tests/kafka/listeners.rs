@@ -1,7 +1,7 @@
 //! Tests named listeners: their addresses, protocols and limits.
 
 mod certificates;
-mod cluster;
+pub(crate) mod cluster;
 mod startup;
 
 use std::io::Write as _;
@@ -53,7 +53,7 @@ fn is_served(kafka: &mut Kafka) -> bool {
     kafka.stream().write_all(&frame).is_ok() && kafka.receive_frame().is_ok()
 }
 
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(90);
     while !holds() {
         assert!(Instant::now() < deadline, "timed out: {what}");

@@ -7,11 +7,13 @@ use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{Need, On, RefusedBy, Requirement, Right, When, needs_of};
 
 use crate::client::{Kafka, batch, fetch_request, produce_request};
+use crate::delegation_tokens::{creation, enable_tokens};
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::Rig;
 
 /// The error codes of authorization failures.
-const REFUSALS: [ErrorCode; 4] = [
+const REFUSALS: [ErrorCode; 5] = [
+    ErrorCode::DelegationTokenAuthorizationFailed,
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
     ErrorCode::ClusterAuthorizationFailed,
@@ -62,6 +64,8 @@ impl Sample {
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
+            ResourceType::User => "User:admin",
+            ResourceType::DelegationToken => "*",
             _ => self.group,
         };
         AclCreation {
@@ -95,6 +99,8 @@ fn samples(api: ApiKey) -> Vec<Sample> {
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
         | ApiKey::GetTelemetrySubscriptions
         | ApiKey::PushTelemetry => Vec::new(),
         ApiKey::Produce => {
@@ -429,6 +435,14 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                 validate_only: true,
             },
         )],
+        ApiKey::CreateDelegationToken => {
+            vec![sample(3, creation(Some("admin"), &[])).when(&[When::OfOtherUsers])]
+        }
+        ApiKey::DescribeDelegationToken => vec![
+            sample(3, DescribeDelegationTokenRequest::default())
+                .when(&[When::OfOtherUsers])
+                .shows("requester_principal_name: \"admin\""),
+        ],
         ApiKey::DeleteGroups => vec![sample(
             2,
             DeleteGroupsRequest {
@@ -720,10 +734,11 @@ fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
 
 #[test]
 fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
-    let rig = Rig::start();
+    let rig = Rig::start_with(enable_tokens);
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
     assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    admin.ask(3, creation(None, &[]));
     let alice = connect_as(&rig, "alice");
     let mut cast = Cast {
         admin,

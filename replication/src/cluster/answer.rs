@@ -74,6 +74,8 @@ pub enum Changed {
     Acls,
     /// A user's credentials changed or were deleted.
     User(String),
+    /// A delegation token was created, changed or removed.
+    Tokens,
     /// An entity's quotas changed.
     Quotas(QuotaEntity),
     /// A partition was added or its state changed.

@@ -14,7 +14,7 @@ use rkyv::rancor;
 
 use super::{
     Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, QuotaChange, QuotaEntity,
-    Registration,
+    Registration, TokenChange,
 };
 use crate::metadata::{
     COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
@@ -186,6 +186,9 @@ pub enum Command {
         /// The topic.
         topic: TopicId,
     },
+    /// Changes a delegation token. Requires feature level [`super::QUEUES`]. The change is boxed,
+    /// because a larger variant would change the encoding of all others.
+    AlterToken(Box<TokenChange>),
 }
 
 /// The resignation of one partition's leader.

@@ -21,6 +21,7 @@ impl Cluster {
         changes.extend(self.config_changes(later));
         changes.extend(self.named_changes(later));
         changes.extend(self.access.changes_to(&later.access));
+        changes.extend((self.tokens != later.tokens).then_some(Changed::Tokens));
         let gone = self.topics.values();
         changes.extend(
             gone.filter(|topic| later.topic(topic.id).is_none())

@@ -197,6 +197,10 @@ impl Cluster {
             print.bytes(&broker.incarnation.0);
         }
         self.access.print(|bytes| print.bytes(bytes));
+        for token in self.tokens() {
+            print.bytes(token.id.as_bytes());
+            print.number(token.expiry_ms.cast_unsigned());
+        }
         if self.feature_level >= LARGE_METADATA {
             // Brokers compare their copies periodically, which must not visit every topic.
             print.number(self.tally.checksum());

@@ -62,6 +62,7 @@ mod reassign;
 mod shard_balance;
 mod snapshot;
 mod tally;
+mod tokens;
 mod topics;
 mod voters;
 
@@ -89,6 +90,7 @@ pub use peer::{
 pub use plan::ClusterRequest;
 pub use shard_balance::Reorderings;
 pub use snapshot::ClusterSnapshotError;
+pub use tokens::{DelegationToken, TokenChange};
 pub use voters::{UNREGISTERED_MS, VOTER_ALIVE_MS, VoterChange, VoterSettings, VoterStep, Voters};
 
 use std::collections::BTreeMap;
@@ -178,6 +180,7 @@ pub struct Cluster {
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,
     named_configs: SharedMap<NamedOwner, Vec<Override>>,
     access: Access,
+    tokens: tokens::Tokens,
     partitions: u32,
     next_producer_id: i64,
 }
@@ -245,6 +248,7 @@ impl Cluster {
                 self.alter_named_configs(owner, changes)
             }
             Command::AlterAcls { remove, add } => self.alter_acls(index, remove, add),
+            Command::AlterToken(change) => self.alter_token(change),
             Command::AlterUser { name, changes } => self.alter_user(name, changes),
             Command::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),
             Command::AddShareState { topic } => self.add_share_state(*topic),

@@ -5,7 +5,7 @@
 //! prepends users, ACLs and quotas to that. Each version is written only if such data exists, so
 //! that older brokers can read the snapshots of a cluster without it. Version 4 has the layout of
 //! version 3 and is written at feature level [`LARGE_METADATA`]. Version 5 prepends the topics'
-//! companion logs, and is written from feature level [`QUEUES`].
+//! companion logs and the delegation tokens, and is written from feature level [`QUEUES`].
 //!
 //! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
 //! whole.
@@ -19,8 +19,8 @@ use rkyv::rancor;
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
 use super::{
-    Broker, Cluster, ClusterTopic, ConfigOwner, LARGE_METADATA, NamedOwner, Partition,
-    PartitionFault, QUEUES,
+    Broker, Cluster, ClusterTopic, ConfigOwner, DelegationToken, LARGE_METADATA, NamedOwner,
+    Partition, PartitionFault, QUEUES,
 };
 use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
 use crate::quorum::Index;
@@ -55,6 +55,7 @@ struct Image {
 struct QueuesImage {
     /// The [`Companions::bits`] of each topic, in the order of the topics.
     companions: Vec<u8>,
+    tokens: Vec<DelegationToken>,
     rest: GuardedImage,
 }
 
@@ -163,6 +164,7 @@ impl Cluster {
                     .values()
                     .map(|it| it.companions.bits())
                     .collect(),
+                tokens: self.tokens().map(|it| DelegationToken::clone(it)).collect(),
                 rest: image,
             };
             let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
@@ -177,7 +179,11 @@ impl Cluster {
     /// # Errors
     /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
-        let QueuesImage { companions, rest } = match decode(MAGIC, VERSION, bytes) {
+        let QueuesImage {
+            companions,
+            tokens,
+            rest,
+        } = match decode(MAGIC, VERSION, bytes) {
             Ok(body) => rkyv::from_bytes::<QueuesImage, rancor::Error>(&body)
                 .map_err(|error| damaged(error.to_string()))?,
             Err(_) => before_queues(bytes)?,
@@ -206,6 +212,11 @@ impl Cluster {
             check_owner(&owner).map_err(|refusal| damaged(refusal.message))?;
             state.check_stored(&overrides)?;
             state.replace_named_configs(owner, overrides);
+        }
+        for token in tokens {
+            state
+                .insert_token(token)
+                .map_err(|refusal| damaged(refusal.message))?;
         }
         if companions.len() != image.topics.len() {
             return Err(damaged("the companion logs do not match the topics"));
@@ -279,6 +290,7 @@ fn before_queues(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
     };
     Ok(QueuesImage {
         companions: vec![0; rest.rest.rest.topics.len()],
+        tokens: Vec::new(),
         rest,
     })
 }

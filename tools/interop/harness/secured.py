@@ -43,6 +43,7 @@ SETTINGS = {
     "ssl.principal.mapping.rules": "RULE:^CN=([^,]+).*$/$1/L",
     # The shortest that there is: clients renew their login while they are watched.
     "connections.max.reauth.ms": "60000",
+    "delegation.token.secret.key": "interop-token-key",
 }
 # What a broker's certificate says besides.
 OF_BROKER = {"subjectAltName": "DNS:localhost,IP:127.0.0.1", "extendedKeyUsage": "serverAuth"}

@@ -13,6 +13,7 @@ use millrace_groups::MigrationPolicy;
 use millrace_model::{ClusterId, SettingDefinition, SettingError, TopicSettings};
 use millrace_net::tls::{ClientAuth, Password, TlsOptions};
 use millrace_replication::Override;
+use millrace_security::delegation::DelegationKey;
 
 use super::addresses::{Advertised, Listener};
 use super::budgets::Budgets;
@@ -28,6 +29,9 @@ use super::value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,
     OptionalUrl, Period, Setting, Unlimited,
 };
+
+/// The name of [`Config::delegation_key`].
+pub(super) const DELEGATION_KEY: &str = "delegation.token.secret.key";
 
 /// A configuration key.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +82,8 @@ macro_rules! settings {
             pub kafka_cluster_id: Option<String>,
             /// The content of `tls.key.password.file`, or else `ssl.key.password`.
             pub tls_key_password: Option<Password>,
+            /// `delegation.token.secret.key`, which enables delegation tokens.
+            pub delegation_key: Option<DelegationKey>,
             /// The TLS versions and cipher suites of the HTTP port. Read them through
             /// [`Config::https`].
             pub http_tls_algorithms: TlsOptions,
@@ -109,6 +115,9 @@ macro_rules! settings {
                     derives_peer_keys: false,
                     kafka_cluster_id: None,
                     tls_key_password: None,
+                    delegation_key: layer
+                        .kafka(DELEGATION_KEY)
+                        .and_then(|stated| DelegationKey::new(&stated.text)),
                     http_tls_algorithms: TlsOptions::default(),
                     budgets: Budgets::default(),
                 }
@@ -352,6 +361,10 @@ settings! {
     /// required once the cluster has a user or a token issuer), required (always required), optional (not required, but access rules apply to all clients), or open (not
     /// required, and access rules do not apply).
     security: Security = "security", "auto", Live;
+    /// Time after which a delegation token expires unless it is renewed.
+    delegation_token_expiry_time: Period = "delegation.token.expiry.time.ms", "1d", Live;
+    /// Maximum lifetime of a delegation token, including renewals.
+    delegation_token_max_lifetime: Period = "delegation.token.max.lifetime.ms", "7d", Live;
     /// File with the name:password of a user with full access, who is created when a cluster
     /// without users starts, or none.
     bootstrap_user: OptionalPath = "bootstrap.user.file", "none", Restart;

@@ -34,6 +34,7 @@ impl Config {
         updated.keep_settings_of(self, |name| ADDRESS_SETTINGS.contains(&name));
         updated.http_tls_algorithms = next.http_tls_algorithms.clone();
         updated.tls_key_password = next.tls_key_password.clone();
+        updated.delegation_key = next.delegation_key.clone();
         if self.has_peer_files() != next.has_peer_files() {
             updated.keep_certificate_of(self);
         }
@@ -142,6 +143,12 @@ pub fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
         || one.adaptive_listener != other.adaptive_listener
     {
         names.push(LISTENER_SETTINGS);
+    }
+    // Both values are `[hidden]` in the Kafka-only settings.
+    if let (Some(one), Some(other)) = (&one.delegation_key, &other.delegation_key)
+        && one != other
+    {
+        names.push(super::keys::DELEGATION_KEY);
     }
     let (one, other) = (&one.settings_of_kafka, &other.settings_of_kafka);
     let new = other.keys().filter(|name| !one.contains_key(*name));

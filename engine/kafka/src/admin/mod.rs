@@ -8,6 +8,7 @@ mod alter_configs;
 mod batches;
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod elections;
 mod features;
 mod log_dirs;
@@ -30,6 +31,7 @@ pub(super) use acls::{
 pub(super) use alter_configs::{alter_configs, incremental_alter_configs};
 pub(super) use cluster::{describe_cluster, describe_topic_partitions};
 pub(super) use configs::{describe_configs, list_config_resources};
+pub(super) use delegation_tokens::{create_token, describe_tokens, expire_token, renew_token};
 pub(super) use elections::elect_leaders;
 pub(super) use features::{update_features, with_features};
 pub(super) use log_dirs::{alter_replica_log_dirs, deny_alter_replica_log_dirs, describe_log_dirs};

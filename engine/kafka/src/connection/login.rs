@@ -28,12 +28,13 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_net::tls::ClientAuth;
 use millrace_operations::operations::Protocol;
+use millrace_operations::operations::delegation_tokens::LoginKind;
 use millrace_operations::operations::logins::Logins;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::sasl::{
     Admission, AuthenticateAnswer, HandshakeAnswer, LoginFailure, Mechanism, Progress, Session,
-    WhyClosed,
+    TokenLogin, WhyClosed,
 };
 use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
@@ -53,6 +54,9 @@ const LOGIN_TIME: Duration = Duration::from_secs(10);
 
 /// The mechanism name logged for certificate authentication.
 const CERTIFICATE: &str = "certificate";
+
+/// The mechanism name logged for a successful login with a delegation token.
+const DELEGATION_TOKEN: &str = "delegation-token";
 
 /// How long a token login waits for the issuer's keys, which are missing only after a reload has
 /// added the issuer. The connection is then closed without an error code, so that the client retries.
@@ -89,6 +93,15 @@ impl Login {
     /// Returns the authenticated principal.
     pub(super) fn user(&self) -> Option<&Principal> {
         self.session.as_ref()?.principal()
+    }
+
+    pub(super) fn kind(&self) -> LoginKind {
+        self.token()
+            .map_or(LoginKind::Direct, |_| LoginKind::Delegated)
+    }
+
+    fn token(&self) -> Option<&TokenLogin> {
+        self.session.as_ref()?.delegation()
     }
 
     /// Returns the TLS server name that the client connected to.
@@ -167,7 +180,7 @@ impl Connection {
         self.requires_login() && self.handoff.borrow().login.user().is_none()
     }
 
-    /// Returns whether the connection must be closed: its user has been removed, or logins have
+    /// Returns whether the connection must be closed: its user or token has been removed, or logins have
     /// become mandatory while a Fetch of an anonymous client is waiting.
     pub(crate) fn is_revoked(&self, users: &Cluster) -> bool {
         if self.fetches.get() > 0 && self.is_strangers() {
@@ -176,6 +189,9 @@ impl Connection {
         let listener = self.listener();
         let is_jaas_user = |name: &str| listener.plain_users.contains_key(name);
         let handoff = self.handoff.borrow();
+        if let Some(token) = handoff.login.token() {
+            return token.is_revoked(users, self.shard.config().delegation_key.as_ref());
+        }
         let session = handoff.login.session.as_ref();
         session.is_some_and(|session| session.is_revoked(users, is_jaas_user))
     }
@@ -203,7 +219,10 @@ impl Connection {
         let setup = self.shard.access().setup();
         match self.listener().protocol {
             ListenerProtocol::Adaptive => {
-                setup.has_users || setup.has_issuer || setup.has_jaas_users
+                setup.has_users
+                    || setup.has_issuer
+                    || setup.has_jaas_users
+                    || self.shard.config().delegation_key.is_some()
             }
             named => named.requires_sasl(),
         }
@@ -361,6 +380,9 @@ impl Connection {
             Progress::Answer(answer) => answer,
             Progress::Check(check) => {
                 let checked = logins.check(check).await.map_err(io::Error::other)?;
+                if let Some(id) = checked.proven_token() {
+                    logins.await_token(&self.shard, id).await;
+                }
                 logins.judge(&self.shard, Some(&*self.listener()), |by| {
                     let login = &mut self.handoff.borrow_mut().login;
                     let now = login.now(millrace_runtime::now());
@@ -376,6 +398,10 @@ impl Connection {
         } else if answer.code == ErrorCode::None && self.attempted().is_none() {
             let handoff = self.handoff.borrow();
             let user = handoff.login.user().map(Principal::name);
+            let mechanism = handoff
+                .login
+                .token()
+                .map_or(mechanism, |_| DELEGATION_TOKEN);
             let attempt = self.attempt(user, mechanism);
             self.shard.audit().logged_in(attempt);
         }

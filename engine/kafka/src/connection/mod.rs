@@ -410,6 +410,7 @@ impl Connection {
         let charge = self.charge(header.client_id.as_deref(), header.api, &request, len);
         let context = RequestContext {
             user: self.handoff.borrow().login.user().cloned(),
+            login: self.handoff.borrow().login.kind(),
             called: self.handoff.borrow().login.called(),
             rules: self.shard.access().rules(),
             rights: Rc::clone(&self.rights),

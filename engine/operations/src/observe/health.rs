@@ -122,7 +122,14 @@ pub(super) async fn answer(
         topic.is_none_or(|topic| topic == trouble.topic)
             && partition.is_none_or(|partition| partition.parse() == Ok(trouble.partition))
     });
-    let document = document(shard, troubles, limit);
+    let document = TroublesDocument {
+        delegation_key: shard
+            .config()
+            .delegation_key
+            .as_ref()
+            .map(|key| key.fingerprint()),
+        ..document(shard, troubles, limit)
+    };
     Ok(match form {
         Form::Text => text(document.to_string()),
         Form::Json => json(&document),
@@ -142,6 +149,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         certificates: shard.certificates().refused(),
+        delegation_key: None,
         total,
         troubles,
     }

@@ -10,17 +10,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::{
     Changed, Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism,
 };
-use millrace_runtime::{blocking, random_bits};
+use millrace_runtime::{blocking, random_bits, sleep};
 use millrace_security::certificate::{self, PrincipalMapping};
 pub use millrace_security::credentials::SALT_LEN;
 use millrace_security::sasl::{
-    BoundLogin, BoundUser, CheckedPassword, Decoy, GoodPasswords, JaasCheck, JaasUsers,
-    LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, Progress, SaslSettings, Session, Verifiers,
+    BoundLogin, BoundUser, CheckedPassword, Decoy, DelegationVerifier, GoodPasswords, JaasCheck,
+    JaasUsers, LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, Progress, SaslSettings, Session,
+    Verifiers,
 };
 use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
@@ -40,6 +42,9 @@ const _: () = assert!(
     SALT_LEN == NONCE_LEN,
     "salts and nonces share one generator"
 );
+
+/// Time for a new delegation token to reach this broker. Clients do not retry a failed login.
+const NEW_TOKEN_WAIT: Duration = Duration::from_secs(2);
 
 /// Concurrent password checks per shard.
 const CHECKS_AT_A_TIME: usize = 1;
@@ -70,6 +75,9 @@ pub struct Logins {
     /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
     keys_changed: Notice,
+    /// Created at the first login after a reload, if delegation tokens are enabled.
+    delegation: RefCell<Option<DelegationVerifier>>,
+    metadata_changed: Notice,
     /// The parsed mapping rules for certificates outside Kafka listeners, until the next reload.
     mapping: RefCell<Option<PrincipalMapping>>,
     /// See [`super::is_secured`].
@@ -83,6 +91,8 @@ impl Default for Logins {
             checks: MemoryBudget::new(CHECKS_AT_A_TIME, MAX_WAITING_CHECKS),
             tokens: RefCell::default(),
             keys_changed: Notice::default(),
+            delegation: RefCell::default(),
+            metadata_changed: Notice::default(),
             mapping: RefCell::default(),
             is_secured: Cell::new(false),
         }
@@ -93,10 +103,12 @@ impl Service for Logins {
     fn cluster_changed(&self, shard: &Rc<Shard>, _: &[Changed]) {
         // Record the state now, because the bootstrap user can be deleted later.
         super::is_secured(shard);
+        self.metadata_changed.notify();
     }
 
     fn configured(&self, _: &Rc<Shard>) {
         self.mapping.take();
+        self.delegation.take();
     }
 }
 
@@ -118,7 +130,16 @@ impl Logins {
             Some(listener) => Rc::new(jaas_users_on(listener)),
             None => shard.access().jaas_users(),
         };
+        let mut delegation = self.delegation.borrow_mut();
+        if delegation.is_none() {
+            *delegation = shard
+                .config()
+                .delegation_key
+                .clone()
+                .map(DelegationVerifier::new);
+        }
         Ok(judge(&mut Verifiers {
+            delegation: delegation.as_ref(),
             settings: &settings(&shard.config(), listener),
             users: &cluster,
             jaas_users: &jaas_users,
@@ -135,6 +156,16 @@ impl Logins {
     pub async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
         let _turn = self.checks.acquire(1).await?;
         Ok(blocking(move || check.run()).await)
+    }
+
+    /// Waits briefly for a delegation token that another broker may just have created.
+    pub async fn await_token(&self, shard: &Shard, id: &str) {
+        let arrived = async {
+            while shard.metadata().cluster().token(id).is_none() {
+                self.metadata_changed.notified().await;
+            }
+        };
+        or(arrived, sleep(NEW_TOKEN_WAIT)).await;
     }
 
     /// Checks a native client's proof against JAAS passwords on a blocking thread.

@@ -26,6 +26,7 @@
 //! | `open_transactions`, `disk` | list open transactions; report disk use |
 //! | `quotas` | list and change quotas |
 //! | `users` | set and remove passwords |
+//! | `delegation_tokens` | create, renew, expire and list delegation tokens |
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
 //! Supporting modules: `bootstrap` creates users from files at startup, `secured` decides when clients
@@ -44,6 +45,7 @@ pub mod browse;
 mod caller;
 pub mod cluster;
 mod decoding;
+pub mod delegation_tokens;
 pub mod disk;
 pub mod fetch;
 pub mod figures;

@@ -133,8 +133,9 @@ impl Caller<'_> {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => {
-                ErrorCode::ClusterAuthorizationFailed
+            ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+            ResourceType::DelegationToken | ResourceType::User => {
+                ErrorCode::DelegationTokenAuthorizationFailed
             }
         };
         let (user, kind, name) = (self.principal(), with.kind, with.name);

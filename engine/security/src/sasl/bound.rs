@@ -46,6 +46,9 @@ impl BoundLogin {
         let bare = bare.ok_or(LoginFailure::Malformed("p=tls-exporter,,n=user,r=nonce"))?;
         let unbound = [b"n,,", bare].concat();
         let first = ClientFirst::parse(&unbound)?;
+        if first.is_token() {
+            return Err(LoginFailure::DelegationToken);
+        }
         // Use the user's strongest mechanism. Unknown users get SHA-512, like most real ones.
         let known = users.credentials(&first.user).iter();
         let known = known.map(|known| known.mechanism).max();

@@ -1,10 +1,11 @@
 //! The steps of a login that run PBKDF2, and therefore run off the shards.
 
+use super::delegated::{TokenCheck, TokenProof};
 use super::exchange::{Authenticated, UserSource};
 use super::password::{CheckedPlain, PlainCheck};
 use super::scram::AwaitsProof;
 use super::{BoundUser, JaasUsers, LoginFailure, Verifiers};
-use crate::Secret;
+use crate::{Now, Secret};
 
 /// A pending password check, which is too slow to run on a shard.
 #[derive(Debug)]
@@ -14,6 +15,7 @@ pub struct PasswordCheck(pub(super) Check);
 pub(super) enum Check {
     Plain(PlainCheck),
     Jaas(Box<JaasCheck>),
+    Token(Box<TokenCheck>),
 }
 
 /// The result of a password check.
@@ -24,6 +26,7 @@ pub struct CheckedPassword(Checked);
 enum Checked {
     Plain(CheckedPlain),
     Jaas(Result<BoundUser, LoginFailure>),
+    Token(Result<Box<TokenProof>, LoginFailure>),
 }
 
 /// A pending check of a SCRAM proof against JAAS passwords. The keys are derived with the salt that
@@ -45,13 +48,27 @@ impl PasswordCheck {
         CheckedPassword(match self.0 {
             Check::Plain(check) => Checked::Plain(check.run()),
             Check::Jaas(check) => Checked::Jaas(check.run()),
+            Check::Token(check) => Checked::Token(check.run().map(Box::new)),
         })
     }
 }
 
 impl CheckedPassword {
+    /// Returns the ID of the delegation token whose HMAC the client has proven.
+    #[must_use]
+    pub fn proven_token(&self) -> Option<&str> {
+        match &self.0 {
+            Checked::Token(Ok(proof)) => Some(proof.awaits.user()),
+            _ => None,
+        }
+    }
+
     /// Returns the user if the password matched and the user still exists.
-    pub(super) fn verdict(self, by: &mut Verifiers<'_>) -> Result<Authenticated, LoginFailure> {
+    pub(super) fn verdict(
+        self,
+        now: Now,
+        by: &mut Verifiers<'_>,
+    ) -> Result<Authenticated, LoginFailure> {
         match self.0 {
             Checked::Plain(checked) => {
                 let is_jaas_user = by.jaas_users.contains(checked.user());
@@ -61,6 +78,7 @@ impl CheckedPassword {
                     Err(failure) => Err(failure),
                 }
             }
+            Checked::Token(proof) => proof?.verdict(now, by),
             Checked::Jaas(checked) => {
                 let BoundUser { name, answer } = checked?;
                 if !by.jaas_users.contains(&name) {

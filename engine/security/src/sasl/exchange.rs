@@ -1,6 +1,7 @@
 //! One SASL exchange, from the client's first message to the result.
 
 use super::check::{Check, JaasCheck, PasswordCheck};
+use super::delegated::{self, TokenLogin};
 use super::oauth_bearer::{REFUSAL, SEPARATOR};
 use super::password::PlainCheck;
 use super::scram::{AwaitsProof, NONCE_LEN};
@@ -32,9 +33,15 @@ pub enum LoginFailure {
         "the login is bound to another TLS connection: the connection to this broker may have been intercepted"
     )]
     OtherConnection,
-    /// Delegation tokens are not supported.
-    #[error("delegation tokens are not supported")]
+    /// A native client sent a delegation token.
+    #[error("the native protocol does not accept delegation tokens")]
     DelegationToken,
+    /// The broker has no key for delegation tokens.
+    #[error("delegation.token.secret.key is not set")]
+    DelegationDisabled,
+    /// The HMAC is correct, but the delegation token is no longer valid.
+    #[error("the delegation token has expired or was removed")]
+    DelegationExpired,
     /// The token was rejected.
     #[error("the token was rejected: {0}")]
     Token(#[from] TokenError),
@@ -56,6 +63,8 @@ pub(super) enum Exchange {
     Fresh,
     /// The SCRAM challenge has been sent.
     Scram(Box<AwaitsProof>),
+    /// The SCRAM challenge for a delegation token has been sent.
+    Delegation(Box<AwaitsProof>),
     /// A password is being checked on another thread.
     Password,
     /// The token was rejected, and the client must acknowledge the error.
@@ -84,7 +93,7 @@ pub(super) struct Authenticated {
 }
 
 /// Where a user is defined, which decides what revokes a login.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) enum UserSource {
     /// The cluster stores the user.
     Cluster,
@@ -92,6 +101,8 @@ pub(super) enum UserSource {
     Jaas,
     /// A token or a certificate names the user.
     External,
+    /// The user owns this delegation token.
+    Delegation(Box<TokenLogin>),
 }
 
 impl LoginFailure {
@@ -129,6 +140,14 @@ impl Exchange {
             (Self::Fresh, Mechanism::Plain) => plain(PlainMessage::parse(message)?, by),
             (Self::Fresh, Mechanism::Scram(scram)) => {
                 let first = ClientFirst::parse(message)?;
+                if first.is_token() {
+                    let awaits = AwaitsProof::for_token(scram, &first, by.decoy, nonce)?;
+                    let challenge = awaits.challenge().to_vec();
+                    return Ok(Outcome::Continue(
+                        Self::Delegation(Box::new(awaits)),
+                        challenge,
+                    ));
+                }
                 let known = |user: &str| by.users.credential(user, scram);
                 let awaits = AwaitsProof::begin(scram, &first, known, by.decoy, nonce)?;
                 let challenge = awaits.challenge().to_vec();
@@ -139,6 +158,7 @@ impl Exchange {
                 Err(failure) => Outcome::Continue(Self::TokenRefused(failure), REFUSAL.to_vec()),
             }),
             (Self::Scram(awaits), _) => proof(&awaits, message, by),
+            (Self::Delegation(awaits), _) => delegated::finish(now, *awaits, message, by),
             (Self::TokenRefused(failure), _) if message == [SEPARATOR] => Err(failure),
             (Self::TokenRefused(_), _) => Err(LoginFailure::Malformed("one ^A")),
             (Self::Password, _) => Err(LoginFailure::Malformed("waited for the password check")),

@@ -12,6 +12,7 @@
 //! | `scram`, `scram_message` | SCRAM (RFC 5802, RFC 7677): the proof and the message format |
 //! | `bound` | SCRAM with channel binding, for the native protocol |
 //! | `plain`, `oauth_bearer` | the messages of PLAIN and OAUTHBEARER |
+//! | `delegated` | SCRAM with a delegation token |
 //! | `check` | the slow steps, which run off the shards |
 //! | `jaas` | the users in the broker's configuration |
 //! | `password` | checking of clear-text passwords against SCRAM credentials |
@@ -23,6 +24,7 @@
 
 mod bound;
 mod check;
+mod delegated;
 mod exchange;
 mod jaas;
 mod mechanism;
@@ -35,6 +37,7 @@ mod session;
 
 pub use bound::{BoundLogin, BoundUser};
 pub use check::{CheckedPassword, JaasCheck, PasswordCheck};
+pub use delegated::{DelegationVerifier, TokenLogin};
 pub use exchange::LoginFailure;
 pub use jaas::JaasUsers;
 pub use mechanism::{Mechanism, SaslSettings, SettingsError};

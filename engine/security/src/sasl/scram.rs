@@ -17,6 +17,9 @@ use crate::credentials::{DEFAULT_ITERATIONS, Functions, SALT_LEN, from_password}
 /// are never reused.
 pub const NONCE_LEN: usize = 24;
 
+/// The fewest iterations that clients accept. More add nothing, because a token's password is random.
+const TOKEN_ITERATIONS: u32 = 4_096;
+
 /// Derives stable fake credentials for unknown users, so that the salt does not reveal which users
 /// exist. The secret must be the same on all brokers and across restarts.
 pub struct Decoy(hmac::Key);
@@ -100,6 +103,26 @@ impl AwaitsProof {
         })
     }
 
+    /// Handles the first message of a delegation token. No proof is valid until the credential is replaced.
+    pub(super) fn for_token(
+        mechanism: ScramMechanism,
+        first: &ClientFirst<'_>,
+        decoy: &Decoy,
+        nonce: [u8; NONCE_LEN],
+    ) -> Result<Self, LoginFailure> {
+        // With the salt of an unknown user, comparing two challenges would reveal which users
+        // exist. No user name contains a NUL.
+        let placeholder = ScramCredential {
+            iterations: TOKEN_ITERATIONS,
+            ..decoy.credential(&format!("\0{}", first.user), mechanism)
+        };
+        let begun = Self::begin(mechanism, first, |_| Some(&placeholder), decoy, nonce)?;
+        Ok(Self {
+            exists: false,
+            ..begun
+        })
+    }
+
     /// Replaces the header that the client must repeat in its final message.
     pub(super) fn bound_by(self, header: Vec<u8>) -> Self {
         Self { header, ..self }
@@ -115,6 +138,19 @@ impl AwaitsProof {
             exists: password.is_some(),
             ..self.clone()
         }
+    }
+
+    /// Returns the same exchange with a credential that was derived from its salt.
+    pub(super) fn with_credential(&self, credential: ScramCredential) -> Self {
+        Self {
+            credential,
+            exists: true,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn credential(&self) -> &ScramCredential {
+        &self.credential
     }
 
     /// Returns the challenge to send to the client.

@@ -36,13 +36,13 @@ impl<'a> ClientFirst<'a> {
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self, LoginFailure> {
         let malformed = LoginFailure::Malformed("n,,n=user,r=nonce");
         let message = std::str::from_utf8(message).ok();
-        let parsed = message.and_then(Self::parts).ok_or(malformed)?;
-        // This extension marks a delegation token (KIP-48), which is not supported.
-        let mut extensions = parsed.bare.split(',').skip(2);
-        match extensions.any(|extension| extension == "tokenauth=true") {
-            true => Err(LoginFailure::DelegationToken),
-            false => Ok(parsed),
-        }
+        message.and_then(Self::parts).ok_or(malformed)
+    }
+
+    /// Returns whether the user name is the ID of a delegation token (KIP-48).
+    pub(crate) fn is_token(&self) -> bool {
+        let mut extensions = self.bare.split(',').skip(2);
+        extensions.any(|extension| extension == "tokenauth=true")
     }
 
     fn parts(message: &'a str) -> Option<Self> {
@@ -136,10 +136,8 @@ mod tests {
         assert_eq!(first.bare, "n=ali=2Cce,r=abc,x=1");
         assert_eq!((first.user.as_str(), first.nonce), ("ali,ce", "abc"));
         assert_eq!(first.authorized.as_deref(), Some("admin"));
-        assert_eq!(
-            parse("n,,n=id,r=abc,tokenauth=true"),
-            Err(LoginFailure::DelegationToken)
-        );
+        assert!(!first.is_token());
+        assert!(parse("n,,n=id,r=abc,tokenauth=true").unwrap().is_token());
         for malformed in [
             "",
             "n,,",

@@ -15,8 +15,8 @@ use millrace_replication::cluster::Cluster;
 
 use super::exchange::{Authenticated, Exchange, Outcome, UserSource};
 use super::{
-    CheckedPassword, ClientFirst, Decoy, GoodPasswords, JaasUsers, LoginFailure, Mechanism,
-    NONCE_LEN, PasswordCheck, PlainMessage, SaslSettings,
+    CheckedPassword, ClientFirst, Decoy, DelegationVerifier, GoodPasswords, JaasUsers,
+    LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, PlainMessage, SaslSettings, TokenLogin,
 };
 use crate::token::TokenVerifier;
 use crate::{Now, Principal};
@@ -39,6 +39,8 @@ pub struct Verifiers<'a> {
     pub decoy: &'a Decoy,
     /// The token verifier, if an issuer is configured.
     pub tokens: Option<&'a TokenVerifier>,
+    /// The verifier of delegation tokens, if they are enabled.
+    pub delegation: Option<&'a DelegationVerifier>,
 }
 
 /// The authentication state of a connection.
@@ -333,7 +335,7 @@ impl Session {
                 mechanism,
                 exchange: Exchange::Password,
                 former,
-            } => match password.verdict(by) {
+            } => match password.verdict(now, by) {
                 Ok(proven) => self.open(now, mechanism, former, proven, by.settings),
                 Err(failure) => AuthenticateAnswer::refusal(mechanism, failure),
             },
@@ -360,8 +362,17 @@ impl Session {
         self.login().is_some_and(|login| match login.source {
             UserSource::Cluster => users.credentials(login.principal.name()).is_empty(),
             UserSource::Jaas => !is_jaas_user(login.principal.name()),
-            UserSource::External => false,
+            UserSource::External | UserSource::Delegation(_) => false,
         })
+    }
+
+    /// Returns the delegation token with which the client logged in, if any.
+    #[must_use]
+    pub fn delegation(&self) -> Option<&TokenLogin> {
+        match &self.login()?.source {
+            UserSource::Delegation(token) => Some(token),
+            _ => None,
+        }
     }
 
     fn login(&self) -> Option<&Login> {

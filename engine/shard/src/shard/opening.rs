@@ -150,7 +150,11 @@ impl Shard {
                 Changed::TopicCreated(id) => self.open_replicas(Some(*id)),
                 Changed::Partition { log, .. } => self.partition_changed(*log),
                 Changed::Broker(_) | Changed::BrokerGone(_) => brokers_changed = true,
-                Changed::Cluster | Changed::Acls | Changed::User(_) | Changed::Quotas(_) => {}
+                Changed::Cluster
+                | Changed::Acls
+                | Changed::User(_)
+                | Changed::Tokens
+                | Changed::Quotas(_) => {}
             }
         }
         if !deleted.is_empty() {

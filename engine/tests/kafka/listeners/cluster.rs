@@ -54,19 +54,30 @@ fn make_member(config: &mut Config, voters: &[Voter], own: &Voter) {
 
 /// Starts a broker for each list of listeners, and waits until all know each other.
 fn start<const N: usize>(listeners: [Vec<KafkaListener>; N]) -> Vec<Rig> {
-    let voters = voters(N.try_into().unwrap());
-    let start = |(own, listeners)| {
+    start_configured(N, |at, config| {
+        config.named_listeners = listeners[at].clone()
+    })
+}
+
+fn start_configured(count: usize, change: impl Fn(usize, &mut Config)) -> Vec<Rig> {
+    let voters = voters(count.try_into().unwrap());
+    let start = |(at, own)| {
         Rig::start_with(|config| {
             make_member(config, &voters, own);
-            config.named_listeners = listeners;
+            change(at, config);
         })
     };
-    let rigs: Vec<_> = voters.iter().zip(listeners).map(start).collect();
+    let rigs: Vec<_> = voters.iter().enumerate().map(start).collect();
     for rig in &rigs {
         let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
-        eventually("all brokers", || brokers(&mut kafka).len() == N);
+        eventually("all brokers", || brokers(&mut kafka).len() == count);
     }
     rigs
+}
+
+/// Starts three brokers with the default port, and waits until all know each other.
+pub(crate) fn start_three(change: impl Fn(&mut Config)) -> Vec<Rig> {
+    start_configured(3, |_, config| change(config))
 }
 
 /// Creates the topic `t`, whose first three partitions are led by brokers 1, 2 and 3.

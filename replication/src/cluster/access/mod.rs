@@ -186,12 +186,16 @@ impl Cluster {
                 format!("a cluster may have at most {MAX_USERS} users with passwords"),
             );
         }
+        let mut changes = vec![Changed::User(name.to_owned())];
+        if next.is_empty() && self.remove_tokens(|token| token.owner == name) {
+            changes.push(Changed::Tokens);
+        }
         let users = Arc::make_mut(&mut self.access.users);
         match next.is_empty() {
             true => users.remove(name),
             false => users.insert(name.into(), next),
         };
-        Ok(Applied::done(vec![Changed::User(name.to_owned())]))
+        Ok(Applied::done(changes))
     }
 
     pub(super) fn alter_quotas(

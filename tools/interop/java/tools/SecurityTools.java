@@ -63,7 +63,7 @@ final class SecurityTools {
         return Tools.find("org.apache.kafka.tools.AclCommand", "kafka.admin.AclCommand");
     }
 
-    private static String run(Suite.Context context, Security.Login login, Class<?> tool, String... arguments) throws Exception {
+    static String run(Suite.Context context, Security.Login login, Class<?> tool, String... arguments) throws Exception {
         Path file = Files.createTempFile("interop", ".properties");
         try {
             store(login.settings(context), file);

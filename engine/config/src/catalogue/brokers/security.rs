@@ -113,19 +113,12 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Delegation tokens, which let a client act on behalf of a user.",
-        without_effect: Some("delegation tokens are not supported"),
+        help: "Interval at which expired delegation tokens are removed.",
+        without_effect: Some("an expired token is refused immediately"),
         rows: &[
             long("delegation.token.expiry.check.interval.ms")
                 .is("3600000")
                 .from(1),
-            long("delegation.token.expiry.time.ms")
-                .is("86400000")
-                .from(1),
-            long("delegation.token.max.lifetime.ms")
-                .is("604800000")
-                .from(1),
-            password("delegation.token.secret.key"),
         ],
     },
 ];

@@ -1,5 +1,6 @@
 //! `millctl cluster health`: lists the cluster's problems, most severe first.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_client::{Client, ClientError};
@@ -81,6 +82,7 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, 
         (broker, tokio::spawn(asking))
     });
     let (mut disks, mut problems) = (Vec::new(), Vec::new());
+    let mut keys = BTreeMap::<_, Vec<u32>>::new();
     for (broker, asking) in asked.collect::<Vec<_>>() {
         let Ok(told) = asking.await else { continue };
         let late = |_| {
@@ -91,9 +93,29 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, 
         };
         let told = told.unwrap_or_else(late);
         disks.extend(told.as_ref().ok().and_then(|told| disk_of(broker, told)));
+        if let Ok(Ok(report)) = told
+            .as_deref()
+            .map(serde_json::from_str::<TroublesDocument>)
+        {
+            keys.entry(report.delegation_key)
+                .or_default()
+                .push(broker.0);
+        }
         problems.extend(troubles_of(broker, told));
     }
+    problems.extend(key_mismatch(&keys));
     (disks, problems)
+}
+
+/// Describes the brokers, grouped by the fingerprint of their delegation token key, if they disagree.
+fn key_mismatch(keys: &BTreeMap<Option<u16>, Vec<u32>>) -> Option<String> {
+    let groups = keys.iter().map(|(key, brokers)| match key {
+        Some(_) => format!("one value on {}", listed(brokers)),
+        None => format!("not set on {}", listed(brokers)),
+    });
+    let groups = groups.collect::<Vec<_>>().join("; ");
+    (keys.len() > 1)
+        .then(|| format!("delegation.token.secret.key differs between brokers: {groups}"))
 }
 
 fn disk_of(broker: BrokerId, told: &str) -> Option<String> {

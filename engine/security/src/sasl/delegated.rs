@@ -1,0 +1,153 @@
+//! SCRAM logins with a delegation token (KIP-48).
+//!
+//! The salt is the decoy's, and the proof is verified before the token is looked up. A client
+//! without the HMAC therefore cannot learn whether a token exists.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use millrace_replication::cluster::{Cluster, ScramCredential};
+
+use super::check::Check;
+use super::exchange::{Authenticated, Outcome, UserSource};
+use super::scram::AwaitsProof;
+use super::{LoginFailure, PasswordCheck, Verifiers};
+use crate::Now;
+use crate::delegation::DelegationKey;
+
+/// Maximum number of cached credentials. Each takes a few hundred bytes on every shard.
+const MAX_CACHED: usize = 1_024;
+
+/// Verifies token logins, and caches the SCRAM credentials of successful ones.
+#[derive(Debug)]
+pub struct DelegationVerifier {
+    key: DelegationKey,
+    /// By salt, which is specific to a token and a mechanism.
+    credentials: RefCell<BTreeMap<Vec<u8>, ScramCredential>>,
+}
+
+/// The token of an open session, as it was at the login.
+#[derive(Clone, Debug)]
+pub struct TokenLogin {
+    id: String,
+    expiry_ms: i64,
+    key: DelegationKey,
+}
+
+/// A proof whose credential has not been derived yet.
+#[derive(Debug)]
+pub(super) struct TokenCheck {
+    awaits: AwaitsProof,
+    message: Vec<u8>,
+    key: DelegationKey,
+}
+
+/// A valid proof for a token that has not been looked up yet.
+#[derive(Debug)]
+pub(super) struct TokenProof {
+    pub(super) awaits: AwaitsProof,
+    answer: Vec<u8>,
+    key: DelegationKey,
+}
+
+impl DelegationVerifier {
+    /// Creates a verifier with an empty cache.
+    #[must_use]
+    pub fn new(key: DelegationKey) -> Self {
+        Self {
+            key,
+            credentials: RefCell::default(),
+        }
+    }
+}
+
+impl TokenLogin {
+    /// Returns whether the key has changed, or the token was removed or now expires earlier.
+    #[must_use]
+    pub fn is_revoked(&self, cluster: &Cluster, key: Option<&DelegationKey>) -> bool {
+        let token = cluster.token(&self.id);
+        key != Some(&self.key) || token.is_none_or(|token| token.expiry_ms < self.expiry_ms)
+    }
+}
+
+/// Handles the final message of a token login.
+pub(super) fn finish(
+    now: Now,
+    awaits: AwaitsProof,
+    message: &[u8],
+    by: &Verifiers<'_>,
+) -> Result<Outcome, LoginFailure> {
+    let verifier = by.delegation.ok_or(LoginFailure::DelegationDisabled)?;
+    let key = verifier.key.clone();
+    let cached = verifier
+        .credentials
+        .borrow()
+        .get(&awaits.credential().salt)
+        .cloned();
+    if let Some(awaits) = cached.map(|cached| awaits.with_credential(cached))
+        && let Ok(answer) = awaits.finish(message)
+    {
+        let proof = TokenProof {
+            awaits,
+            answer,
+            key,
+        };
+        return proof.verdict(now, by).map(Outcome::Authenticated);
+    }
+    let message = message.to_vec();
+    let check = Box::new(TokenCheck {
+        awaits,
+        message,
+        key,
+    });
+    Ok(Outcome::Check(PasswordCheck(Check::Token(check))))
+}
+
+impl TokenCheck {
+    /// Runs PBKDF2 and verifies the proof.
+    pub(super) fn run(self) -> Result<TokenProof, LoginFailure> {
+        let Self {
+            awaits,
+            message,
+            key,
+        } = self;
+        let awaits = awaits.with_password(Some(&key.password(awaits.user())));
+        let answer = awaits.finish(&message)?;
+        Ok(TokenProof {
+            awaits,
+            answer,
+            key,
+        })
+    }
+}
+
+impl TokenProof {
+    /// Returns the owner if the token is valid.
+    pub(super) fn verdict(
+        self,
+        now: Now,
+        by: &Verifiers<'_>,
+    ) -> Result<Authenticated, LoginFailure> {
+        // A reload may have replaced the key during the check.
+        let verifier = by.delegation.filter(|verifier| verifier.key == self.key);
+        let verifier = verifier.ok_or(LoginFailure::WrongPassword)?;
+        let token = by.users.token(self.awaits.user());
+        let token = token.filter(|token| !token.has_expired(now.unix_ms));
+        let token = token.ok_or(LoginFailure::DelegationExpired)?;
+        let (mut cache, credential) = (verifier.credentials.borrow_mut(), self.awaits.credential());
+        cache.insert(credential.salt.clone(), credential.clone());
+        if cache.len() > MAX_CACHED {
+            cache.clear();
+        }
+        Ok(Authenticated {
+            user: token.owner.clone(),
+            answer: self.answer,
+            left_ms: Some(token.expiry_ms.abs_diff(now.unix_ms)),
+            source: UserSource::Delegation(Box::new(TokenLogin {
+                id: token.id.clone(),
+                expiry_ms: token.expiry_ms,
+                key: self.key,
+            })),
+        })
+    }
+}
