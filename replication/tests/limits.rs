@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LogId, PartitionId, TopicId,
+    BrokerEpoch, BrokerId, ClusterId, Companion, ErrorCode, IncarnationId, LogId, PartitionId,
+    TopicId,
 };
 use millrace_replication::cluster::{
     Cluster, ClusterRequest, Command, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FeatureRange,
-    LARGE_METADATA, Registration, TRANSACTIONS,
+    LARGE_METADATA, QUEUES, Registration, TRANSACTIONS,
 };
 use millrace_replication::quorum::MAX_COMMAND_LEN;
 use millrace_replication::{MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN, Refusal};
@@ -18,7 +19,7 @@ const THROTTLED: &str = "follower.replication.throttled.replicas";
 fn cluster(level: u16, most: u16) -> Cluster {
     let (mut state, cluster) = (Cluster::default(), ClusterId([7; 16]));
     apply(&mut state, &Command::Found { cluster, level }).unwrap();
-    for (id, most) in [(1, LARGE_METADATA), (2, LARGE_METADATA), (3, most)] {
+    for (id, most) in [(1, QUEUES), (2, QUEUES), (3, most)] {
         let broker = BrokerId(id);
         let registration = Registration {
             cluster,
@@ -218,4 +219,64 @@ fn counts_and_indexes_follow_every_change() {
             assert_ne!(before.fingerprint(), state.fingerprint());
         }
     }
+}
+
+fn create_delayed(number: u32) -> ClusterRequest {
+    ClusterRequest::CreateAssignedTopic {
+        name: format!("t.{number}"),
+        id: id(number),
+        assignments: vec![vec![BrokerId(1)]],
+        overrides: vec![("delivery.delay.max.ms".to_owned(), "1000".to_owned())],
+    }
+}
+
+#[test]
+fn companions_need_a_level_that_every_broker_supports() {
+    let mut mixed = cluster(FOUNDING_LEVEL, LARGE_METADATA);
+    let refusal = mixed.rehearse(create_delayed(1)).unwrap_err();
+    assert!(refusal.message.contains("broker 3"), "{refusal}");
+    request(&mut mixed, create(0, 1)).unwrap();
+    let refusals = [
+        request(&mut mixed, create_delayed(1)),
+        apply(&mut mixed, &Command::AddShareState { topic: id(0) }),
+    ];
+    assert_eq!(
+        refusals.map(|it| it.unwrap_err().code),
+        [ErrorCode::UnsupportedVersion; 2]
+    );
+    cluster(FOUNDING_LEVEL, QUEUES)
+        .rehearse(create_delayed(1))
+        .unwrap();
+}
+
+#[test]
+fn companions_are_added_once_and_survive_a_snapshot() {
+    let mut state = cluster(QUEUES, QUEUES);
+    request(&mut state, create(0, 2)).unwrap();
+    request(&mut state, create_delayed(1)).unwrap();
+    let log = LogId {
+        topic: id(0),
+        partition: PartitionId(1),
+    }
+    .companion(Companion::ShareState);
+    assert_eq!(state.partition_of(log), None);
+    let before = state.clone();
+    for _ in 0..2 {
+        apply(&mut state, &Command::AddShareState { topic: id(0) }).unwrap();
+        assert_eq!(state.partition_of(log).unwrap().partition_epoch.0, 1);
+    }
+    let restored = Cluster::from_snapshot(&state.to_snapshot()).unwrap();
+    assert_eq!(before.changes_to(&restored).len(), 2);
+    assert_eq!(
+        [0, 1].map(|it| restored.companions(id(it)).bits()),
+        [0b001, 0b110]
+    );
+    let reassign = Command::Reassign {
+        partition: log,
+        target: Some(vec![BrokerId(1)]),
+    };
+    assert_eq!(
+        apply(&mut state, &reassign).unwrap_err().code,
+        ErrorCode::UnknownTopicOrPartition
+    );
 }

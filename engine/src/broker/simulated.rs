@@ -59,13 +59,15 @@ pub struct Setup {
 /// The state of a partition on one broker.
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
-    /// The partition's log ID.
+    /// The ID of the partition's log, or of one of its companions.
     pub log: LogId,
     /// The partition state in this broker's metadata.
     pub state: Partition,
     /// The durable end offset of the local log, if it is open, has not failed and has no known
     /// corruption.
     pub durable_end: Option<Offset>,
+    /// The high watermark known to this broker, or zero if the log is not open.
+    pub high_watermark: Offset,
 }
 
 /// A handle to a running simulated broker. Dropping it does not stop the broker.
@@ -150,10 +152,21 @@ impl SimulatedBroker {
                 .into_iter()
                 .flat_map(|it| it.logs());
             let own = logs.filter(|(log, _)| shard.owns(*log));
-            all.extend(own.map(|(log, state)| ReplicaView {
-                log,
-                state: state.clone(),
-                durable_end: durable_end(&shard, log),
+            let own = own.flat_map(|(log, state)| {
+                cluster
+                    .companions(log.topic)
+                    .logs(log)
+                    .map(move |log| (log, state))
+            });
+            all.extend(own.map(|(log, state)| {
+                ReplicaView {
+                    log,
+                    state: state.clone(),
+                    durable_end: durable_end(&shard, log),
+                    high_watermark: shard
+                        .open_partition(log)
+                        .map_or(Offset::ZERO, |it| it.last_high_watermark()),
+                }
             }));
         }
         all

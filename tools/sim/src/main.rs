@@ -33,6 +33,8 @@ enum Simulation {
     Transactions(Histories),
     /// Simulate three brokers with one lasting fault and check how long producers wait.
     Stalls(Histories),
+    /// Simulate a cluster with share groups, dead letters and delayed delivery.
+    Queues(Histories),
 }
 
 #[derive(Args)]
@@ -88,6 +90,9 @@ fn main() -> ExitCode {
             "millrace-sim brokers",
             run_brokers(Load::Records, histories),
         ),
+        Some(Simulation::Queues(histories)) => {
+            ("millrace-sim queues", run_brokers(Load::Queues, histories))
+        }
         Some(Simulation::Stalls(histories)) => {
             ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
         }

@@ -249,6 +249,11 @@ impl Partition {
         self.role.high_watermark.get()
     }
 
+    /// Like [`Self::high_watermark`], without first reporting changes of the log to the replica.
+    pub fn last_high_watermark(&self) -> Offset {
+        self.role.high_watermark.get()
+    }
+
     /// Returns the high watermark, or `None` while a new leader does not know how far its
     /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
     pub fn visible_end(&self) -> Option<Offset> {

@@ -51,6 +51,7 @@ impl History {
         self.setting.faults.borrow_mut().add(Fault::LateProposal);
         let leader = BrokerId(fault_point.process.0);
         let mut led = self.machine(leader).replicas(self.setting.topic);
+        led.retain(|it| it.log.companion_kind().is_none());
         led.retain(|it| it.state.leader == Some(leader) && outsiders(it).next().is_some());
         if fault_point.name == PROPOSAL {
             let mut joiners: Vec<_> = led.iter().flat_map(outsiders).collect();

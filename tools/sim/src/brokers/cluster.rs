@@ -93,7 +93,7 @@ impl History {
 
     /// Advances time to `until`, injecting faults at the trigger points that clients and brokers
     /// reach.
-    fn lie_in_wait(
+    pub(super) fn lie_in_wait(
         &self,
         until: Duration,
         nemesis: &mut Nemesis,

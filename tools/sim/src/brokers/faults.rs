@@ -69,6 +69,8 @@ pub enum Fault {
     QuietPeriod,
     /// A replica of a compacted topic is away for longer than `delete.retention.ms`.
     LongAbsence,
+    /// Writes to one companion log fail on one replica.
+    FailingCompanion,
 }
 
 /// The number of occurrences of each fault.

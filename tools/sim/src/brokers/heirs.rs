@@ -15,9 +15,13 @@ use super::machine::Machine;
 use super::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
-/// The newest state of each partition that any broker has had. No leader has acted on a later one.
 #[derive(Default)]
-pub(super) struct ElectabilityChecker(RefCell<BTreeMap<PartitionId, Partition>>);
+pub(super) struct ElectabilityChecker {
+    /// The newest state of each partition that any broker has had. No leader has acted on a later one.
+    newest: RefCell<BTreeMap<PartitionId, Partition>>,
+    /// The highest high watermark of each log in a partition with companions, which clients cannot read.
+    high_watermarks: RefCell<BTreeMap<PartitionId, u64>>,
+}
 
 impl ElectabilityChecker {
     /// Runs the check. It must also be called before any broker stops.
@@ -26,11 +30,18 @@ impl ElectabilityChecker {
         machines: &[Rc<Machine>],
         setting: &ClientContext,
     ) -> Result<(), Violation> {
-        let mut newest = self.0.borrow_mut();
+        let mut newest = self.newest.borrow_mut();
+        let mut high_watermarks = self.high_watermarks.borrow_mut();
         let mut ends = Vec::new();
         for machine in machines {
-            for replica in machine.replicas(setting.topic) {
+            let replicas = machine.replicas(setting.topic);
+            let has_companions = replicas.iter().any(|it| it.log.companion_kind().is_some());
+            for replica in replicas {
                 let (partition, state) = (replica.log.partition, replica.state);
+                if has_companions {
+                    let highest = high_watermarks.entry(partition).or_default();
+                    *highest = replica.high_watermark.0.max(*highest);
+                }
                 ends.extend(
                     replica
                         .durable_end
@@ -44,8 +55,11 @@ impl ElectabilityChecker {
         }
         for (broker, partition, end) in ends {
             let state = &newest[&partition];
-            let number = i32::try_from(partition.0).expect("there are few partitions");
-            let committed = setting.ledger.committed_end(number);
+            let observed = || setting.ledger.committed_end(partition.0.cast_signed());
+            let committed = high_watermarks
+                .get(&partition)
+                .copied()
+                .unwrap_or_else(observed);
             let may_lead = state.in_sync.contains(&broker) || state.eligible.contains(&broker);
             ensure!(
                 end >= committed || !may_lead,

@@ -24,6 +24,7 @@ use super::machine::Machine;
 use super::nemesis::Nemesis;
 use super::passing;
 use super::producer::Producer;
+use super::queues;
 use super::replicas;
 use super::setting::{ClientContext, TOPIC};
 use super::told::MetadataChecker;
@@ -47,7 +48,7 @@ pub(super) const CHAOS: Duration = Duration::from_secs(8);
 const FAULT_EVERY: u64 = 900;
 
 /// The time after the last fault within which the cluster must be healthy.
-const HEAL: Duration = Duration::from_secs(60);
+pub(super) const HEAL: Duration = Duration::from_secs(60);
 
 /// The interval between checks.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
@@ -81,6 +82,8 @@ pub enum Load {
     Cluster,
     /// Clients produce steadily through one lasting fault; see [`super::stalls`].
     Stalls,
+    /// A share group consumes delayed records; see [`super::queues`].
+    Queues,
 }
 
 /// The summary of a successful history.
@@ -191,17 +194,21 @@ impl History {
         let (settings, padding, long_records) = match climate {
             Some(climate) => (climate.settings(), climate::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
+            None if load == Load::Queues => (of_three("8MiB") + queues::SETTINGS, 0, 0),
             // Some histories combine little memory with large records.
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),
         };
         let (voters, machines) = match load {
             Load::Records | Load::Transactions | Load::Stalls => (3, 3),
+            Load::Queues => (3, 4),
             // One or two more brokers may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
             Load::Cluster => (3, 5),
         };
-        let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..));
+        // An odd seed disables a machine's journal, which would postpone the failure of one log.
+        let odd = u64::from(load == Load::Queues && queues::fails_a_companion(seed));
+        let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..) | odd);
         let machines: Vec<_> = (1..=machines).map(machine).collect();
         let age = Rc::new(Cell::default());
         let setting = ClientContext {
@@ -226,7 +233,7 @@ impl History {
             long_records: Rc::new(Cell::new(long_records)),
             // With transactions, the plain producers only provide background load.
             longest_pause_ms: match load {
-                Load::Records | Load::Stalls => 15,
+                Load::Records | Load::Stalls | Load::Queues => 15,
                 Load::Cluster => 40,
                 Load::Transactions => 200,
             },
@@ -245,6 +252,9 @@ impl History {
             setting,
             clients,
         };
+        if load == Load::Queues {
+            return history.run_queues(seed, nemesis, &mut random);
+        }
         history.set_up()?;
         if load != Load::Stalls {
             return history.pass_through(nemesis, &mut random);
@@ -295,7 +305,7 @@ impl History {
         nemesis.end(&self.world);
         self.setting.is_quiet.set(true);
         let heal = match self.load {
-            Load::Records | Load::Transactions | Load::Stalls => HEAL,
+            Load::Records | Load::Transactions | Load::Stalls | Load::Queues => HEAL,
             Load::Cluster => cluster::HEAL,
         };
         let end = self.world.age() + heal;
@@ -336,7 +346,7 @@ impl History {
         }
         self.check()?;
         match self.load {
-            Load::Records | Load::Stalls => {}
+            Load::Records | Load::Stalls | Load::Queues => {}
             Load::Transactions => {
                 self.setting.transactions.audit(&self.setting.ledger)?;
                 self.compare_replicas(&mut nemesis, end)?;
@@ -421,7 +431,7 @@ impl History {
         for partition in 0..PARTITIONS {
             readers.push(self.read(&self.setting, partition, IsolationLevel::All));
             match self.load {
-                Load::Records | Load::Cluster | Load::Stalls => {
+                Load::Records | Load::Cluster | Load::Stalls | Load::Queues => {
                     let setting = self.setting.clone();
                     self.client(Watcher { setting, partition }.run());
                 }
@@ -517,7 +527,11 @@ impl History {
     }
 
     /// Advances time until every replica is in sync.
-    fn wait_for_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
+    pub(super) fn wait_for_replicas(
+        &self,
+        nemesis: &mut Nemesis,
+        end: Duration,
+    ) -> Result<(), Violation> {
         loop {
             nemesis.mend_due(&self.world);
             let client = self.setting.client.clone();
@@ -581,7 +595,7 @@ impl History {
                 )));
             }
         }
-        if self.load == Load::Cluster {
+        if matches!(self.load, Load::Cluster | Load::Queues) {
             self.heirs.check(&self.machines, &self.setting)?;
         }
         self.check()
@@ -595,7 +609,7 @@ impl History {
         // Use short segments, so that transactions span segments and reads use the segments'
         // transaction indexes.
         let segment_ms = match self.load {
-            Load::Records | Load::Stalls => "604800000",
+            Load::Records | Load::Stalls | Load::Queues => "604800000",
             Load::Transactions | Load::Cluster => "400",
         };
         let settings = [("min.insync.replicas", "2"), ("segment.ms", segment_ms)];

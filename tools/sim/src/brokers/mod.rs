@@ -2,7 +2,7 @@
 //! coordinators and controllers, as processes of one world in virtual time. Each history is
 //! determined by its seed.
 //!
-//! There are four kinds of history, which differ in their client workload; see [`Load`].
+//! There are five kinds of history, which differ in their client workload; see [`Load`].
 //!
 //! A history starts with three brokers of one or more shards. Clients produce, consume and commit
 //! over Kafka's wire protocol, while a [`nemesis`] kills, pauses and isolates brokers, cuts their
@@ -34,6 +34,7 @@
 //! - Unused brokers are idle; see [`silence`]. Only cluster histories check this.
 //!
 //! A [`stalls`] history has one lasting fault instead, and checks how long producers wait.
+//! A [`queues`] history checks share groups and delayed delivery.
 //!
 //! QUIC itself, TLS, and the operating system's files and sockets are not simulated.
 
@@ -60,6 +61,7 @@ mod nemesis;
 mod operator;
 mod passing;
 mod producer;
+mod queues;
 mod quorum;
 mod replicas;
 mod rot;

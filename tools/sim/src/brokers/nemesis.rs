@@ -18,7 +18,7 @@ use super::machine::{End, Machine};
 use super::rot::Rot;
 
 /// The approximate wall-clock time at which a world starts.
-const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
+pub(super) const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
 
 /// The operations that can fail on a failing disk.
 const OPERATIONS: [Operation; 5] = [

@@ -78,6 +78,17 @@ impl Operator {
         }
     }
 
+    /// Reassigns replicas and moves leaders until the quiet phase.
+    pub(super) async fn move_replicas(self) {
+        while !self.setting.is_quiet.get() {
+            let _ = match self.setting.client.describe().await {
+                Some(cluster) if random().is_multiple_of(2) => self.reassign(&cluster).await,
+                _ => self.toss().await,
+            };
+            sleep(Duration::from_millis(random() % PAUSE_MS)).await;
+        }
+    }
+
     async fn act(&mut self) -> Option<()> {
         let cluster = self.setting.client.describe().await?;
         match random() % 16 {

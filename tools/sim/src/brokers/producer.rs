@@ -94,7 +94,7 @@ impl Producer {
         self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
     }
 
-    async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
+    pub(super) async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
         loop {
             let request = InitProducerIdRequest {
                 transactional_id: None,
@@ -308,6 +308,16 @@ pub(super) fn request(
         ..BatchSpec::default()
     };
     let records = builder.build(&spec).expect("there are records");
+    request_for(setting, partition, transactional_id, records.into())
+}
+
+/// Like [`request`], for an encoded batch.
+pub(super) fn request_for(
+    setting: &ClientContext,
+    partition: i32,
+    transactional_id: Option<&str>,
+    batch: Bytes,
+) -> Request {
     let request = ProduceRequest {
         transactional_id: transactional_id.map(str::to_owned),
         acks: -1,
@@ -316,7 +326,7 @@ pub(super) fn request(
             name: setting.topic.to_owned(),
             partition_data: vec![PartitionProduceData {
                 index: partition,
-                records: Some(Bytes::from(records)),
+                records: Some(batch),
             }],
             ..TopicProduceData::default()
         }],

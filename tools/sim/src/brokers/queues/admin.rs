@@ -1,0 +1,212 @@
+//! Creates the topics of a queue history, and configures, describes, resets and deletes share groups.
+
+use std::rc::Rc;
+
+use millrace_kafka::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, DeleteGroupsRequest, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+    DescribeShareGroupOffsetsResponsePartition, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, Request, Response,
+};
+use millrace_model::{ErrorCode, TopicId};
+use millrace_runtime::random;
+
+use super::deliveries::Position;
+use super::{
+    BACKOFF_MS, DEAD_LETTERS, DELIVERY_LIMIT, GROUP, LOCK_MS, PARTITIONS, Queue, retry, sleep_ms,
+};
+use crate::brokers::client::{Client, CoordinatorType};
+use crate::brokers::passing;
+use crate::brokers::setting::TOPIC;
+use crate::trace::Violation;
+
+/// Kafka's resource type for group settings.
+const GROUP_RESOURCE: i8 = 32;
+
+/// The start offsets of a group before and after its reset.
+const OLD_START: i64 = 2;
+const NEW_START: i64 = 1;
+
+pub(super) async fn create(client: Client, has_delays: bool) -> TopicId {
+    let delay = if has_delays { "60000" } else { "0" };
+    let settings = [
+        ("min.insync.replicas", "2"),
+        ("segment.ms", "1500"),
+        ("delivery.delay.max.ms", delay),
+    ];
+    let enabled = [("errors.deadletterqueue.group.enable", "true")];
+    retry(async || {
+        passing::create(&client, TOPIC, PARTITIONS, 3, &settings)
+            .await
+            .then_some(())?;
+        passing::create(&client, DEAD_LETTERS, 1, 1, &enabled)
+            .await
+            .then_some(())?;
+        configure(&client).await?;
+        client.coordinator(CoordinatorType::Group, GROUP).await?;
+        let topic = client.metadata(TOPIC).await?.topics.pop()?;
+        (topic.error_code == 0).then_some(topic.topic_id)
+    })
+    .await
+}
+
+async fn configure(client: &Client) -> Option<()> {
+    let settings = [
+        ("share.auto.offset.reset", "earliest".to_owned()),
+        ("share.record.lock.duration.ms", LOCK_MS.to_string()),
+        ("share.delivery.count.limit", DELIVERY_LIMIT.to_string()),
+        ("share.retry.backoff.ms", BACKOFF_MS.to_string()),
+        ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
+        (
+            "errors.deadletterqueue.copy.record.enable",
+            "true".to_owned(),
+        ),
+    ];
+    let configs = settings.map(|(name, value)| IncrementalAlterableConfig {
+        name: name.to_owned(),
+        config_operation: 0,
+        value: Some(value),
+    });
+    let resource = IncrementalAlterConfigsResource {
+        resource_type: GROUP_RESOURCE,
+        resource_name: GROUP.to_owned(),
+        configs: configs.into(),
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        validate_only: false,
+    };
+    let Response::IncrementalAlterConfigs(response) = client.any().await?.ask(1, request).await?
+    else {
+        return None;
+    };
+    tracing::debug!(?response, "configured the group");
+    (response.responses.first()?.error_code == 0).then_some(())
+}
+
+/// Reports the position of the consumers' group to the checker, forever.
+pub(super) async fn watch_start(queue: Rc<Queue>) {
+    loop {
+        if let Some(found) = describe(&queue, GROUP).await
+            && let Ok(start) = u64::try_from(found.start_offset)
+        {
+            let position = Position {
+                epoch: found.leader_epoch,
+                start,
+                lag: found.lag,
+            };
+            queue.note(queue.deliveries.borrow_mut().described(position));
+        }
+        sleep_ms(random() % 500).await;
+    }
+}
+
+/// Gives another group a start offset, then resets, deletes or recreates it during the faults.
+/// Afterwards the group must not have its old state.
+pub(super) async fn reset_group(queue: Rc<Queue>) {
+    let is_quiet = || queue.setting.is_quiet.get();
+    let has_records = || queue.schedule.borrow().end().cast_signed() >= OLD_START;
+    retry(async || (has_records() || is_quiet()).then_some(())).await;
+    if !has_records() {
+        return;
+    }
+    let (group, expected) = retry(async || {
+        // A failed request may still take effect, so only the last step is retried in one group.
+        let group = format!("reset-{}", random());
+        alter(&queue, &group, OLD_START).await?;
+        sleep_ms(random() % if is_quiet() { 1 } else { 3_000 }).await;
+        match random() % 3 {
+            0 => {
+                retry(async || delete(&queue, &group).await).await;
+                return Some((group, -1));
+            }
+            1 => delete(&queue, &group)
+                .await
+                .filter(|code| *code == ErrorCode::None)
+                .map(drop)?,
+            _ => {}
+        }
+        retry(async || alter(&queue, &group, NEW_START).await).await;
+        Some((group, NEW_START))
+    })
+    .await;
+    retry(async || is_quiet().then_some(())).await;
+    // Replaced leaders need a moment to learn of their successors.
+    sleep_ms(2_000).await;
+    let found = retry(async || describe(&queue, &group).await).await;
+    if found.start_offset != expected {
+        queue.note(Err(Violation(format!(
+            "{group} should start at {expected}: {found:?}"
+        ))));
+    }
+}
+
+async fn ask(
+    queue: &Queue,
+    group: &str,
+    version: i16,
+    request: impl Into<Request>,
+) -> Option<Response> {
+    let mut link = queue
+        .setting
+        .client
+        .coordinator(CoordinatorType::Group, group)
+        .await?;
+    let response = link.ask(version, request).await;
+    tracing::debug!(group, to = %link.to(), ?response, "asked a coordinator");
+    response
+}
+
+async fn describe(
+    queue: &Queue,
+    group: &str,
+) -> Option<DescribeShareGroupOffsetsResponsePartition> {
+    let topic = DescribeShareGroupOffsetsRequestTopic {
+        topic_name: TOPIC.to_owned(),
+        partitions: vec![queue.partition],
+    };
+    let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+        group_id: group.to_owned(),
+        topics: Some(vec![topic]),
+    }];
+    let request = DescribeShareGroupOffsetsRequest { groups };
+    let Response::DescribeShareGroupOffsets(mut response) = ask(queue, group, 1, request).await?
+    else {
+        return None;
+    };
+    let found = response.groups.pop()?.topics.pop()?.partitions.pop();
+    found.filter(|it| it.error_code == 0)
+}
+
+async fn alter(queue: &Queue, group: &str, start_offset: i64) -> Option<()> {
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition {
+        partition_index: queue.partition,
+        start_offset,
+    }];
+    let topics = vec![AlterShareGroupOffsetsRequestTopic {
+        topic_name: TOPIC.to_owned(),
+        partitions,
+    }];
+    let request = AlterShareGroupOffsetsRequest {
+        group_id: group.to_owned(),
+        topics,
+    };
+    let Response::AlterShareGroupOffsets(response) = ask(queue, group, 0, request).await? else {
+        return None;
+    };
+    let code = response.responses.first()?.partitions.first()?.error_code;
+    (response.error_code == 0 && code == 0).then_some(())
+}
+
+/// Returns the response's code if the group no longer exists.
+async fn delete(queue: &Queue, group: &str) -> Option<ErrorCode> {
+    let request = DeleteGroupsRequest {
+        groups_names: vec![group.to_owned()],
+    };
+    let Response::DeleteGroups(response) = ask(queue, group, 2, request).await? else {
+        return None;
+    };
+    let code = ErrorCode::from_i16(response.results.first()?.error_code);
+    matches!(code, ErrorCode::None | ErrorCode::GroupIdNotFound).then_some(code)
+}

@@ -1,0 +1,254 @@
+//! A short history with a share group, usually on a topic with delayed delivery.
+//!
+//! [`records`] produces and reads the topic, [`worker`] consumes it as a queue, and [`admin`]
+//! configures, resets and describes groups. [`schedule`] and [`deliveries`] check their
+//! observations. All wall clocks are equal here, so that observations can be ordered by time.
+
+mod admin;
+mod deliveries;
+mod failed_companion;
+mod records;
+mod schedule;
+mod worker;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::TopicId;
+use millrace_runtime::simulated::{Outcome, ProcessId};
+use millrace_runtime::{sleep, wall};
+
+use super::client::pause;
+use super::faults::Fault;
+use super::history::{HEAL, History, LOOK, Summary};
+use super::nemesis::{FIRST_WALL, Nemesis};
+use super::operator::Operator;
+use super::passing;
+use super::setting::{ClientContext, TOPIC};
+use crate::trace::{Violation, ensure};
+use deliveries::Deliveries;
+pub(super) use failed_companion::fails_a_companion;
+use schedule::Schedule;
+
+pub(super) const PARTITIONS: i32 = 2;
+
+/// Broker settings with timeouts that expire within a history.
+pub(super) const SETTINGS: &str =
+    "replica.lag.time.max.ms = \"1200\"\ngroup.share.min.record.lock.duration.ms = 1000\n";
+
+const GROUP: &str = "workers";
+
+/// The dead-letter topic. It has one replica, so that it is often unavailable.
+const DEAD_LETTERS: &str = "dlq.orders";
+
+const LOCK_MS: u64 = 1_000;
+const BACKOFF_MS: u64 = 100;
+const DELIVERY_LIMIT: i16 = 3;
+const WORKERS_PER_PARTITION: usize = 2;
+
+/// The duration of the fault phase.
+const CHAOS: Duration = Duration::from_secs(4);
+
+/// The maximum interval between faults, in milliseconds.
+const FAULT_EVERY: u64 = 1_400;
+
+/// Faults in addition to those of every workload.
+const MORE_FAULTS: [Fault; 5] = [
+    Fault::Restart,
+    Fault::Overload,
+    Fault::CrowdedDisk,
+    Fault::FailingDisk,
+    Fault::ClientsCut,
+];
+
+/// One partition of the topic, with its checkers.
+struct Queue {
+    setting: ClientContext,
+    topic: TopicId,
+    partition: i32,
+    has_delays: bool,
+    schedule: RefCell<Schedule>,
+    deliveries: RefCell<Deliveries>,
+}
+
+impl Queue {
+    fn note(&self, result: Result<(), Violation>) {
+        let named = |it: Violation| Violation(format!("partition {}: {}", self.partition, it.0));
+        self.setting.note(result.map_err(named));
+    }
+
+    /// Returns a description of work that remains.
+    fn unfinished(&self) -> Option<String> {
+        let schedule = self.schedule.borrow();
+        let unfinished = schedule
+            .unfinished()
+            .or_else(|| self.deliveries.borrow().unfinished(schedule.end()));
+        unfinished.map(|what| format!("partition {}: {what}", self.partition))
+    }
+}
+
+fn now_ms() -> u64 {
+    u64::try_from(wall().as_millis()).unwrap_or(u64::MAX)
+}
+
+async fn sleep_ms(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
+/// Repeats `attempt` until it succeeds.
+async fn retry<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    loop {
+        match attempt().await {
+            Some(result) => return result,
+            None => pause().await,
+        }
+    }
+}
+
+impl History {
+    pub(super) fn run_queues(
+        &self,
+        seed: u64,
+        mut nemesis: Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<Summary, Violation> {
+        let queues = self.create_queues(random.u8(..4) > 0 || fails_a_companion(seed))?;
+        let mut working = Vec::new();
+        for queue in &queues {
+            working.push(self.timed_client(records::produce(Rc::clone(queue))));
+            working.push(self.timed_client(admin::reset_group(Rc::clone(queue))));
+            self.timed_client(records::read(Rc::clone(queue)));
+            self.timed_client(admin::watch_start(Rc::clone(queue)));
+            for _ in 0..WORKERS_PER_PARTITION {
+                self.timed_client(worker::run(Rc::clone(queue)));
+            }
+        }
+        self.timed_client(worker::join(self.setting.clone()));
+        self.timed_client(records::read_dead_letters(queues.clone()));
+        match fails_a_companion(seed) {
+            true => self.fail_companion(&mut nemesis, random)?,
+            false => self.disturb_queues(&mut nemesis, random)?,
+        }
+        nemesis.end(&self.world);
+        self.setting.is_quiet.set(true);
+        let end = self.world.age() + HEAL;
+        self.drain(&mut nemesis, end, || {
+            let at_work = working.iter().position(|it| !it.is_there());
+            let at_work = at_work.map(|client| format!("client {client} has not finished"));
+            at_work.or_else(|| queues.iter().find_map(|it| it.unfinished()))
+        })?;
+        self.wait_for_replicas(&mut nemesis, end)?;
+        for queue in &queues {
+            queue.note(queue.deliveries.borrow().audit());
+        }
+        self.delete_queues(&mut nemesis, end)?;
+        let records = queues.iter().map(|it| it.schedule.borrow().end()).sum();
+        Ok(Summary {
+            hash: self.world.trace(),
+            time: self.world.age(),
+            acknowledged: records,
+            read: records,
+            commits: queues
+                .iter()
+                .map(|it| it.deliveries.borrow().confirmed())
+                .sum(),
+            transactions: 0,
+            faults: self.setting.faults.borrow().clone(),
+        })
+    }
+
+    /// Starts a client whose wall clock equals the brokers'.
+    fn timed_client(&self, client: impl Future<Output = ()> + 'static) -> Outcome<()> {
+        let outcome = self.client(client);
+        self.world
+            .set_wall(ProcessId(self.last_client()), FIRST_WALL + self.world.age());
+        outcome
+    }
+
+    fn create_queues(&self, has_delays: bool) -> Result<Vec<Rc<Queue>>, Violation> {
+        for machine in &self.machines {
+            self.world
+                .set_wall(machine.process, FIRST_WALL + self.world.age());
+            if machine.belongs() {
+                machine.start(&self.world);
+            }
+        }
+        let created = self.client(admin::create(self.setting.client.clone(), has_delays));
+        let topic = self.wait_for(&created, HEAL, "the queue was not created")?;
+        let queue = |partition| Queue {
+            setting: self.setting.clone(),
+            topic,
+            partition,
+            has_delays,
+            schedule: RefCell::default(),
+            deliveries: RefCell::default(),
+        };
+        Ok((0..PARTITIONS).map(queue).map(Rc::new).collect())
+    }
+
+    fn disturb_queues(
+        &self,
+        nemesis: &mut Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<(), Violation> {
+        nemesis.slow_down_disks(Duration::from_millis([0, 0, 10, 40][random.usize(..4)]));
+        if random.u8(..3) == 0 {
+            nemesis.strike_with(&self.world, Fault::AddedBroker);
+            let operator = Operator {
+                setting: self.setting.clone(),
+                leaving: None,
+            };
+            self.client(operator.move_replicas());
+        }
+        if random.u8(..3) == 0 {
+            self.set_ambushes(true);
+            nemesis.strike_with(&self.world, Fault::Restart);
+        }
+        let end = self.world.age() + CHAOS;
+        while self.world.age() < end {
+            let next = Duration::from_millis(random.u64(..FAULT_EVERY));
+            self.lie_in_wait(self.world.age() + next, nemesis, random)?;
+            match MORE_FAULTS.get(random.usize(..3 * MORE_FAULTS.len())) {
+                Some(fault) => nemesis.strike_with(&self.world, *fault),
+                None => nemesis.strike(&self.world),
+            }
+        }
+        self.set_ambushes(false);
+        Ok(())
+    }
+
+    /// Advances time until `unfinished` reports nothing.
+    fn drain(
+        &self,
+        nemesis: &mut Nemesis,
+        end: Duration,
+        unfinished: impl Fn() -> Option<String>,
+    ) -> Result<(), Violation> {
+        while let Some(what) = unfinished() {
+            ensure!(
+                self.world.age() < end,
+                "{HEAL:?} after the last fault, {what}"
+            );
+            nemesis.mend_due(&self.world);
+            self.pass(5 * LOOK)?;
+            self.restart_failed(nemesis)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the topic under its clients, and checks that all its logs are removed.
+    fn delete_queues(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
+        let client = self.setting.client.clone();
+        let deleted = self.client(retry(async move || {
+            passing::delete(&client, TOPIC).await.then_some(())
+        }));
+        self.wait_for(&deleted, end, "the topic was not deleted")?;
+        self.pass(5 * LOOK)?;
+        let topics = self.topics(end)?;
+        self.drain(nemesis, end, || {
+            let mut machines = self.machines.iter();
+            machines.find_map(|it| Some(passing::check_files(it, &topics).err()?.0))
+        })
+    }
+}
