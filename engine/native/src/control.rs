@@ -163,6 +163,10 @@ async fn answer(
             let response = transactions::answer(shard, caller, *request).await?;
             Ok(Response::Transaction(Box::new(response)))
         }
+        Request::Queue(_) => Err(Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            "queues are not served yet",
+        )),
         Request::Access(ask) => access::answer(shard, caller, *ask).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,

@@ -257,6 +257,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
         | StreamKind::ConsumeReplicaUncommitted => {
             Opened::Consume(opening.message(incoming).await?, preface.kind)
         }
+        StreamKind::Queue => return Err(AbortReason::Reset(ErrorCode::UnsupportedVersion).into()),
         StreamKind::Quorum => Opened::Quorum(opening.message(incoming).await?),
         StreamKind::Replicate => Opened::Replicate(opening.message(incoming).await?),
     })

@@ -14,8 +14,9 @@ use millrace_security::requirements::{
     NATIVE_APIS, NativeApi, Need, On, RefusedBy, Requirement, Right, When, needs_of_native,
 };
 use millrace_wire::{
-    ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, Request, Response,
-    StreamKind, TopicPartitions, TransactionRequest, TransactionalCommit, TransactionalProduceOpen,
+    ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, QueueOpen,
+    QueueRequest, Request, Response, StreamKind, TopicPartitions, TransactionRequest,
+    TransactionalCommit, TransactionalProduceOpen,
 };
 
 use crate::logins::{connect_as, stored};
@@ -37,6 +38,7 @@ enum Ask {
     Produce(ProduceOpen),
     ProduceInTransaction(TransactionalProduceOpen),
     Consume(StreamKind, ConsumeOpen),
+    Queue(QueueOpen),
 }
 
 /// A request and the required permissions that apply to it.
@@ -95,6 +97,10 @@ fn group(asked: GroupRequest) -> Sample {
 
 fn transaction(asked: TransactionRequest) -> Sample {
     request(Request::Transaction(Box::new(asked)))
+}
+
+fn queue(asked: QueueRequest) -> Sample {
+    request(Request::Queue(Box::new(asked)))
 }
 
 fn access(asked: AccessAsk) -> Sample {
@@ -257,6 +263,41 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             group: g(),
             partitions: partitions(),
         })],
+        // The permissions that need a share group with records are covered by the queue tests.
+        NativeApi::ConsumeQueue => vec![Sample::new(Ask::Queue(QueueOpen {
+            group: g(),
+            member: "m".to_owned(),
+        }))],
+        NativeApi::QueueHeartbeat => vec![queue(QueueRequest::Heartbeat {
+            group: g(),
+            member: "m".to_owned(),
+            epoch: JOIN_EPOCH,
+            topics: vec![t()],
+        })],
+        NativeApi::DescribeQueue => vec![queue(QueueRequest::Describe { group: g() })],
+        NativeApi::DescribeQueueConfigs => vec![queue(QueueRequest::Configs { group: g() })],
+        NativeApi::AlterQueueConfigs => vec![queue(QueueRequest::Alter {
+            group: g(),
+            configs: Vec::new(),
+        })],
+        NativeApi::ResetQueue => vec![queue(QueueRequest::Reset {
+            group: g(),
+            topic: t(),
+            partitions: vec![(0, OffsetSpec::Earliest)],
+        })],
+        NativeApi::ListDeadLetters => vec![queue(QueueRequest::DeadLetters {
+            group: g(),
+            from: None,
+        })],
+        NativeApi::Redrive => vec![queue(QueueRequest::Redrive {
+            group: g(),
+            skip_unusable: false,
+            until: None,
+        })],
+        NativeApi::DescribeDelays => vec![
+            queue(QueueRequest::MaxDelay { topic: t() }),
+            queue(QueueRequest::Delayed { topic: t() }),
+        ],
         NativeApi::WriteTransaction => vec![
             transaction(TransactionRequest::Begin {
                 id: g(),
@@ -404,6 +445,7 @@ impl Cast {
             Ask::ProduceInTransaction(open) => {
                 somebody.open(StreamKind::ProduceInTransaction, open).await
             }
+            Ask::Queue(open) => somebody.open(StreamKind::Queue, open).await,
             Ask::Consume(kind, open) => somebody.open(*kind, open).await,
         };
         let mut preface = [0; millrace_wire::PREFACE_LEN];

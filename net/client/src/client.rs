@@ -409,6 +409,12 @@ impl Client {
         self.links.of(log)
     }
 
+    /// Returns the link to this broker's shard for a partition, even if the leader has changed.
+    pub(crate) fn link_at(&self, broker: BrokerId, log: LogId) -> Arc<Link> {
+        let place = self.shared().directory().place_at(broker, log);
+        place.map_or_else(|| self.link(log), |place| self.links.at(place))
+    }
+
     /// Returns the link to an in-sync replica in this rack, if there is one and the leader is in
     /// another rack.
     pub(crate) async fn replica_in(&self, log: LogId, rack: &str) -> Option<Arc<Link>> {

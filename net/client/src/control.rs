@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millrace_wire::{
-    AccessAsk, ClusterAsk, GroupRequest, MessageReader, Request, Response, StreamKind,
-    TransactionRequest,
+    AccessAsk, ClusterAsk, GroupRequest, MessageReader, QueueRequest, Request, Response,
+    StreamKind, TransactionRequest,
 };
 
 use crate::ClientError;
@@ -118,6 +118,12 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | TransactionRequest::WriteMarkers(_)
             | TransactionRequest::LeaderEpoch { .. } => true,
         },
+        Request::Queue(request) => !matches!(
+            **request,
+            QueueRequest::Heartbeat { .. }
+                | QueueRequest::Reset { .. }
+                | QueueRequest::Redrive { .. }
+        ),
         Request::Access(ask) => match ask.as_ref() {
             AccessAsk::ListUsers
             | AccessAsk::ChangePassword { .. }

@@ -28,8 +28,8 @@
 //! # }
 //! ```
 //!
-//! The `examples` directory has short programs that produce, consume, read as a group and use
-//! transactions.
+//! The `examples` directory has short programs that produce, consume, read as a group, work on a
+//! queue and use transactions.
 //!
 //! Guarantees:
 //! - A record's delivery completes exactly once, with its position in the log or an error. Records
@@ -69,6 +69,7 @@ mod login;
 mod options;
 mod own_broker;
 mod producer;
+mod queue;
 mod reason;
 mod runtime;
 mod socket;
@@ -99,6 +100,7 @@ pub use producer::{
     Delivery, Partitioner, Producer, ProducerOptions, ProducerRecord, RecordMetadata, Troubles,
     murmur2,
 };
+pub use queue::{Acknowledgement, QueueConsumer, QueueOptions, QueueRecord};
 pub use streams::{AckReceiver, FrameReceiver, FrameSender, ReceivedFrame};
 pub use tls::certificate_fingerprint;
 pub use transactions::{
@@ -112,10 +114,11 @@ pub use millrace_model::{
 };
 pub use millrace_wire::{
     AccessAsk, AccessRule, Ack, Acks, BrokerInfo, BrokerMode, BrokerStanding, ClusterAsk,
-    ClusterDescription, ClusterTold, CommitOffset, CommittedOffset, ConsumeOpened, DecidedBy,
-    DescribedGroup, DescribedMember, Explained, GroupOffset, GroupRequest, GroupResponse,
-    ListedGroup, MemberStanding, Metadata, OffsetSpec, PartitionCounts, PartitionLeader,
-    PartitionReplicas, PartitionState, ProduceOpened, ProducerIdentity, QuorumMember,
-    QuorumStanding, Request, Response, RuleFilter, StoredPassword, Topic, TopicConfig,
-    TopicDescription, TopicPartitions, TransactionInfo, Trouble, TroubledPartition, UserEntry,
+    ClusterDescription, ClusterTold, CommitOffset, CommittedOffset, ConsumeOpened, DeadLetter,
+    DeadLetterPage, DecidedBy, DelayedRecords, DescribedGroup, DescribedMember, Explained,
+    GroupOffset, GroupRequest, GroupResponse, ListedGroup, MemberStanding, Metadata, OffsetRange,
+    OffsetSpec, PartitionCounts, PartitionLeader, PartitionReplicas, PartitionState, ProduceOpened,
+    ProducerIdentity, QueueCounts, QueuePartition, QuorumMember, QuorumStanding, Redriven, Request,
+    Response, RuleFilter, StoredPassword, Topic, TopicConfig, TopicDescription, TopicPartitions,
+    TransactionInfo, Trouble, TroubledPartition, UserEntry,
 };

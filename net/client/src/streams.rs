@@ -185,7 +185,7 @@ impl FrameReceiver {
         self.connection.stats().udp_rx.datagrams
     }
 
-    async fn read(&mut self) -> Result<Read, ClientError> {
+    pub(crate) async fn read(&mut self) -> Result<Read, ClientError> {
         read(&self.remote, &mut self.recv, |chunk| {
             self.reader.push(chunk)
         })
@@ -282,7 +282,7 @@ async fn open_frames(
 
 type Opened<A> = (SendStream, RecvStream, ChunkQueue, A);
 
-async fn open<M: Message, A: Message>(
+pub(crate) async fn open<M: Message, A: Message>(
     link: &Link,
     kind: StreamKind,
     message: &M,
@@ -366,7 +366,7 @@ pub(crate) fn expect_kind(
     }
 }
 
-enum Read {
+pub(crate) enum Read {
     More,
     End,
 }

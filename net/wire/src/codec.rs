@@ -12,8 +12,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
     ConsumeOpen, ConsumeOpened, MAX_MESSAGE_LEN, PREFACE_LEN, Preface, PrefaceError, ProduceOpen,
-    ProduceOpened, QuorumOpen, ReplicaOpen, ReplicaOpened, Request, Response, StreamKind,
-    TransactionalProduceOpen,
+    ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, ReplicaOpen, ReplicaOpened,
+    Request, Response, StreamKind, TransactionalProduceOpen,
 };
 
 /// A message that follows a [`Preface`].
@@ -56,6 +56,9 @@ messages!(
     ProduceOpened,
     ConsumeOpen,
     ConsumeOpened,
+    QueueOpen,
+    QueueCommand,
+    QueueEvent,
     ReplicaOpen,
     ReplicaOpened,
     TransactionalProduceOpen

@@ -5,8 +5,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
     AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LoginAnswer,
-    LoginMessage, Metadata, OffsetSpec, PartitionState, Relayed, TopicDescription,
-    TransactionRequest, TransactionResponse, WireError,
+    LoginMessage, Metadata, OffsetSpec, PartitionState, QueueRequest, QueueResponse, Relayed,
+    TopicDescription, TransactionRequest, TransactionResponse, WireError,
 };
 
 /// A request on a control stream.
@@ -107,6 +107,9 @@ pub enum Request {
     /// Appends a record batch to a partition of a dead-letter topic: [`Response::Done`] once it is
     /// committed. Accepted only from a broker of the same cluster.
     DeadLetters(Box<(LogId, Vec<u8>)>),
+    /// A request about queues or delays: [`Response::Queue`]. Older brokers respond with
+    /// `INVALID_REQUEST`.
+    Queue(Box<QueueRequest>),
 }
 
 /// The response to a [`Request`].
@@ -154,4 +157,6 @@ pub enum Response {
     Access(Box<AccessTold>),
     /// The response to a login step.
     Login(Box<LoginAnswer>),
+    /// The response to a request about queues or delays.
+    Queue(Box<QueueResponse>),
 }

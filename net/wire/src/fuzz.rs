@@ -6,8 +6,9 @@ use bytes::Bytes;
 use crate::{
     ACK_LEN, AckReader, ChunkQueue, ConsumeOpen, ConsumeOpened, FollowerRecord, FrameReader,
     LeaderRecord, Message, MessageReader, PREFACE_LEN, Preface, ProduceOpen, ProduceOpened,
-    QuorumOpen, QuorumReader, Record, RecordReader, ReplicaOpen, ReplicaOpened, Request, Response,
-    StreamKind, TransactionalProduceOpen, decode, encode, put_quorum_message,
+    QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record, RecordReader,
+    ReplicaOpen, ReplicaOpened, Request, Response, StreamKind, TransactionalProduceOpen, decode,
+    encode, put_quorum_message,
 };
 
 /// A frame limit small enough for the fuzzer to exceed.
@@ -22,6 +23,9 @@ pub fn messages(data: &[u8]) {
     message::<Response>(data);
     message::<ProduceOpen>(data);
     message::<ProduceOpened>(data);
+    message::<QueueOpen>(data);
+    message::<QueueCommand>(data);
+    message::<QueueEvent>(data);
     message::<ConsumeOpen>(data);
     message::<ConsumeOpened>(data);
     message::<ReplicaOpen>(data);

@@ -14,6 +14,7 @@
 //! | [`StreamKind::ConsumeReplica`] | preface, [`ConsumeOpen`] at an offset | preface, [`ConsumeOpened`], then frames |
 //! | [`StreamKind::ProduceInTransaction`] | preface, [`TransactionalProduceOpen`], then frames | same as [`StreamKind::Produce`] |
 //! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | same as `Consume` and `ConsumeReplica` | the same, including frames of open and aborted transactions |
+//! | [`StreamKind::Queue`] | preface, [`QueueOpen`], then [`QueueCommand`]s | [`QueueEvent`]s with record batches |
 //!
 //! `Replicate` and `Quorum` streams are accepted only from brokers of the cluster, authenticated by
 //! certificate ([`PeerName`]).
@@ -52,6 +53,11 @@ mod message_reader;
 mod messages;
 mod peer;
 mod preface;
+#[allow(
+    missing_docs,
+    reason = "rkyv documents the variants of an enum's resolver, but not the variants' fields"
+)]
+mod queues;
 mod quorum;
 mod record;
 #[allow(
@@ -78,6 +84,7 @@ pub use message_reader::MessageReader;
 pub use messages::*;
 pub use peer::{PeerName, PeerNameError};
 pub use preface::{PREFACE_LEN, Preface, PrefaceError, StreamKind};
+pub use queues::*;
 pub use quorum::{FOUNDING_LEN, QuorumOpen, QuorumReader, put_quorum_message};
 pub use record::{Record, RecordReader};
 pub use replica::{

@@ -15,6 +15,16 @@ pub struct MessageReader {
     preface: Option<Preface>,
 }
 
+impl From<ChunkQueue> for MessageReader {
+    /// Continues with the bytes that followed a previous message.
+    fn from(chunks: ChunkQueue) -> Self {
+        Self {
+            chunks,
+            preface: None,
+        }
+    }
+}
+
 impl MessageReader {
     /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {

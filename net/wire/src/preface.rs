@@ -27,6 +27,8 @@ pub enum StreamKind {
     ConsumeUncommitted = 8,
     /// Like [`Self::ConsumeReplica`], including the records of open and aborted transactions.
     ConsumeReplicaUncommitted = 9,
+    /// A share session: records are acquired and acknowledged.
+    Queue = 10,
 }
 
 /// The header that opens each stream in each direction. The layout is little-endian:
@@ -101,6 +103,7 @@ impl Preface {
             7 => StreamKind::ProduceInTransaction,
             8 => StreamKind::ConsumeUncommitted,
             9 => StreamKind::ConsumeReplicaUncommitted,
+            10 => StreamKind::Queue,
             other => return Err(PrefaceError::Kind(other)),
         };
         if message_len as usize > crate::MAX_MESSAGE_LEN {

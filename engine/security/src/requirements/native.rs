@@ -1,6 +1,8 @@
 //! The required permissions of native requests, which match those of the equivalent Kafka APIs.
 
-use millrace_wire::{AccessAsk, ClusterAsk, GroupRequest, Request, StreamKind, TransactionRequest};
+use millrace_wire::{
+    AccessAsk, ClusterAsk, GroupRequest, QueueRequest, Request, StreamKind, TransactionRequest,
+};
 
 use super::RefusedBy::LeftOut;
 use super::refusals::*;
@@ -38,6 +40,15 @@ pub enum NativeApi {
     DescribeGroup,
     DeleteGroup,
     GroupDeleteOffsets,
+    ConsumeQueue,
+    QueueHeartbeat,
+    DescribeQueue,
+    DescribeQueueConfigs,
+    AlterQueueConfigs,
+    ResetQueue,
+    ListDeadLetters,
+    Redrive,
+    DescribeDelays,
     /// A producer begins or ends a transaction.
     WriteTransaction,
     DescribeTransaction,
@@ -78,6 +89,15 @@ pub const NATIVE_APIS: &[NativeApi] = &[
     NativeApi::DescribeGroup,
     NativeApi::DeleteGroup,
     NativeApi::GroupDeleteOffsets,
+    NativeApi::ConsumeQueue,
+    NativeApi::QueueHeartbeat,
+    NativeApi::DescribeQueue,
+    NativeApi::DescribeQueueConfigs,
+    NativeApi::AlterQueueConfigs,
+    NativeApi::ResetQueue,
+    NativeApi::ListDeadLetters,
+    NativeApi::Redrive,
+    NativeApi::DescribeDelays,
     NativeApi::WriteTransaction,
     NativeApi::DescribeTransaction,
     NativeApi::ListTransactions,
@@ -102,6 +122,7 @@ impl NativeApi {
             | StreamKind::ConsumeReplica
             | StreamKind::ConsumeUncommitted
             | StreamKind::ConsumeReplicaUncommitted => Some(Self::Consume),
+            StreamKind::Queue => Some(Self::ConsumeQueue),
             StreamKind::Replicate | StreamKind::Quorum => Some(Self::BetweenBrokers),
         }
     }
@@ -121,6 +142,7 @@ impl NativeApi {
             Request::InitProducerId => Self::InitProducerId,
             Request::Metrics | Request::Observe { .. } => Self::Observe,
             Request::Group(request) => Self::of_group(request),
+            Request::Queue(request) => Self::of_queue(request),
             Request::Cluster(ask) => Self::of_cluster(ask),
             Request::Transaction(request) => match **request {
                 TransactionRequest::Begin { .. } | TransactionRequest::End { .. } => {
@@ -148,6 +170,19 @@ impl NativeApi {
             GroupRequest::Describe { .. } => Self::DescribeGroup,
             GroupRequest::Delete { .. } => Self::DeleteGroup,
             GroupRequest::DeleteOffsets { .. } => Self::GroupDeleteOffsets,
+        }
+    }
+
+    const fn of_queue(request: &QueueRequest) -> Self {
+        match request {
+            QueueRequest::Heartbeat { .. } => Self::QueueHeartbeat,
+            QueueRequest::Describe { .. } => Self::DescribeQueue,
+            QueueRequest::Configs { .. } => Self::DescribeQueueConfigs,
+            QueueRequest::Alter { .. } => Self::AlterQueueConfigs,
+            QueueRequest::Reset { .. } => Self::ResetQueue,
+            QueueRequest::DeadLetters { .. } => Self::ListDeadLetters,
+            QueueRequest::Redrive { .. } => Self::Redrive,
+            QueueRequest::MaxDelay { .. } | QueueRequest::Delayed { .. } => Self::DescribeDelays,
         }
     }
 
@@ -238,6 +273,35 @@ pub const fn needs_of_native(api: NativeApi) -> Requirement {
             always(&[DELETE_GROUP], BY_GROUP),
             always(&[READ_TOPIC], EACH_TOPIC),
         ],
+        NativeApi::ConsumeQueue => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            when(When::NamesTopics, &[READ_TOPIC], EACH_TOPIC),
+        ],
+        NativeApi::QueueHeartbeat => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            always(&[DESCRIBE_TOPIC], BY_TOPIC),
+        ],
+        NativeApi::DescribeQueue => needs![
+            always(&[DESCRIBE_GROUP], BY_GROUP),
+            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+        ],
+        NativeApi::DescribeQueueConfigs => needs![always(&[DESCRIBE_GROUP_CONFIGS], BY_GROUP)],
+        NativeApi::AlterQueueConfigs => needs![always(&[ALTER_GROUP_CONFIGS], BY_GROUP)],
+        NativeApi::ResetQueue => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            always(&[READ_TOPIC], BY_TOPIC),
+        ],
+        NativeApi::ListDeadLetters => needs![
+            always(&[DESCRIBE_GROUP], BY_GROUP),
+            when(When::FindsTopics, &[READ_TOPIC], BY_TOPIC),
+        ],
+        // The dead-letter topic is only read.
+        NativeApi::Redrive => needs![
+            always(&[READ_GROUP], BY_GROUP),
+            when(When::FindsTopics, &[READ_TOPIC], BY_TOPIC),
+            when(When::FindsTopics, &[WRITE_TOPIC], BY_TOPIC),
+        ],
+        NativeApi::DescribeDelays => needs![always(&[DESCRIBE_TOPIC], BY_TOPIC)],
         NativeApi::WriteTransaction => needs![always(&[WRITE_TRANSACTION], BY_TRANSACTION)],
         NativeApi::DescribeTransaction => {
             needs![always(&[DESCRIBE_TRANSACTION], BY_TRANSACTION)]

@@ -1,6 +1,7 @@
 //! Decodes frames into records, without copying if the batch is uncompressed.
 
 use bytes::{Bytes, BytesMut};
+use millrace_model::batch::{BatchError, RecordBatch};
 use millrace_model::{
     Compression, Decompressor, Frame, LogId, Offset, PartitionId, Record, Timestamp,
 };
@@ -52,13 +53,30 @@ pub(crate) fn decode(
     if batch.header().attributes.is_control() || next <= position {
         return Ok((Vec::new(), next));
     }
-    let records = batch
-        .records(scratch, limit)
-        .map_err(|error| damaged(error.to_string()))?;
+    let records = decode_batch(
+        log,
+        bytes,
+        &batch,
+        |offset| offset >= position,
+        scratch,
+        limit,
+    );
+    Ok((records.map_err(|error| damaged(error.to_string()))?, next))
+}
+
+/// Returns the wanted records of a batch, which must lie within `bytes`.
+pub(crate) fn decode_batch(
+    log: LogId,
+    bytes: &Bytes,
+    batch: &RecordBatch<'_>,
+    is_wanted: impl Fn(Offset) -> bool,
+    scratch: &mut Decompressor,
+    limit: usize,
+) -> Result<Vec<ConsumerRecord>, BatchError> {
     let mut wanted = Vec::new();
-    for record in records {
-        let record = record.map_err(|error| damaged(error.to_string()))?;
-        if record.offset >= position {
+    for record in batch.records(scratch, limit)? {
+        let record = record?;
+        if is_wanted(record.offset) {
             wanted.push(record);
         }
     }
@@ -70,7 +88,7 @@ pub(crate) fn decode(
         // The scratch buffer is reused for the next batch, so copy the records out.
         _ => copied_records(log, &wanted),
     };
-    Ok((records, next))
+    Ok(records)
 }
 
 /// Returns the error for records lost in `from..next`, or `None` if the range is empty.

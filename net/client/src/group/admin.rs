@@ -182,16 +182,25 @@ async fn commit_so(
     }
 }
 
-/// Sends a request to the group's coordinator, retrying if the coordinator has moved.
+/// Sends a group request to its coordinator.
 pub(super) async fn ask(
     client: &Client,
     request: GroupRequest,
 ) -> Result<GroupResponse, ClientError> {
     let group = group_of(&request).to_owned();
     let request = Request::Group(Box::new(request));
+    group_response(ask_coordinator(client, &group, &request).await?)
+}
+
+/// Sends a request to the group's coordinator, retrying if the coordinator has moved.
+pub(crate) async fn ask_coordinator(
+    client: &Client,
+    group: &str,
+    request: &Request,
+) -> Result<Response, ClientError> {
     let mut attempt = 1;
     loop {
-        let answered = ask_once(client, &group, &request).await;
+        let answered = ask_once(client, group, request).await;
         match answered {
             Err(error) if has_moved(&error) && attempt < COORDINATOR_ATTEMPTS => {
                 attempt += 1;
@@ -199,7 +208,7 @@ pub(super) async fn ask(
                 let _ = client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
                 client.shared().runtime.sleep(COORDINATOR_BACKOFF).await;
             }
-            answered => return group_response(answered?),
+            answered => return answered,
         }
     }
 }

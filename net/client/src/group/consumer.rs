@@ -576,7 +576,7 @@ impl Drop for Call {
 }
 
 /// Generates a unique member id from 128 random bits.
-fn member_id() -> String {
+pub(crate) fn member_id() -> String {
     let mut id = [0; 16];
     let source = ring::default_provider().secure_random;
     if source.fill(&mut id).is_err() {

@@ -22,8 +22,10 @@ use std::sync::Arc;
 
 use millrace_model::{LogId, Offset, PartitionId};
 
+pub(crate) use self::admin::ask_coordinator;
 pub(crate) use self::commit::commit_from_outside;
 pub use self::consumer::GroupConsumer;
+pub(crate) use self::consumer::member_id;
 pub use self::options::{CommitMode, GroupOptions};
 use crate::ConsumerRecord;
 

@@ -137,6 +137,8 @@ pub struct Producer {
     /// Indexed by partition. The mailbox and its task are created with the first record.
     mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
     reports: Reports,
+    /// Set once the topic is known to support delays, which never changes.
+    supports_delays: OnceLock<()>,
     /// The transaction state, for a transactional producer.
     writer: Option<Arc<TransactionState>>,
 }
@@ -161,6 +163,7 @@ impl Producer {
             topic,
             options,
             reports: Reports::default(),
+            supports_delays: OnceLock::new(),
             writer: None,
         })
     }
@@ -190,6 +193,10 @@ impl Producer {
     /// its partition does not exist.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ClientError> {
         let partition = self.partition(&record)?;
+        if record.is_delayed() && self.supports_delays.get().is_none() {
+            Box::pin(self.client.max_delay_ms(&self.topic.name)).await?;
+            self.supports_delays.get_or_init(|| ());
+        }
         let bytes = record.len_bound();
         let reservation = self.reserve(bytes).await?;
         let timestamp = record.timestamp.unwrap_or_else(clock);

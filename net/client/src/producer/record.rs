@@ -4,8 +4,10 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use millrace_model::delay_headers::{DELIVER_AFTER, DELIVER_AT};
 use millrace_model::{Offset, PartitionId, Timestamp};
 
 use super::writer::TransactionState;
@@ -80,6 +82,37 @@ impl ProducerRecord {
         }
     }
 
+    /// Hides the record from consumers until this time, by the leader's clock. It replaces an
+    /// earlier delay.
+    ///
+    /// The topic must have been created with `delivery.delay.max.ms`; otherwise `send` fails with
+    /// `INVALID_RECORD`. A longer delay than that fails the record's whole batch. On such a topic,
+    /// [`RecordMetadata::offset`] is not the offset that consumers see.
+    #[must_use]
+    pub fn deliver_at(self, time: SystemTime) -> Self {
+        self.with_delay(
+            DELIVER_AT,
+            time.duration_since(SystemTime::UNIX_EPOCH)
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Like [`ProducerRecord::deliver_at`], counted from the time when the leader stores the record.
+    #[must_use]
+    pub fn deliver_after(self, delay: Duration) -> Self {
+        self.with_delay(DELIVER_AFTER, delay)
+    }
+
+    fn with_delay(mut self, header: &'static str, time: Duration) -> Self {
+        self.headers.retain(|header| !is_delay(header));
+        // Rounding up keeps the record from being early.
+        self.with_header(header, time.as_nanos().div_ceil(1_000_000).to_string())
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.headers.iter().any(is_delay)
+    }
+
     /// Returns an upper bound on the record's encoded size.
     pub(super) fn len_bound(&self) -> usize {
         let bytes = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
@@ -88,6 +121,10 @@ impl ProducerRecord {
         let headers = self.headers.iter().map(header).sum::<usize>();
         RECORD_OVERHEAD + bytes(&self.key) + bytes(&self.value) + headers
     }
+}
+
+fn is_delay(header: &RecordHeader) -> bool {
+    header.key == DELIVER_AT || header.key == DELIVER_AFTER
 }
 
 /// The position and timestamps of a stored record.
