@@ -203,6 +203,23 @@ pub fn reset_group(
     command.option("--execute").text()
 }
 
+/// Returns the command that resets a share group in a topic.
+#[must_use]
+pub fn reset_queue(group: &str, topic: &str, to: &str) -> String {
+    let command = Command::new("queue reset", group).flag("--topic", topic);
+    command.flag("--to", to).option("--execute").text()
+}
+
+/// Returns the command that sends a share group's dead letters back.
+#[must_use]
+pub fn redrive(group: &str, skip_unusable: bool) -> String {
+    let command = Command::new("queue redrive", group);
+    match skip_unusable {
+        true => command.option("--skip-unusable").text(),
+        false => command.text(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

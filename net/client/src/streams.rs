@@ -185,7 +185,7 @@ impl FrameReceiver {
         self.connection.stats().udp_rx.datagrams
     }
 
-    pub(crate) async fn read(&mut self) -> Result<Read, ClientError> {
+    async fn read(&mut self) -> Result<Read, ClientError> {
         read(&self.remote, &mut self.recv, |chunk| {
             self.reader.push(chunk)
         })
@@ -372,7 +372,7 @@ pub(crate) enum Read {
 }
 
 /// Reads the available chunks, waiting for at least one.
-async fn read(
+pub(crate) async fn read(
     remote: &Arc<Remote>,
     recv: &mut RecvStream,
     mut push: impl FnMut(Bytes),

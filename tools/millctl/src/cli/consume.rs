@@ -112,7 +112,7 @@ struct Printer<'a> {
 /// A record as one line of JSON. Bytes that are not UTF-8 are written as hexadecimal in a `_hex`
 /// field.
 #[derive(Serialize)]
-struct JsonRecord<'a> {
+pub(super) struct JsonRecord<'a> {
     topic: &'a str,
     partition: u32,
     offset: u64,
@@ -363,7 +363,7 @@ impl Printer<'_> {
 }
 
 impl<'a> JsonRecord<'a> {
-    fn of(topic: &'a str, record: &'a ConsumerRecord, schemas: Schemas) -> Self {
+    pub(super) fn of(topic: &'a str, record: &'a ConsumerRecord, schemas: Schemas) -> Self {
         let header = |header: &'a RecordHeader| JsonHeader {
             key: String::from_utf8_lossy(&header.key).into_owned(),
             value: JsonValue::of(header.value.as_deref()),
@@ -402,7 +402,7 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn format_help() -> String {
+pub(super) fn format_help() -> String {
     format!(
         "Print each record in this format, for example '%o %k=%v\\n'.\n\n{ESCAPES}.\n\nThe default is \
          the value and a newline."

@@ -28,6 +28,7 @@ pub mod output;
 mod partial;
 mod position;
 mod produce;
+mod queue;
 mod scope;
 mod support;
 pub mod template;
@@ -73,6 +74,9 @@ enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand, alias = "groups")]
     Group(group::GroupCommand),
+    /// Work with queues (share groups) and their dead letters.
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
     /// List, describe and abort transactions, and find those that block consumers.
     #[command(subcommand, alias = "transaction")]
     Transactions(transactions::TransactionsCommand),
@@ -229,6 +233,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
     match command {
         Command::Topic(command) => topic::run(client, command, output).await,
         Command::Group(command) => group::run(client, command, output).await,
+        Command::Queue(command) => queue::run(client, command, output).await,
         Command::Transactions(command) => transactions::run(client, command, output).await,
         Command::Cluster(command) => cluster::run(client, command, output).await,
         Command::User(command) => user::run(client, command, output).await,

@@ -18,7 +18,8 @@ use millrace_client::{
     Acks, Client, Compression, Delivery, ErrorCode, PartitionId, Producer, ProducerOptions,
     ProducerRecord, RecordHeader, Troubles,
 };
-use millrace_model::spelling;
+use millrace_model::delay_headers::{DELIVER_AFTER, DELIVER_AT};
+use millrace_model::{Timestamp, spelling};
 use serde::Serialize;
 
 use super::connect::failure;
@@ -28,7 +29,7 @@ use super::interrupt::Interrupt;
 use super::lines::{self, Block, LineError};
 use super::output::{Output, json, note};
 use super::text::{Form, TextLines, at_line};
-use super::time::{parse_milliseconds, parse_seconds};
+use super::time::{parse_duration_ms, parse_milliseconds, parse_seconds, parse_timestamp};
 use super::topic;
 
 /// Maximum number of outstanding deliveries. The producer's buffer is limited in bytes; this limits
@@ -55,6 +56,13 @@ pub(super) struct Produce {
     /// across partitions if they have none.
     #[arg(long)]
     partition: Option<u32>,
+    /// Hide the records from consumers for this long, such as 90s or 2h. The topic must have been
+    /// created with delivery.delay.max.ms.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+    deliver_after: Option<i64>,
+    /// Hide the records until this time, such as 2030-01-31T08:00:00Z or Unix milliseconds.
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, conflicts_with = "deliver_after")]
+    deliver_at: Option<Timestamp>,
     /// Compress batches: none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value_t = Compression::None)]
     compression: Compression,
@@ -112,10 +120,29 @@ struct InFlightRecord {
     delivery: Delivery,
 }
 
-pub(super) async fn run(client: &Client, produce: Produce, output: &Output) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    mut produce: Produce,
+    output: &Output,
+) -> Result<(), Failure> {
     let topic = topic::find(client, &produce.topic).await?;
     if let Some(partition) = produce.partition {
         topic::log_of(&topic, partition)?;
+    }
+    let after = produce.deliver_after.map(|ms| (DELIVER_AFTER, ms));
+    if let Some((header, ms)) = after.or(produce.deliver_at.map(|at| (DELIVER_AT, at.0))) {
+        let max_ms = client
+            .max_delay_ms(&topic.name)
+            .await
+            .map_err(|error| failure(&error))?;
+        if after.is_some() && ms.unsigned_abs() > max_ms {
+            let message =
+                format!("the delay exceeds the topic's delivery.delay.max.ms of {max_ms}");
+            return Err(Failure::new(Exit::Refused, message));
+        }
+        produce
+            .headers
+            .push((header.to_owned(), ms.max(0).to_string()));
     }
     let producer = client
         .producer(produce.options())

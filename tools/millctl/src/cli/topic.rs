@@ -229,6 +229,8 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         id: String,
         partitions: Vec<PartitionRow>,
         configs: Vec<Setting>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        delayed: Option<Delayed>,
     }
 
     let topic = find(client, name).await?;
@@ -250,6 +252,7 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         isr: ids(&held.in_sync),
     };
     let described = Described {
+        delayed: Delayed::of(client, name, &description.configs).await?,
         name: topic.name,
         id: topic.id.to_string(),
         partitions: description
@@ -280,12 +283,63 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         });
         let partitions = table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
         format!(
-            "name        {}\nid          {}\npartitions  {}\n\n{partitions}\n{settings}",
+            "name        {}\nid          {}\npartitions  {}\n{}\n{partitions}\n{settings}",
             d.name,
             d.id,
-            d.partitions.len()
+            d.partitions.len(),
+            d.delayed.as_ref().map(Delayed::text).unwrap_or_default()
         )
     })
+}
+
+/// The records of a topic that wait for their due time.
+#[derive(Serialize)]
+struct Delayed {
+    records: u64,
+    bytes: u64,
+    late_ms: u64,
+    next_due_ms: Option<i64>,
+    missing_partitions: u32,
+}
+
+impl Delayed {
+    async fn of(
+        client: &Client,
+        topic: &str,
+        configs: &[TopicConfig],
+    ) -> Result<Option<Self>, Failure> {
+        if !configs
+            .iter()
+            .any(|it| it.name == "delivery.delay.max.ms" && it.value != "0")
+        {
+            return Ok(None);
+        }
+        let delayed = client
+            .delayed_records(topic)
+            .await
+            .map_err(|error| failure(&error))?;
+        Ok(Some(Self {
+            records: delayed.records,
+            bytes: delayed.bytes,
+            late_ms: delayed.late_ms,
+            next_due_ms: delayed.next_due.map(|it| it.0),
+            missing_partitions: delayed.missing_partitions,
+        }))
+    }
+
+    fn text(&self) -> String {
+        let mut text = format!(
+            "delayed     {} waiting ({} bytes)",
+            self.records, self.bytes
+        );
+        if let Some(due) = self.next_due_ms {
+            text += &format!(", next due {}", super::time::utc(due));
+        }
+        if self.missing_partitions > 0 {
+            text += &format!(", partitions not counted: {}", self.missing_partitions);
+        }
+        text + "\n"
+    }
 }
 
 async fn run_alter(client: &Client, alter: Alter, output: &Output) -> Result<(), Failure> {
@@ -354,7 +408,7 @@ async fn run_delete_records(
     })
 }
 
-fn parse_setting(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().into(), value.into())),
         _ => Err("expected NAME=VALUE".into()),

@@ -79,7 +79,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let group = client.describe_group(&describe.group).await;
     let group = group.map_err(|error| failure(&error))?;
-    let offsets = rows(client, &group).await?;
+    let offsets = match group.group_type == crate::cli::queue::SHARE {
+        true => share_rows(client, &group.group).await?,
+        false => rows(client, &group).await?,
+    };
     let described = Described::of(group, offsets);
     let all = !(describe.members || describe.offsets || describe.state);
     output.result(&described, |described| {
@@ -137,6 +140,28 @@ fn readers(members: &[DescribedMember]) -> BTreeMap<TopicPartition, &DescribedMe
         .iter()
         .flat_map(|member| places(member).into_iter().map(move |place| (place, member)))
         .collect()
+}
+
+/// Returns the partitions of a share group, with the start offset as the committed offset.
+async fn share_rows(client: &Client, group: &str) -> Result<Vec<Row>, Failure> {
+    let partitions = client
+        .describe_queue(group)
+        .await
+        .map_err(|error| failure(&error))?;
+    let rows = partitions.into_iter().map(|it| {
+        let offsets = it.offsets.ok();
+        Row {
+            topic: it.topic,
+            partition: it.partition,
+            committed: offsets.map(|it| it.start.0),
+            high_watermark: offsets.map(|it| it.end.0),
+            lag: offsets.map(|_| it.counts.lag()),
+            member: None,
+            host: None,
+            client_id: None,
+        }
+    });
+    Ok(rows.collect())
 }
 
 impl Described {

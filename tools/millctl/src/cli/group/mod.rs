@@ -3,7 +3,7 @@
 mod describe;
 mod offsets;
 mod reset;
-mod scope;
+pub(super) mod scope;
 
 use std::collections::BTreeMap;
 
@@ -105,7 +105,11 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
     Ok(())
 }
 
-async fn run_delete(client: &Client, group: String, output: &Output) -> Result<(), Failure> {
+pub(super) async fn run_delete(
+    client: &Client,
+    group: String,
+    output: &Output,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Deleted {
         group: String,
@@ -195,7 +199,7 @@ fn all_done<'a>(
 }
 
 /// Formats a table with these headings.
-fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub(super) fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let heading = heading.iter().map(ToString::to_string).collect();
     table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
 }
@@ -206,6 +210,6 @@ fn or_dash(cell: &str) -> &str {
 }
 
 /// Formats a number, or a dash for `None`.
-fn number_or_dash<T: ToString>(number: Option<T>) -> String {
+pub(super) fn number_or_dash<T: ToString>(number: Option<T>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }

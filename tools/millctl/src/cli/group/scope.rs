@@ -4,15 +4,15 @@ use std::fmt;
 
 /// A topic, or some of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Scope {
-    pub(super) topic: String,
+pub(in crate::cli) struct Scope {
+    pub(in crate::cli) topic: String,
     /// `None` for all.
-    pub(super) partitions: Option<Vec<u32>>,
+    pub(in crate::cli) partitions: Option<Vec<u32>>,
 }
 
 impl Scope {
     /// Returns whether the scope includes this partition.
-    pub(super) fn has(&self, topic: &str, partition: u32) -> bool {
+    pub(in crate::cli) fn has(&self, topic: &str, partition: u32) -> bool {
         let among = |partitions: &Vec<u32>| partitions.contains(&partition);
         self.topic == topic && self.partitions.as_ref().is_none_or(among)
     }
@@ -33,7 +33,7 @@ impl fmt::Display for Scope {
     }
 }
 
-pub(super) fn parse_scope(text: &str) -> Result<Scope, String> {
+pub(in crate::cli) fn parse_scope(text: &str) -> Result<Scope, String> {
     // Topic names cannot contain a colon.
     let (topic, partitions) = match text.split_once(':') {
         None => (text, None),
