@@ -25,8 +25,8 @@ use millrace_shard::shard::Shard;
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use super::{
-    admin, cluster, connection, delete_records, groups, offsets, produce, producers, telemetry,
-    transactions,
+    admin, cluster, connection, delete_records, groups, offsets, produce, producers, share,
+    telemetry, transactions,
 };
 
 /// Expands the guard of a row to an expression of type [`Verdict`].
@@ -181,6 +181,8 @@ apis! {
     PushTelemetry => telemetry::push, none;
     ListConfigResources => admin::list_config_resources, cluster(error_code);
     DescribeTopicPartitions => admin::describe_topic_partitions, handler;
+    ShareFetch => share::fetch, handler;
+    ShareAcknowledge => share::acknowledge, handler;
     StreamsGroupHeartbeat => groups::streams_group_heartbeat, handler;
     StreamsGroupDescribe => groups::streams_group_describe, handler;
 }

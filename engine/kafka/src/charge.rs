@@ -41,7 +41,7 @@ impl Charge {
                 wait = wait.max(produced.owed());
                 holds_next = true;
             }
-            (Request::Fetch(_), _, Some((consumed, _))) => {
+            (Request::Fetch(_) | Request::ShareFetch(_), _, Some((consumed, _))) => {
                 let owed = consumed.owed();
                 withholds_records = !owed.is_zero();
                 wait = wait.max(owed);

@@ -19,6 +19,7 @@ use super::charge::Charge;
 use super::connection::LaterRequests;
 use super::fetch::LastFetch;
 use super::listener::ServedListener;
+use super::share::ConnectionSessions;
 
 /// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
@@ -61,6 +62,8 @@ pub(crate) struct RequestContext {
     /// The pattern of the connection's Produce requests.
     pub(crate) lockstep: Rc<Lockstep>,
     pub(crate) last_fetch: Rc<LastFetch>,
+    /// Set for ShareFetch and ShareAcknowledge only.
+    pub(crate) share_sessions: Option<ConnectionSessions>,
 }
 
 impl RequestContext {

@@ -78,8 +78,10 @@ pub(super) async fn serve(
             Reply::Response(fetch::fetch(&shard, &context, request).await.into())
         }
         request => {
-            // Release the memory of a request that waits for other members, which may need it.
-            let memory = (!groups::waits_for_members(&request)).then_some(memory);
+            // Release the memory of a request that waits for other clients, which may need it.
+            let waits =
+                matches!(request, Request::ShareFetch(_)) || groups::waits_for_members(&request);
+            let memory = (!waits).then_some(memory);
             let handled = Box::pin(apis::handle(&shard, &context, request)).await;
             drop(memory);
             handled.map_or(Reply::Close, Reply::Response)

@@ -13,6 +13,7 @@
 //! | `appends` | appends batches in arrival order |
 //! | `admin` | topics, partitions, settings, the cluster |
 //! | `groups` | the consumer group APIs |
+//! | `share` | share sessions, ShareFetch and ShareAcknowledge |
 //! | `transactions` | the transactional producer APIs |
 //! | `telemetry` | client metrics |
 //! | `produce`, `fetch`, ... | one API each |
@@ -52,6 +53,7 @@ mod openness;
 mod operations;
 mod produce;
 mod producers;
+mod share;
 mod socket_buffers;
 mod state;
 mod telemetry;
@@ -60,6 +62,7 @@ mod transactions;
 use millrace_operations::operations::logins;
 
 pub use listener::{ListenerUsage, serve};
+pub use share::ShareSessions;
 pub use state::KafkaShard;
 
 /// See `millrace_log`.

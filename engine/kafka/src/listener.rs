@@ -236,6 +236,7 @@ pub(crate) async fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
             begin(shard, socket.with_tls(moving.tls), moving.handoff);
         }
         Err(error) => {
+            moving.handoff.close_share_sessions(shard);
             millrace_log::debug!(%error, "a Kafka connection ended while it was moving to another shard")
         }
     }

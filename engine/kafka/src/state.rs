@@ -19,6 +19,7 @@ use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
 use super::listener::{Connections, ListenerUsage, ServedListener};
+use super::share::ShareSessions;
 use super::telemetry::Telemetry;
 
 /// Maximum frames waiting for the overdraft; further connections are closed. Large enough for all
@@ -40,6 +41,7 @@ pub struct KafkaShard {
     appends: Appends,
     listings: Listings,
     fetch_sessions: Sessions,
+    share_sessions: Arc<ShareSessions>,
     issuer: Issuer,
     telemetry: Telemetry,
     /// Producers with batches rejected for an unknown partition, by topic and partition index.
@@ -50,7 +52,11 @@ pub struct KafkaShard {
 
 impl KafkaShard {
     /// Creates the state of one shard. `usages` has one entry per listener, shared by all shards.
-    pub fn new(config: &Config, usages: &[Arc<ListenerUsage>]) -> Self {
+    pub fn new(
+        config: &Config,
+        usages: &[Arc<ListenerUsage>],
+        share_sessions: Arc<ShareSessions>,
+    ) -> Self {
         let listeners = config.kafka_listeners().into_iter().enumerate();
         let served = |(index, settings): (usize, _)| {
             let usage = Arc::clone(&usages[index]);
@@ -63,6 +69,7 @@ impl KafkaShard {
             appends: Appends::default(),
             listings: Listings::default(),
             fetch_sessions: Sessions::default(),
+            share_sessions,
             issuer: Issuer::default(),
             telemetry: Telemetry::default(),
             unplaced: RefusedSequences::default(),
@@ -164,6 +171,10 @@ impl KafkaShard {
     /// Returns the fetch session cache.
     pub(crate) fn fetch_sessions(&self) -> &Sessions {
         &self.fetch_sessions
+    }
+
+    pub(crate) fn share_sessions(&self) -> &ShareSessions {
+        &self.share_sessions
     }
 
     /// Producers that sent to a partition before this broker knew of it.

@@ -66,6 +66,7 @@ impl SharedShardInputs {
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
+        let share_sessions = Arc::default();
         let usages: Vec<Arc<ListenerUsage>> = listeners.iter().map(|_| Arc::default()).collect();
         let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
             |(id, (mesh_endpoint, entrance))| ShardInputs {
@@ -80,6 +81,7 @@ impl SharedShardInputs {
                 identity: self.identity.server().clone(),
                 certificates: self.certificates.clone(),
                 usages: usages.clone(),
+                share_sessions: Arc::clone(&share_sessions),
                 peer: self.identity.peer().cloned(),
                 founding: founding.remove(0),
                 throttle: Arc::clone(&throttle),

@@ -12,7 +12,7 @@ use millrace_controller::{
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
-use millrace_kafka_server::{self as kafka, KafkaShard, ListenerUsage};
+use millrace_kafka_server::{self as kafka, KafkaShard, ListenerUsage, ShareSessions};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_native_server::{self as native, NativeConnections};
 use millrace_net::task_watch::{self, TaskWatch, Work, named};
@@ -72,6 +72,7 @@ pub(crate) struct ShardInputs {
     pub(crate) certificates: LoadedCertificates,
     /// The connections of each Kafka listener, shared by all shards.
     pub(crate) usages: Vec<Arc<ListenerUsage>>,
+    pub(crate) share_sessions: Arc<ShareSessions>,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
     /// The shard's role in distributing the metadata that shard 0 loads.
@@ -197,7 +198,11 @@ fn compose(
 ) -> (Rc<Shard>, ShardListeners) {
     let entrance = inputs.entrance;
     let [groups, transactions] = coordinator::services();
-    let kafka = KafkaShard::new(&inputs.config, &inputs.usages);
+    let kafka = KafkaShard::new(
+        &inputs.config,
+        &inputs.usages,
+        Arc::clone(&inputs.share_sessions),
+    );
     let shard = Shard::begin(ShardParts {
         id: inputs.id,
         shards: inputs.shards,

@@ -32,6 +32,7 @@ mod restart;
 mod rights;
 mod seccomp;
 mod sessions;
+mod share;
 mod stored;
 mod subscriptions;
 mod telemetry;

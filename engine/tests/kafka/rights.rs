@@ -2,7 +2,7 @@
 //! exactly the required permissions.
 
 use millrace_kafka::*;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{Need, On, RefusedBy, Requirement, Right, When, needs_of};
 
@@ -10,6 +10,7 @@ use crate::client::{Kafka, batch, fetch_request, produce_request};
 use crate::delegation_tokens::{creation, enable_tokens};
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::Rig;
+use crate::share::consumer::{self, ACCEPT};
 
 /// The error codes of authorization failures.
 const REFUSALS: [ErrorCode; 5] = [
@@ -80,7 +81,7 @@ impl Sample {
     }
 }
 
-fn samples(api: ApiKey) -> Vec<Sample> {
+fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
     let (t, g) = (|| "t".to_owned(), || "g".to_owned());
     let configs = |resource_type, resource_name: &str| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
@@ -466,6 +467,21 @@ fn samples(api: ApiKey) -> Vec<Sample> {
                 }],
             },
         )],
+        ApiKey::ShareFetch => vec![sample(2, consumer::opening("g", "m", topic_id, &[0]))],
+        ApiKey::ShareAcknowledge => vec![sample(
+            2,
+            ShareAcknowledgeRequest {
+                group_id: Some(g()),
+                member_id: Some("m".to_owned()),
+                share_session_epoch: 1,
+                topics: vec![consumer::acknowledgements(
+                    topic_id,
+                    0,
+                    &[(0, 0, &[ACCEPT])],
+                )],
+                ..Default::default()
+            },
+        )],
         ApiKey::DescribeClientQuotas => vec![sample(1, DescribeClientQuotasRequest::default())],
         ApiKey::AlterClientQuotas => vec![sample(
             1,
@@ -633,6 +649,12 @@ impl Cast {
     /// Returns the authorization errors in alice's response, and whether it contains the protected
     /// text.
     fn ask(&mut self, sample: &Sample) -> (Vec<ErrorCode>, bool, String) {
+        if let Request::ShareAcknowledge(request) = &sample.request {
+            self.alice.ask(
+                2,
+                consumer::opening("g", "m", request.topics[0].topic_id, &[]),
+            );
+        }
         let response = self.alice.ask(sample.version, sample.request.clone());
         let text = format!("{response:?}");
         let has = |code: &ErrorCode| {
@@ -756,7 +778,7 @@ fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
     let served = served.api_keys.iter();
     let served = served.map(|it| ApiKey::from_key(it.api_key).unwrap());
     for api in served {
-        let samples = samples(api);
+        let samples = samples(api, cast.admin.topic("t").topic_id);
         let missing = without_sample(api, &samples);
         assert!(missing.is_empty(), "{api:?}: {missing:?}");
         for sample in samples {

@@ -9,8 +9,11 @@
 //! responses written. Only unprocessed bytes move with it, so the order of requests and responses
 //! is preserved.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
 use bytes::BytesMut;
-use millrace_kafka::Request;
+use millrace_kafka::{Request, ShareFetchRequest};
 use millrace_model::{ShardId, TopicId};
 use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
 use millrace_operations::operations::names::{self, TopicRef};
@@ -21,6 +24,7 @@ use super::super::listener::ConnectionPermit;
 use super::account::ConnectionStats;
 use super::login::Login;
 use crate::KafkaShard;
+use crate::share::{self, ConnectionSessions};
 
 /// Maximum moves per connection, so that a client that alternates between shards eventually stays
 /// on one.
@@ -38,6 +42,8 @@ pub(crate) struct Handoff {
     pub(super) is_patient: bool,
     /// Whether the client has a fetch session, which exists on this shard only.
     pub(super) has_session: bool,
+    /// Created at the first share request.
+    pub(super) share_sessions: Option<ConnectionSessions>,
     /// The number of moves so far.
     moves: u8,
     /// The authentication state.
@@ -55,9 +61,17 @@ impl Handoff {
             unserved: BytesMut::new(),
             is_patient: false,
             has_session: false,
+            share_sessions: None,
             moves: 0,
             login: Login::default(),
             account: ConnectionStats::default(),
+        }
+    }
+
+    /// Releases the records that the connection has acquired, unless it has moved.
+    pub(crate) fn close_share_sessions(&self, shard: &Rc<Shard>) {
+        if let Some(sessions) = &self.share_sessions {
+            sessions.close(shard);
         }
     }
 
@@ -73,6 +87,7 @@ impl Handoff {
             unserved,
             is_patient: self.is_patient,
             has_session: false,
+            share_sessions: self.share_sessions.take(),
             moves: self.moves + 1,
             login: std::mem::take(&mut self.login),
             account: self.account.carry(socket),
@@ -106,9 +121,32 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
                 owners(shard, &topic.topic, topic.topic_id, indexes)
             }))
         }
+        Request::ShareFetch(fetch) if !handoff.has_session => share_owner(shard, handoff, fetch),
         _ => None,
     };
     owner.filter(|owner| *owner != shard.id())
+}
+
+/// Returns the common owner of a share session's partitions, if the request opens or shrinks it.
+fn share_owner(shard: &Shard, handoff: &Handoff, fetch: &ShareFetchRequest) -> Option<ShardId> {
+    let mut kept = Vec::new();
+    if fetch.share_session_epoch != share::INITIAL_EPOCH {
+        let forgotten = share::forgotten(fetch)
+            .ok()
+            .filter(|logs| !logs.is_empty())?;
+        let forgotten = BTreeSet::from_iter(forgotten);
+        kept = handoff.share_sessions.as_ref()?.partitions();
+        kept.retain(|log| !forgotten.contains(log));
+    }
+    let named = fetch.topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter().map(|data| data.partition_index);
+        owners(shard, "", topic.topic_id, indexes)
+    });
+    only(
+        kept.into_iter()
+            .map(|log| Some(shard.owner(log)))
+            .chain(named),
+    )
 }
 
 /// Returns the common owner, or `None` if the owners differ or a partition is unknown.

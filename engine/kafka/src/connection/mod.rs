@@ -183,6 +183,7 @@ impl Connection {
         };
         or(ended, or(self.read(), writer::run(&self))).await;
         self.end();
+        self.handoff.borrow().close_share_sessions(&self.shard);
         if !self.has_moved.get() {
             self.socket.shut_down();
         }
@@ -389,8 +390,8 @@ impl Connection {
             .borrow_mut()
             .account
             .note(client_id, &request, whole);
-        let is_fetch = header.api == ApiKey::Fetch;
-        match is_fetch {
+        let is_fetch = returns_records(header.api);
+        match header.api == ApiKey::Fetch {
             true => self.arrivals.note_fetch(),
             false => self.arrivals.note(),
         }
@@ -408,7 +409,16 @@ impl Connection {
         let place = (!answered).then(|| self.answers.reserve());
         let is_patient = self.handoff.borrow().is_patient;
         let charge = self.charge(header.client_id.as_deref(), header.api, &request, len);
+        let share_sessions = matches!(header.api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge)
+            .then(|| {
+                self.handoff
+                    .borrow_mut()
+                    .share_sessions
+                    .get_or_insert_default()
+                    .clone()
+            });
         let context = RequestContext {
+            share_sessions,
             user: self.handoff.borrow().login.user().cloned(),
             login: self.handoff.borrow().login.kind(),
             called: self.handoff.borrow().login.called(),
@@ -500,7 +510,7 @@ impl Connection {
             Reply::Close => None,
         };
         match (chunks, place) {
-            (Some(chunks), Some(place)) => self.put(place, chunks, api == ApiKey::Fetch),
+            (Some(chunks), Some(place)) => self.put(place, chunks, returns_records(api)),
             _ => {
                 self.end();
                 0
@@ -536,4 +546,9 @@ impl Connection {
             None => ControlFlow::Break(StopReason::Close),
         }
     }
+}
+
+/// Returns whether the responses of an API hold log pages and count towards the fetch quota.
+fn returns_records(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Fetch | ApiKey::ShareFetch)
 }

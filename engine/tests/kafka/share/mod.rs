@@ -1,0 +1,7 @@
+//! Tests share groups with raw requests.
+
+mod acknowledgements;
+mod cluster;
+pub(crate) mod consumer;
+mod fetch;
+mod sessions;
