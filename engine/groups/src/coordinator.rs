@@ -1,6 +1,7 @@
 //! The coordinator state machine. It routes inputs to groups, and their records and responses to
 //! the log and the clients.
 
+mod share;
 mod streams;
 mod transactions;
 
@@ -17,6 +18,7 @@ use crate::deadlines::{Deadlines, after};
 use crate::group::Group;
 use crate::pending::{OpenTransactions, PendingEffect};
 use crate::planted::{Planted, is_planted};
+use crate::share::{ShareGroup, ShareRecord};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
     FetchOffsets, GroupRecord, GroupSettings, GroupType, Input, JoinGroup, LeaveGroup, LogBatch,
@@ -40,6 +42,7 @@ pub struct Coordinator {
     topics: Arc<TopicsImage>,
     ids: MemberIds,
     groups: BTreeMap<String, Group>,
+    share: share::ShareGroups,
     transactions: OpenTransactions,
     /// A lower bound on each group's next deadline.
     deadlines: Deadlines<String>,
@@ -83,6 +86,7 @@ impl Coordinator {
             topics: Arc::new(TopicsImage::default()),
             ids: MemberIds::new(seed),
             groups: BTreeMap::new(),
+            share: share::ShareGroups::default(),
             transactions: OpenTransactions::default(),
             deadlines: Deadlines::default(),
             expiry_due: None,
@@ -116,6 +120,11 @@ impl Coordinator {
         value: Option<&[u8]>,
         timestamp: Timestamp,
     ) -> Result<(), RecordError> {
+        if let Some((group, record)) = ShareRecord::decode(key, value)? {
+            self.assert_replaying();
+            self.share.replay(&group, record);
+            return Ok(());
+        }
         self.replay_with(key, value, timestamp, |group, record| {
             group.replay(record, timestamp);
         })
@@ -130,6 +139,7 @@ impl Coordinator {
         assert_eq!(self.phase, Phase::Replaying, "the log is loaded once");
         self.phase = Phase::Serving;
         self.topics = topics;
+        self.share_step_all(now, effects, ShareGroup::loaded);
         for name in self.names() {
             self.context(now, &name, effects, |group, context| {
                 let topics = context.topics;
@@ -184,7 +194,8 @@ impl Coordinator {
         for group in self.groups.values() {
             group.snapshot(&mut records);
         }
-        let records: Vec<_> = records.iter().map(GroupRecord::encode).collect();
+        let records = records.iter().map(GroupRecord::encode);
+        let records: Vec<_> = records.chain(self.share.records()).collect();
         let records = (!records.is_empty()).then_some(LogBatch::Records(records));
         if is_planted(Planted::PendingNotInSnapshot) {
             return records.into_iter().collect();
@@ -197,7 +208,7 @@ impl Coordinator {
     /// Returns the number of groups.
     #[must_use]
     pub fn groups(&self) -> usize {
-        self.groups.len()
+        self.groups.len() + self.share.groups.len()
     }
 
     /// Returns all committed offsets, ordered by group, topic and partition. Includes offsets that
@@ -233,6 +244,12 @@ impl Coordinator {
         }
         let in_group = |members: &Self| members.groups.contains_key(&name);
         match request {
+            Request::ShareHeartbeat(_) | Request::Share { .. } => {
+                self.share_request(now, ticket, client, request, effects)
+            }
+            _ if self.share.groups.contains_key(&name) => {
+                self.share_request(now, ticket, client, request, effects)
+            }
             Request::Join(join) => self.join(now, ticket, client, join, effects),
             Request::StreamsHeartbeat(heartbeat) => {
                 self.streams_heartbeat(now, ticket, client, *heartbeat, effects);
@@ -250,7 +267,8 @@ impl Coordinator {
                 self.consumer_heartbeat(now, ticket, &client, &heartbeat, effects);
             }
             Request::List => {
-                let list = self.groups.values().map(Group::list).collect();
+                let list = self.groups.values().map(Group::list);
+                let list = list.chain(self.share.list()).collect();
                 self.answers
                     .answer_after_all(ticket, Response::Listed(list), effects);
             }
@@ -432,6 +450,7 @@ impl Coordinator {
                 group.members.topics_changed(context, &new);
             });
         }
+        self.share_topics_changed(now, &new, effects);
     }
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
@@ -439,6 +458,7 @@ impl Coordinator {
             self.wake_at = None;
         }
         while let Some(name) = self.deadlines.pop_due(now) {
+            self.share_step(now, &name, effects, ShareGroup::tick);
             self.context(now, &name, effects, |group, context| {
                 group.members.tick(context)
             });
@@ -560,7 +580,7 @@ impl Coordinator {
     fn create(&mut self, now: Timestamp, name: &str) -> bool {
         let max = usize::try_from(self.settings.max_groups).unwrap_or(usize::MAX);
         if !self.groups.contains_key(name) {
-            if self.groups.len() >= max {
+            if self.groups() >= max {
                 return false;
             }
             self.groups.insert(name.to_owned(), Group::new(name, now));

@@ -57,6 +57,12 @@ pub enum Effect {
         /// The response.
         response: Response,
     },
+    /// Send a share group's pending changes to the partition leaders, until
+    /// [`crate::share::ShareOperation::PendingChanges`] returns none.
+    SendShareChanges {
+        /// The group.
+        group: String,
+    },
     /// Deliver an [`Input::Tick`] at this time, in milliseconds. Replaces any earlier request.
     WakeAt(millrace_model::Timestamp),
 }

@@ -13,6 +13,7 @@ impl Request {
     /// Returns the request's group id, or an empty string if it does not target a single group.
     pub(crate) fn group(&self) -> &str {
         match self {
+            Self::ShareHeartbeat(request) => &request.group,
             Self::Join(request) => &request.group,
             Self::Sync(request) => &request.group,
             Self::Heartbeat(request) => &request.group,
@@ -24,6 +25,7 @@ impl Request {
             Self::DescribeStreams { group } => group,
             Self::FetchOffsets(request) => &request.group,
             Self::DeleteOffsets { group, .. }
+            | Self::Share { group, .. }
             | Self::Delete { group }
             | Self::Describe { group, .. } => group,
             Self::EndTransaction { .. } | Self::List => "",
@@ -50,15 +52,16 @@ impl Request {
     /// compatibility with clients that predate group membership.
     fn check_nameless(&self) -> Result<(), ErrorCode> {
         match self {
-            Self::ConsumerHeartbeat(_) => Err(ErrorCode::InvalidRequest),
+            Self::ConsumerHeartbeat(_) | Self::ShareHeartbeat(_) => Err(ErrorCode::InvalidRequest),
             Self::Join(_)
             | Self::Sync(_)
             | Self::Heartbeat(_)
             | Self::Leave(_)
             | Self::CommitInTransaction(_)
+            | Self::Share { .. }
             | Self::DeleteOffsets { .. }
             | Self::Describe {
-                only: Some(GroupType::Consumer),
+                only: Some(GroupType::Consumer | GroupType::Share),
                 ..
             } => Err(ErrorCode::InvalidGroupId),
             Self::StreamsHeartbeat(_) => Err(ErrorCode::InvalidRequest),

@@ -16,6 +16,7 @@
 //!   inputs and outputs for one step.
 //! - `group` combines a group's offsets (`offsets`, and `pending` for open transactions) with its
 //!   `members`, of either protocol.
+//! - [`share`] implements the membership of share groups (KIP-932).
 //! - `classic` implements the classic protocol, and [`consumer`] the consumer protocol of KIP-848.
 //! - [`record`] defines the log format.
 //! - [`streams`] implements the Streams groups of KIP-1071.

@@ -65,6 +65,16 @@ pub enum Request {
         /// The topics and partitions.
         partitions: Vec<(String, u32)>,
     },
+    /// Share protocol (KIP-932): join, stay or leave. Returns
+    /// [`crate::Response::ConsumerHeartbeat`].
+    ShareHeartbeat(crate::share::ShareHeartbeat),
+    /// Read or change which partitions a share group has state in.
+    Share {
+        /// The group.
+        group: String,
+        /// The operation.
+        operation: crate::share::ShareOperation,
+    },
     /// Delete an empty group. Returns [`crate::Response::Done`].
     Delete {
         /// The group.

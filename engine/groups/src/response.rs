@@ -62,6 +62,10 @@ pub enum Response {
     StreamsHeartbeat(Box<crate::streams::StreamsHeartbeatResponse>),
     /// A Streams group's topology and tasks.
     StreamsDescribed(crate::streams::DescribedStreamsGroup),
+    /// The partitions in which a share group has state.
+    SharePartitions(Vec<millrace_model::LogId>),
+    /// The changes that a share group's partition leaders have not confirmed.
+    ShareChanges(Vec<crate::share::PendingChange>),
     /// The response to a list request.
     Listed(Vec<ListedGroup>),
 }
@@ -118,6 +122,8 @@ pub enum GroupType {
     Streams,
     /// The consumer protocol (KIP-848).
     Consumer,
+    /// The share protocol (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -128,6 +134,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Streams => "streams",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }

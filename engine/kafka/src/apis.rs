@@ -181,10 +181,15 @@ apis! {
     PushTelemetry => telemetry::push, none;
     ListConfigResources => admin::list_config_resources, cluster(error_code);
     DescribeTopicPartitions => admin::describe_topic_partitions, handler;
+    ShareGroupHeartbeat => groups::share_group_heartbeat, handler;
+    ShareGroupDescribe => groups::share_group_describe, handler;
     ShareFetch => share::fetch, handler;
     ShareAcknowledge => share::acknowledge, handler;
     StreamsGroupHeartbeat => groups::streams_group_heartbeat, handler;
     StreamsGroupDescribe => groups::streams_group_describe, handler;
+    DescribeShareGroupOffsets => groups::describe_share_group_offsets, handler;
+    AlterShareGroupOffsets => groups::alter_share_group_offsets, handler;
+    DeleteShareGroupOffsets => groups::delete_share_group_offsets, handler;
 }
 
 #[cfg(test)]

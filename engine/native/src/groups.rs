@@ -234,6 +234,8 @@ fn told(
         groups::Response::Described(group) => Ok(GroupResponse::Described(told_group(group))),
         groups::Response::MemberIdRequired { .. }
         | groups::Response::Listed(_)
+        | groups::Response::SharePartitions(_)
+        | groups::Response::ShareChanges(_)
         | groups::Response::StreamsHeartbeat(_)
         | groups::Response::StreamsDescribed(_)
         | groups::Response::Joined(_)

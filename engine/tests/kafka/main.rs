@@ -33,6 +33,7 @@ mod rights;
 mod seccomp;
 mod sessions;
 mod share;
+mod share_groups;
 mod stored;
 mod subscriptions;
 mod telemetry;

@@ -5,6 +5,7 @@ use millrace_kafka::*;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{Need, On, RefusedBy, Requirement, Right, When, needs_of};
+use millrace_testkit::share_group;
 
 use crate::client::{Kafka, batch, fetch_request, produce_request};
 use crate::delegation_tokens::{creation, enable_tokens};
@@ -40,6 +41,13 @@ fn sample(version: i16, request: impl Into<Request>) -> Sample {
         shown: "",
         topic: "t",
         group: "g",
+    }
+}
+
+fn of_queue(version: i16, request: impl Into<Request>) -> Sample {
+    Sample {
+        group: "queue",
+        ..sample(version, request)
     }
 }
 
@@ -567,6 +575,22 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             },
         )],
+        ApiKey::ShareGroupHeartbeat => {
+            vec![of_queue(1, share_group::join("queue", "t")).when(&[When::NamesTopics])]
+        }
+        ApiKey::ShareGroupDescribe => {
+            vec![of_queue(1, share_group::describe("queue")).shows("Stable")]
+        }
+        ApiKey::DescribeShareGroupOffsets => vec![
+            of_queue(1, share_group::offsets("queue", Some("t"))).when(&[When::NamesTopics]),
+            of_queue(1, share_group::offsets("queue", None))
+                .when(&[When::FindsTopics])
+                .shows("\"t\""),
+        ],
+        ApiKey::AlterShareGroupOffsets => vec![of_queue(0, share_group::reset("queue", "t", 0))],
+        ApiKey::DeleteShareGroupOffsets => {
+            vec![of_queue(0, share_group::delete_offsets("queue", "t"))]
+        }
         ApiKey::StreamsGroupHeartbeat => {
             let join = millrace_testkit::group_client::streams_join("app", "t");
             vec![Sample {

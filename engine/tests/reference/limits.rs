@@ -38,6 +38,11 @@ size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
 streams of a native connection | engine/native/src/allowance.rs | MAX_STREAMS
 bytes of a group id | engine/groups/src/legal.rs | MAX_NAME_LEN
 bytes of a group id | engine/transactions/src/request.rs | MAX_NAME_LEN
+topics of a share consumer | engine/groups/src/share/mod.rs | MAX_SHARE_TOPICS
+bytes of a share group's id | engine/groups/src/share/mod.rs | MAX_SHARE_GROUP_ID_LEN
+bytes of a share consumer's | engine/groups/src/share/mod.rs | MAX_SHARE_MEMBER_ID_LEN
+milliseconds that a share group's | engine/groups/src/share/mod.rs | STATE_CHANGE_TIMEOUT_MS
+partitions named in a request for | engine/kafka/src/groups/share_offsets.rs | MAX_NAMED_PARTITIONS
 topics that a member names | engine/groups/src/consumer/limits.rs | MAX_SUBSCRIBED_TOPICS
 bytes of a member id | engine/groups/src/consumer/limits.rs | MAX_ID_LEN
 size of a subscription's | engine/groups/src/consumer/limits.rs | MAX_REGEX_LEN

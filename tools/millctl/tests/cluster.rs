@@ -12,6 +12,7 @@ mod cluster {
     mod replication;
     mod rig;
     mod security;
+    mod share_groups;
     mod transactions;
 }
 

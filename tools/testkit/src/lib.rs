@@ -11,4 +11,5 @@ pub mod certificates;
 pub mod client;
 pub mod group_client;
 pub mod script;
+pub mod share_group;
 pub mod transactional_producer;

@@ -140,7 +140,7 @@ mod tests {
                 match effect {
                     Effect::Append { write, .. } => inputs.push(Input::Written(write)),
                     Effect::Respond { response, .. } => answer = Some(response),
-                    Effect::WakeAt(_) => {}
+                    Effect::WakeAt(_) | Effect::SendShareChanges { .. } => {}
                 }
             }
         }

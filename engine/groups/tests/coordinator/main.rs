@@ -5,4 +5,5 @@
 mod log;
 mod model;
 mod scripts;
+mod share;
 mod transactions;

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `millrace.version` | the cluster's feature level |
 //! | `transaction.version` | as in Kafka: at level 2, clients rely on the partition leader to add the partition to a transaction. It is finalized only if every broker supports that |
+//! | `share.version`, `streams.version` | constants, finalized once every broker supports these groups |
 //! | `metadata.version` | a constant, from which tools infer the Kafka release whose admin APIs they may use |
 
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use millrace_model::ErrorCode;
 use millrace_operations::coordinator::transactions::{TRANSACTION_VERSION, transaction_version};
 use millrace_operations::operations::cluster;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, TRANSACTIONS};
+use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, QUEUES, TRANSACTIONS};
 use millrace_shard::shard::Shard;
 
 use super::told;
@@ -35,6 +36,9 @@ pub(super) const METADATA_RELEASE: &str = "4.0-IV3";
 /// The first version of ApiVersions whose clients accept a minimum level of 0. Older Java clients
 /// fail to describe any feature if they see one (KAFKA-17011).
 const FIRST_WITH_LEVEL_ZERO: i16 = 4;
+
+/// The features of share groups (level 2 includes dead letters) and Streams groups, and their levels.
+const GROUP_FEATURES: [(&str, i16); 2] = [("share.version", 2), ("streams.version", 1)];
 
 /// The highest level of `transaction.version`.
 const LAST_TRANSACTION_VERSION: u8 = 2;
@@ -69,7 +73,7 @@ pub(crate) fn with_features(
     let finalized = std::iter::once(finalized)
         .chain(transactions)
         .chain([metadata]);
-    ApiVersionsResponse {
+    let mut response = ApiVersionsResponse {
         supported_features: vec![
             SupportedFeatureKey {
                 name: FEATURE.to_owned(),
@@ -93,7 +97,28 @@ pub(crate) fn with_features(
         },
         finalized_features: finalized.filter(|_| is_founded).collect(),
         ..response
+    };
+    let has_groups = is_founded && check_group_features(cluster).is_ok();
+    for (name, level) in GROUP_FEATURES {
+        response.supported_features.push(SupportedFeatureKey {
+            name: name.to_owned(),
+            min_version: level,
+            max_version: level,
+        });
+        let finalized = FinalizedFeatureKey {
+            name: name.to_owned(),
+            max_version_level: level,
+            min_version_level: level,
+        };
+        response
+            .finalized_features
+            .extend(has_groups.then_some(finalized));
     }
+    response
+}
+
+fn check_group_features(cluster: &Cluster) -> Result<(), Refusal> {
+    cluster.check_feature_level(cluster.feature_level().max(QUEUES))
 }
 
 fn level(level: u16) -> i16 {
@@ -176,6 +201,18 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
             _ => Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message)),
         };
     }
+    if let Some((name, level)) = GROUP_FEATURES
+        .iter()
+        .find(|(name, _)| update.feature == *name)
+    {
+        // Setup scripts for Kafka enable level 1, which every higher level includes.
+        let is_upgrade = !update.allow_downgrade && update.upgrade_type <= 1;
+        if !is_upgrade || !(1..=*level).contains(&update.max_version_level) {
+            let message = format!("`{name}` is always {level}");
+            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+        }
+        return check_group_features(cluster).map(|()| Finalization::Unchanged);
+    }
     if update.feature != TRANSACTION_VERSION {
         return wanted_level(cluster, update).map(Finalization::FeatureLevel);
     }
@@ -194,7 +231,7 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
 fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Refusal> {
     if update.feature != FEATURE {
         let message = format!(
-            "`{}` is not a feature of this cluster; the features are `{FEATURE}`, `{METADATA_VERSION}` and `{TRANSACTION_VERSION}`",
+            "`{}` is not a feature of this cluster; the features are `{FEATURE}`, `{METADATA_VERSION}`, `share.version`, `streams.version` and `{TRANSACTION_VERSION}`",
             update.feature
         );
         return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));

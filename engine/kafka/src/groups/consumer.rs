@@ -199,7 +199,7 @@ fn undescribed(group: String, failure: Failure) -> ConsumerGroupDescribedGroup {
 }
 
 /// Converts partition numbers to wire format. A topic has far fewer than 2^31 partitions.
-fn numbers(partitions: Vec<u32>) -> Vec<i32> {
+pub(super) fn numbers(partitions: Vec<u32>) -> Vec<i32> {
     let partitions = partitions.into_iter();
     partitions.filter_map(|p| i32::try_from(p).ok()).collect()
 }

@@ -7,6 +7,7 @@
 //! | `membership` | JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | `offsets` | OffsetCommit, OffsetFetch, OffsetDelete |
 //! | `transactional` | TxnOffsetCommit |
+//! | `share`, `share_offsets` | the membership and offsets of share groups |
 //! | `listing` | DescribeGroups, ListGroups, DeleteGroups |
 //! | `streams` | StreamsGroupHeartbeat, StreamsGroupDescribe |
 //! | `consumer` | ConsumerGroupHeartbeat, ConsumerGroupDescribe |
@@ -15,6 +16,8 @@ mod consumer;
 mod listing;
 mod membership;
 mod offsets;
+mod share;
+mod share_offsets;
 mod streams;
 mod transactional;
 
@@ -34,6 +37,10 @@ pub(super) use listing::{delete_groups, describe_groups, list_groups};
 pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync_group};
 pub(super) use offsets::{
     authorize_offset_commit, authorize_offset_delete, offset_commit, offset_delete, offset_fetch,
+};
+pub(super) use share::{share_group_describe, share_group_heartbeat};
+pub(super) use share_offsets::{
+    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
 };
 pub(super) use streams::{streams_group_describe, streams_group_heartbeat};
 pub(super) use transactional::{authorize_txn_offset_commit, txn_offset_commit};
@@ -55,6 +62,7 @@ pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
             | ApiKey::Heartbeat
             | ApiKey::StreamsGroupHeartbeat
             | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
     )
 }
 

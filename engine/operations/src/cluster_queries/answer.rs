@@ -17,6 +17,7 @@ use super::question::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
+use crate::coordinator::groups::share;
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
@@ -38,7 +39,9 @@ const LISTENER: &str = "HTTP";
 
 /// Handles a query from another broker. Returns `None` if `path` is not such a query.
 pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
-    let asked = path.strip_prefix(PATH)?;
+    let Some(asked) = path.strip_prefix(PATH) else {
+        return share::answer(shard, path).await;
+    };
     let asked: QueryEnvelope<ClusterQuery> = match parse(asked.to_owned()).await {
         Ok(asked) => asked,
         // The query is from a later release.

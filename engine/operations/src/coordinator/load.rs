@@ -63,6 +63,7 @@ pub(super) async fn load<M: Machine>(
     let mut effects = Vec::new();
     // Nothing is awaited from here on, so no metadata change can be missed.
     let now = shard.coordinators::<M>().now();
+    machine.replayed_to(epoch, partition.log().accepted_end());
     machine.loaded(shard, now, &mut effects);
     let metrics = shard.metrics();
     metrics.count(M::COUNTERS.loads);

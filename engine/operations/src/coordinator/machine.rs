@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket, WriteId};
 use millrace_model::{
-    ErrorCode, LeaderEpoch, LogId, ProducerEpoch, ProducerId, Timestamp, TransactionMarker,
+    ErrorCode, LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, Timestamp, TransactionMarker,
 };
 use millrace_replication::cluster::Changed;
 use millrace_shard::metrics::Counter;
@@ -43,6 +43,11 @@ pub trait Machine: Sized + 'static {
     /// # Errors
     /// The record is corrupt.
     fn replay(&mut self, entry: &Replayed<'_>) -> Result<(), RecordError>;
+
+    /// Reports the leader epoch and the end offset of the replayed log.
+    fn replayed_to(&mut self, epoch: LeaderEpoch, end: Offset) {
+        let _ = (epoch, end);
+    }
 
     /// Called when replay is complete. Nothing is awaited between this call and the first input.
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<Self::Effect>);

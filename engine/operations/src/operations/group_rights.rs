@@ -76,8 +76,14 @@ pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withhe
             }
             Withheld::Nothing
         }
+        Request::ShareHeartbeat(heartbeat) => {
+            for topic in heartbeat.subscribed_topics.iter().flatten() {
+                caller.may(Operation::Describe, Resource::topic(topic))?;
+            }
+            Withheld::Nothing
+        }
         Request::Describe {
-            only: Some(GroupType::Consumer),
+            only: Some(GroupType::Consumer | GroupType::Share),
             ..
         } => Withheld::FromLists,
         Request::List if !caller.can(Operation::Describe, Resource::CLUSTER) => Withheld::FromLists,
@@ -128,6 +134,7 @@ impl TopicAcls for SharedAcls {
 /// Returns the group permission that a request needs. Listings are filtered per group instead.
 fn needed(request: &Request) -> Option<(Operation, &str)> {
     let (operation, group) = match request {
+        Request::ShareHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
         Request::Join(join) => (Operation::Read, &join.group),
         Request::Sync(sync) => (Operation::Read, &sync.group),
         Request::Heartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
@@ -139,9 +146,9 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
         Request::DescribeStreams { group } => (Operation::Describe, group),
         Request::FetchOffsets(fetch) => (Operation::Describe, &fetch.group),
         Request::Describe { group, .. } => (Operation::Describe, group),
-        Request::Delete { group } | Request::DeleteOffsets { group, .. } => {
-            (Operation::Delete, group)
-        }
+        Request::Delete { group }
+        | Request::Share { group, .. }
+        | Request::DeleteOffsets { group, .. } => (Operation::Delete, group),
         Request::List | Request::EndTransaction { .. } => return None,
     };
     Some((operation, group))
@@ -244,7 +251,16 @@ fn topics_of(group: &DescribedGroup) -> impl Iterator<Item = &str> {
     let members = group.members.iter();
     let assigned = members.filter_map(|member| member.consumer.as_ref());
     let topics = assigned.flat_map(|it| it.current.iter().chain(&it.target));
-    topics.map(|(_, topic, _)| topic.as_str())
+    // A share member's topics are assigned only after they have been initialized.
+    let sharing = group
+        .members
+        .iter()
+        .filter(|_| group.group_type == GroupType::Share);
+    let subscribed = sharing.flat_map(|member| &member.subscribed_topics);
+    topics
+        .map(|(_, topic, _)| topic)
+        .chain(subscribed)
+        .map(String::as_str)
 }
 
 /// Converts a refusal to a coordinator response.

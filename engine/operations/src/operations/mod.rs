@@ -22,6 +22,7 @@
 //! | `producers` | list the producers of a partition |
 //! | `groups` | call group coordinators |
 //! | `transactions` | call transaction coordinators and write markers |
+//! | `share_groups` | describe, reset and delete the offsets of share groups |
 //! | `rules` | list and change ACLs |
 //! | `open_transactions`, `disk` | list open transactions; report disk use |
 //! | `quotas` | list and change quotas |
@@ -68,6 +69,7 @@ mod rights;
 pub mod rules;
 mod secured;
 pub mod settings;
+pub mod share_groups;
 mod share_settings;
 pub mod timeline;
 pub mod topic_settings;

@@ -11,7 +11,7 @@ use millrace_console::answers::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
-    Failure, FetchOffsets, GroupState, ListedGroup, Request, Response,
+    Failure, FetchOffsets, GroupState, GroupType, ListedGroup, Request, Response,
 };
 use millrace_model::batch::BatchHeader;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
@@ -262,6 +262,10 @@ async fn look(
         }
         other => return Err(refusal(other)),
     };
+    if described.group_type == GroupType::Share {
+        // A share group has no committed offsets.
+        return Ok(told(described, Vec::new()));
+    }
     let fetch = Request::FetchOffsets(FetchOffsets {
         group: group.to_owned(),
         member: None,

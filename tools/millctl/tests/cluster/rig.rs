@@ -117,12 +117,17 @@ impl Cluster {
 
     /// Shuts a broker down cleanly and starts it again.
     pub(crate) fn restart(&mut self, broker: usize) {
+        self.stop(broker);
+        self.start_missing();
+    }
+
+    /// Shuts a broker down cleanly.
+    pub(crate) fn stop(&self, broker: usize) {
         self.signal(broker, "-TERM");
         let program = format!("/proc/{}/exe", self.broker(broker).pid);
         eventually("the end of a broker", || {
             Path::new(&program).read_link().is_err().then_some(())
         });
-        self.start_missing();
     }
 
     /// Returns the cluster's directory, in the layout of `LocalCluster`.

@@ -9,11 +9,16 @@ use millrace_testkit::transactional_producer::{
 
 use super::rig::{Cluster, eventually};
 
-const GROUP: i8 = 0;
+pub(super) const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 /// Asks a broker for the coordinator of a group or transactional id.
-fn coordinator(cluster: &Cluster, asked: usize, key_type: i8, key: &str) -> Option<usize> {
+pub(super) fn coordinator(
+    cluster: &Cluster,
+    asked: usize,
+    key_type: i8,
+    key: &str,
+) -> Option<usize> {
     let request = FindCoordinatorRequest {
         key_type,
         coordinator_keys: vec![key.to_owned()],
@@ -27,7 +32,12 @@ fn coordinator(cluster: &Cluster, asked: usize, key_type: i8, key: &str) -> Opti
 }
 
 /// Groups or transactional ids that this broker coordinates.
-fn names_at(cluster: &Cluster, broker: usize, key_type: i8, count: usize) -> Vec<String> {
+pub(super) fn names_at(
+    cluster: &Cluster,
+    broker: usize,
+    key_type: i8,
+    count: usize,
+) -> Vec<String> {
     let names = (0..200).map(|number| format!("name-{number}"));
     let is_there = |name: &String| {
         let found = eventually("a coordinator", || {

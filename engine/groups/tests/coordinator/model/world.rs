@@ -248,6 +248,7 @@ impl World {
                     self.in_flight.push_back((write, due, batch));
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
+                Effect::SendShareChanges { .. } => panic!("the model has no share groups"),
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
             }
         }

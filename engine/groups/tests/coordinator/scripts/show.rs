@@ -60,6 +60,7 @@ fn is_uuid(text: &str) -> bool {
 
 pub(crate) fn effect(effect: &Effect, names: &mut Names, topics: &TopicsImage) -> Vec<String> {
     match effect {
+        Effect::SendShareChanges { .. } => vec![format!("{effect:?}")],
         Effect::WakeAt(at) => vec![format!("wake at {at}")],
         Effect::Append { write, batch } => {
             let (kind, records) = log::read(batch);
@@ -280,6 +281,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
         }
         Response::Described(group) => described(group, topics),
         Response::StreamsHeartbeat(_) | Response::StreamsDescribed(_) => format!("{response:?}"),
+        Response::SharePartitions(_) | Response::ShareChanges(_) => format!("{response:?}"),
         Response::Listed(groups) => {
             let each = groups.iter().map(|group| {
                 format!(

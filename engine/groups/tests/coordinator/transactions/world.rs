@@ -380,6 +380,7 @@ impl World {
                     assert_eq!(response, answer);
                     assert!(self.durable >= needs, "{response:?} is not durable");
                 }
+                Effect::SendShareChanges { .. } => panic!("the model has no share groups"),
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
             }
         }

@@ -4,11 +4,13 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `topics_image` | the topic metadata that the machines see |
+//! | `share` | messages to the leaders of a share group's partitions |
 //! | `report` | lag and member counts, for metrics |
 //!
 //! Dropping a request's future withdraws the request on the owning shard.
 
 mod report;
+pub mod share;
 mod topics_image;
 
 use std::cell::Cell;
@@ -22,7 +24,7 @@ use millrace_groups::{
 };
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket};
 use millrace_model::{
-    BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, PartitionId, Timestamp,
+    BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, Offset, PartitionId, Timestamp,
     TransactionFlow, TransactionMarker,
 };
 use millrace_replication::Refusal;
@@ -58,7 +60,8 @@ impl Machine for GroupMachine {
     type Input = Input;
     type Effect = GroupEffect;
     type Response = Response;
-    type Action = Infallible;
+    /// The id of a share group whose changes must be sent.
+    type Action = String;
     type Shared = Shared;
 
     const TOPIC: CoordinatorTopic = CoordinatorTopic {
@@ -106,11 +109,16 @@ impl Machine for GroupMachine {
         }
     }
 
+    fn replayed_to(&mut self, epoch: LeaderEpoch, end: Offset) {
+        self.0.replayed_to(epoch, end);
+    }
+
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<GroupEffect>) {
         let image = images(shard).image(shard);
         // The settings may have changed during the load.
         let own = of_groups(&shard.metadata().cluster());
         self.0.configure(shard.config().group_settings(), &own);
+        self.0.set_placement(share::placement(shard));
         self.0.loaded(now, image, effects);
     }
 
@@ -144,6 +152,7 @@ impl Machine for GroupMachine {
         match effect {
             GroupEffect::Append { write, batch } => Effect::Append { write, batch },
             GroupEffect::Respond { ticket, response } => Effect::Respond { ticket, response },
+            GroupEffect::SendShareChanges { group } => Effect::Action(group),
             GroupEffect::WakeAt(due) => Effect::WakeAt(due),
         }
     }
@@ -183,8 +192,8 @@ impl Machine for GroupMachine {
         Err((*ticket, Response::Failed(Failure { code, message })))
     }
 
-    fn carry_out(_: &Rc<Coordinator<Self>>, _: &Rc<Shard>, action: Infallible) {
-        match action {}
+    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, group: String) {
+        share::send_changes(shard, coordinator, group);
     }
 
     fn cluster_changed(coordinators: &Coordinators<Self>, shard: &Rc<Shard>, changes: &[Changed]) {
@@ -308,6 +317,11 @@ impl<'a> Groups<'a> {
         request: Request,
         hurried: Option<flume::Receiver<ReleaseSignal>>,
     ) -> Response {
+        if request.creates_share_group()
+            && let Some(failure) = Box::pin(share::enable(self.shard)).await
+        {
+            return failure;
+        }
         let answer = match group_of(&request) {
             None => return self.list().await,
             Some(group) => self.log_of(group).await,
@@ -511,6 +525,7 @@ async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
 /// Returns the group of a request, or `None` if it has no single group.
 fn group_of(request: &Request) -> Option<&str> {
     match request {
+        Request::ShareHeartbeat(heartbeat) => Some(&heartbeat.group),
         Request::Join(join) => Some(&join.group),
         Request::Sync(sync) => Some(&sync.group),
         Request::Heartbeat(heartbeat) => Some(&heartbeat.group),
@@ -521,6 +536,7 @@ fn group_of(request: &Request) -> Option<&str> {
         Request::DescribeStreams { group } => Some(group),
         Request::FetchOffsets(fetch) => Some(&fetch.group),
         Request::DeleteOffsets { group, .. }
+        | Request::Share { group, .. }
         | Request::Delete { group }
         | Request::Describe { group, .. } => Some(group),
         Request::CommitInTransaction(commit) => Some(&commit.commit.group),

@@ -128,6 +128,11 @@ impl Images {
                 let pattern = heartbeat.subscribed_regex.as_deref();
                 names.all(|name| is_known(name, 0)) && pattern.is_none_or(str::is_empty)
             }
+            Request::ShareHeartbeat(heartbeat) => {
+                let mut names = heartbeat.subscribed_topics.iter().flatten();
+                names.all(|name| is_known(name, 0))
+            }
+            Request::Share { .. } => !request.creates_share_group(),
             _ => true,
         }
     }

@@ -1,0 +1,83 @@
+//! Connects the coordinator of share groups to the cluster.
+
+pub(crate) mod peer;
+mod sender;
+
+use std::rc::{Rc, Weak};
+
+use millrace_groups::share::{PendingChange, Placement, ShareOperation};
+use millrace_groups::{Client, Failure, Request, Response};
+use millrace_model::{ErrorCode, ShardCount};
+use millrace_replication::cluster::QUEUES;
+use millrace_shard::shard::Shard;
+
+use super::{GroupMachine, ask, failed};
+use crate::coordinator::Coordinator;
+
+pub use peer::answer;
+
+/// Starts a task that sends a group's pending changes.
+pub(super) fn send_changes(
+    shard: &Rc<Shard>,
+    coordinator: &Rc<Coordinator<GroupMachine>>,
+    group: String,
+) {
+    let coordinator = Rc::downgrade(coordinator);
+    shard.spawn(sender::run(
+        Rc::clone(shard),
+        ShareChanges { coordinator, group },
+    ));
+}
+
+/// Access to the pending state changes of one share group.
+struct ShareChanges {
+    coordinator: Weak<Coordinator<GroupMachine>>,
+    group: String,
+}
+
+impl ShareChanges {
+    /// Returns the durable changes to send, or `None` if sending must stop.
+    async fn pending(&self, shard: &Shard) -> Option<Vec<PendingChange>> {
+        match self.ask(shard, ShareOperation::PendingChanges).await? {
+            Response::ShareChanges(changes) if !changes.is_empty() => Some(changes),
+            _ => None,
+        }
+    }
+
+    /// Reports committed changes. If that fails, the next coordinator sends them again.
+    async fn committed(&self, shard: &Shard, changes: Vec<PendingChange>) {
+        self.ask(shard, ShareOperation::Committed(changes)).await;
+    }
+
+    async fn ask(&self, shard: &Shard, operation: ShareOperation) -> Option<Response> {
+        let (coordinator, group) = (self.coordinator.upgrade()?, self.group.clone());
+        let request = Request::Share { group, operation };
+        Some(ask(shard, &coordinator, Client::default(), request).await)
+    }
+}
+
+/// Returns a lookup in this shard's current metadata.
+pub(super) fn placement(shard: &Rc<Shard>) -> Box<Placement> {
+    let shard = Rc::downgrade(shard);
+    Box::new(move |log| {
+        let shard = shard.upgrade()?;
+        let cluster = shard.metadata().cluster();
+        let leader = cluster.broker(cluster.partition(log)?.leader?)?;
+        Some((leader.id, log.shard(ShardCount::new(leader.shards)?)))
+    })
+}
+
+/// Raises the feature level before the first share group is stored. Returns the response if that
+/// fails.
+pub(super) async fn enable(shard: &Shard) -> Option<Response> {
+    let refusal = shard.require_feature_level(QUEUES).await.err()?;
+    Some(match refusal.code {
+        ErrorCode::FeatureUpdateFailed | ErrorCode::UnsupportedVersion => {
+            Response::Failed(Failure {
+                code: ErrorCode::UnsupportedVersion,
+                message: Some(refusal.message),
+            })
+        }
+        _ => failed(refusal),
+    })
+}

@@ -1,0 +1,288 @@
+//! The messages between brokers about share groups: JSON after a path prefix, like the queries of
+//! the console. Only brokers may send them, and the sender has authorized its client.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_groups::share::{STATE_CHANGE_TIMEOUT_MS, ShareOperation, StartOffset};
+use millrace_groups::{self as groups, Client};
+use millrace_model::{
+    BrokerId, ErrorCode, LogId, Offset, PartitionId, ShardId, Timestamp, TopicId,
+};
+use millrace_replication::Refusal;
+use millrace_runtime::sleep;
+use millrace_shard::peers::strange;
+use millrace_shard::shard::Shard;
+use millrace_wire::{Request, Response};
+use serde::{Deserialize, Serialize};
+
+use crate::coordinator::groups::Groups;
+use crate::queues::{self, StartPosition, StateChange, StateEpoch, Statistics};
+
+/// The prefix that distinguishes these messages from other `Observe` paths.
+const PATH: &str = "/share-groups ";
+
+/// Maximum partitions in one message to a leader.
+const MAX_PARTITIONS: usize = 500;
+
+/// Maximum concurrent messages of one group or request.
+pub(crate) const MAX_MESSAGES: usize = 64;
+
+/// Timeout for a leader, which waits at most 5 s for a commit.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Timeout for a coordinator, which may have to load before it waits for the leaders.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(STATE_CHANGE_TIMEOUT_MS as u64 + 6_000);
+
+/// A request about one group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum PeerRequest {
+    /// To a leader: changes with their state epochs. A change without a start is a deletion.
+    ChangeState(Vec<(PeerLog, u64, Option<PeerStart>)>),
+    /// To a leader.
+    Statistics(Vec<PeerLog>),
+    /// To the coordinator.
+    ListPartitions,
+    /// To the coordinator.
+    Reset(Vec<(PeerLog, PeerStart)>),
+    /// To the coordinator.
+    DeleteTopics(Vec<[u8; 16]>),
+}
+
+/// A response, of which each request uses one field at most.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PeerResponse {
+    pub(crate) partitions: Vec<PeerLog>,
+    /// A leader's result for each partition, with a code and message if it failed.
+    results: Vec<Result<Option<Statistics>, (i16, String)>>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct PeerLog([u8; 16], u32);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum PeerStart {
+    Earliest,
+    Latest,
+    Timestamp(i64),
+    Offset(u64),
+}
+
+impl From<StartOffset> for PeerStart {
+    fn from(start: StartOffset) -> Self {
+        match start {
+            StartOffset::Earliest => Self::Earliest,
+            StartOffset::Latest => Self::Latest,
+            StartOffset::Timestamp(time) => Self::Timestamp(time.0),
+            StartOffset::Offset(offset) => Self::Offset(offset.0),
+        }
+    }
+}
+
+impl From<PeerStart> for StartOffset {
+    fn from(start: PeerStart) -> Self {
+        match start {
+            PeerStart::Earliest => Self::Earliest,
+            PeerStart::Latest => Self::Latest,
+            PeerStart::Timestamp(ms) => Self::Timestamp(Timestamp(ms)),
+            PeerStart::Offset(offset) => Self::Offset(Offset(offset)),
+        }
+    }
+}
+
+impl From<LogId> for PeerLog {
+    fn from(log: LogId) -> Self {
+        Self(log.topic.0, log.partition.0)
+    }
+}
+
+impl From<PeerLog> for LogId {
+    fn from(PeerLog(topic, partition): PeerLog) -> Self {
+        Self {
+            topic: TopicId(topic),
+            partition: PartitionId(partition),
+        }
+    }
+}
+
+/// Handles another broker's message. Returns `None` if `path` is not about share groups.
+pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
+    let message = serde_json::from_str::<(String, PeerRequest)>(path.strip_prefix(PATH)?);
+    Some(match message {
+        Ok((group, request)) => serve(shard, &group, request).await.map(|it| json(&it)),
+        Err(error) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
+    })
+}
+
+/// Splits items into one list for each message, with the leader of their partitions.
+pub(crate) fn by_leader<T: Clone>(
+    shard: &Shard,
+    items: Vec<T>,
+    log: impl Fn(&T) -> LogId,
+) -> Vec<(Option<BrokerId>, Vec<T>)> {
+    let cluster = shard.metadata().cluster();
+    let mut lists: BTreeMap<_, Vec<T>> = BTreeMap::new();
+    for item in items {
+        let leader = cluster.partition(log(&item)).and_then(|it| it.leader);
+        lists.entry(leader).or_default().push(item);
+    }
+    let lists = lists.iter();
+    lists
+        .flat_map(|(leader, items)| {
+            items
+                .chunks(MAX_PARTITIONS)
+                .map(|some| (*leader, some.to_vec()))
+        })
+        .collect()
+}
+
+/// Sends a request about `count` partitions to their leader, and returns a result for each.
+pub(crate) async fn ask_leader(
+    shard: &Rc<Shard>,
+    leader: Option<BrokerId>,
+    group: &str,
+    request: PeerRequest,
+    count: usize,
+) -> Vec<Result<Option<Statistics>, Refusal>> {
+    let refusal = match leader {
+        None => Refusal::new(
+            ErrorCode::LeaderNotAvailable,
+            "the partition currently has no leader",
+        ),
+        Some(leader) => match ask(shard, leader, group, request, LEADER_TIMEOUT).await {
+            Ok(response) if response.results.len() == count => {
+                let refusal = |(code, message): (i16, String)| {
+                    Refusal::new(ErrorCode::from_i16(code), message)
+                };
+                return response
+                    .results
+                    .into_iter()
+                    .map(|it| it.map_err(refusal))
+                    .collect();
+            }
+            Ok(_) => strange(leader, "it returned the wrong number of results"),
+            Err(refusal) => refusal,
+        },
+    };
+    vec![Err(refusal); count]
+}
+
+/// Sends a request to the group's coordinator.
+pub(crate) async fn ask_coordinator(
+    shard: &Rc<Shard>,
+    group: &str,
+    request: PeerRequest,
+) -> Result<PeerResponse, Refusal> {
+    let coordinator = Groups::of(shard).coordinator_of(group).await?;
+    let response = ask(shard, coordinator, group, request, COORDINATOR_TIMEOUT).await;
+    response.map_err(|refusal| match refusal.code {
+        ErrorCode::BrokerNotAvailable => {
+            Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message)
+        }
+        _ => refusal,
+    })
+}
+
+async fn ask(
+    shard: &Rc<Shard>,
+    broker: BrokerId,
+    group: &str,
+    request: PeerRequest,
+    timeout: Duration,
+) -> Result<PeerResponse, Refusal> {
+    let Some(peers) = shard.peers().filter(|_| broker != shard.broker()) else {
+        return serve(shard, group, request).await;
+    };
+    let path = format!("{PATH}{}", json(&(group, request)));
+    let late = async {
+        sleep(timeout).await;
+        let message = format!("broker {broker} is not responding");
+        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+    };
+    match or(
+        peers.ask(broker, ShardId(0), &Request::Observe { path }),
+        late,
+    )
+    .await?
+    {
+        Response::Text(text) => {
+            serde_json::from_str(&text).map_err(|error| strange(broker, &error.to_string()))
+        }
+        other => Err(strange(broker, &format!("it answered {other:?}"))),
+    }
+}
+
+async fn serve(
+    shard: &Rc<Shard>,
+    group: &str,
+    request: PeerRequest,
+) -> Result<PeerResponse, Refusal> {
+    let operation = match request {
+        PeerRequest::ChangeState(changes) => {
+            let changes = changes
+                .into_iter()
+                .map(|(log, epoch, start)| (log.into(), StateEpoch(epoch), state_change(start)));
+            let results = queues::change_state(shard, group, changes.collect()).await;
+            return Ok(leader_response(
+                results.into_iter().map(|it| it.map(|()| None)),
+            ));
+        }
+        PeerRequest::Statistics(logs) => {
+            let logs = logs.into_iter().map(LogId::from).collect();
+            return Ok(leader_response(
+                queues::statistics(shard, group, logs).await.into_iter(),
+            ));
+        }
+        PeerRequest::ListPartitions => ShareOperation::ListPartitions,
+        PeerRequest::Reset(starts) => ShareOperation::Reset(
+            starts
+                .into_iter()
+                .map(|(log, start)| (log.into(), start.into()))
+                .collect(),
+        ),
+        PeerRequest::DeleteTopics(topics) => {
+            ShareOperation::DeleteTopics(topics.into_iter().map(TopicId).collect())
+        }
+    };
+    let request = groups::Request::Share {
+        group: group.to_owned(),
+        operation,
+    };
+    match Groups::of(shard).ask(Client::default(), request).await {
+        groups::Response::Failed(failure) => Err(Refusal::new(
+            failure.code,
+            failure.message.unwrap_or_default(),
+        )),
+        groups::Response::SharePartitions(logs) => Ok(PeerResponse {
+            partitions: logs.into_iter().map(PeerLog::from).collect(),
+            results: Vec::new(),
+        }),
+        _ => Ok(PeerResponse::default()),
+    }
+}
+
+fn leader_response(
+    results: impl Iterator<Item = Result<Option<Statistics>, Refusal>>,
+) -> PeerResponse {
+    let results = results.map(|result| result.map_err(|it| (it.code as i16, it.message)));
+    PeerResponse {
+        partitions: Vec::new(),
+        results: results.collect(),
+    }
+}
+
+fn state_change(start: Option<PeerStart>) -> StateChange {
+    StateChange::Initialize(match start.map(StartOffset::from) {
+        None => return StateChange::Delete,
+        Some(StartOffset::Earliest) => StartPosition::Earliest,
+        Some(StartOffset::Latest) => StartPosition::Latest,
+        Some(StartOffset::Timestamp(time)) => StartPosition::Since(time),
+        Some(StartOffset::Offset(offset)) => StartPosition::At(offset),
+    })
+}
+
+fn json(message: &impl Serialize) -> String {
+    serde_json::to_string(message).expect("the messages contain no maps")
+}
