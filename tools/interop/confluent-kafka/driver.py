@@ -34,6 +34,7 @@ from confluent_kafka.admin import (  # noqa: E402
 import errors  # noqa: E402
 import rules  # noqa: E402
 import security  # noqa: E402
+import share  # noqa: E402
 import transactions  # noqa: E402
 from client import TIMEOUT, Sent, admin, consumer, fails, make_topic, pairs, read, send, take, wait  # noqa: E402
 from harness import compaction  # noqa: E402
@@ -741,6 +742,7 @@ def admin_list_offsets(context):
 
 rules.register(suite)
 transactions.register(suite)
+share.register(suite)
 errors.register(suite)
 Scenarios(security.Client()).register(suite)
 suite.main()

@@ -4,6 +4,7 @@ func main() {
 	var s suite
 	records(&s)
 	groups(&s)
+	shareGroups(&s)
 	transactions(&s)
 	administration(&s)
 	security(&s)

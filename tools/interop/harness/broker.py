@@ -77,6 +77,7 @@ class Millrace(Broker):
         "group.streams.session.timeout.ms": "6000",
         "group.streams.initial.rebalance.delay.ms": "0",
         "group.initial.rebalance.delay.ms": "0",
+        "group.share.min.record.lock.duration.ms": "1000",
         "group.consumer.heartbeat.interval.ms": "500",
         "group.consumer.session.timeout.ms": "6000",
     }

@@ -1,0 +1,1 @@
+../java-4/ShareGroups.java
