@@ -12,6 +12,7 @@ mod membership;
 mod metrics;
 mod newest_versions;
 mod rig;
+mod share_state;
 mod streams;
 mod transactions;
 mod write_failure;

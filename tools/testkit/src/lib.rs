@@ -10,6 +10,7 @@ pub mod allocator;
 pub mod certificates;
 pub mod client;
 pub mod group_client;
+pub mod queue_worker;
 pub mod script;
 pub mod share_group;
 pub mod transactional_producer;

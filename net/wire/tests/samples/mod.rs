@@ -113,6 +113,10 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
             request: millrace_wire::TransactionRequest::LeaderEpoch { log },
         })),
     )])
+    .chain([(
+        "dead_letters",
+        Request::DeadLetters(Box::new((log, vec![1, 2, 3, 4]))),
+    )])
     .collect()
 }
 

@@ -1,0 +1,143 @@
+//! Tests the stored state of share-partitions across kills of the broker.
+
+use std::process::Command;
+
+use millrace_model::ErrorCode;
+use millrace_testkit::client::Kafka;
+use millrace_testkit::queue_worker::*;
+
+use crate::rig::Rig;
+use crate::write_failure::limit_files;
+
+fn connect(rig: &Rig, group: &str) -> (Kafka, Worker) {
+    let address = rig.kafka_address();
+    (Kafka::connect(address), Worker::new(address, group, "a"))
+}
+
+#[test]
+fn confirmed_verdicts_survive_checkpoints_and_a_kill() {
+    // A long group ID makes the log grow quickly.
+    let (mut rig, busy) = (Rig::start(), "b".repeat(240));
+    let (mut kafka, mut a) = connect(&rig, "g");
+    create_group(&mut kafka, "g", &[]);
+    create_group(&mut kafka, &busy, &[]);
+    produce(&mut kafka, 0..500);
+    assert_eq!(a.take(), [(0..500, 1)]);
+    for (offsets, kind) in [(0..3, ACCEPT), (4..5, RELEASE), (6..499, REJECT)] {
+        a.ack(offsets, kind).unwrap();
+    }
+    let (_, mut b) = connect(&rig, &busy);
+    b.max_records = 1;
+    for offset in 0..499 {
+        assert_eq!(b.take(), [(offset..offset + 1, 1)]);
+        b.ack(offset..offset + 1, ACCEPT).unwrap();
+    }
+    for (name, value) in [
+        ("checkpoints_total", 1),
+        ("records_accepted_total", 502),
+        ("records_dead_total", 493),
+        ("records_in_flight", 3),
+        ("records_waiting", 2),
+        ("records_retried", 1),
+    ] {
+        assert_eq!(
+            rig.metric(&format!("millrace_share_{name}")),
+            value,
+            "{name}"
+        );
+    }
+    rig.kill();
+    rig.start_again();
+    assert_eq!(
+        connect(&rig, "g").1.take(),
+        [(3..4, 1), (4..5, 2), (5..6, 1), (499..500, 1)]
+    );
+    assert_eq!(connect(&rig, &busy).1.take(), [(499..500, 1)]);
+    rig.stop();
+}
+
+#[test]
+fn records_at_reassigned_offsets_are_delivered() {
+    let mut rig = Rig::start();
+    create_topic(
+        &mut Kafka::connect(rig.kafka_address()),
+        "t",
+        &[],
+        &[("write.caching", "true")],
+    );
+    let (mut kafka, mut a) = connect(&rig, "g");
+    create_group(&mut kafka, "g", &[]);
+    produce(&mut kafka, 0..5);
+    a.take();
+    a.ack(0..5, ACCEPT).unwrap();
+    let log = rig
+        .data_dir()
+        .join(format!("logs/{}-0", kafka.topic("t").topic_id));
+    let flushed = rig.data_dir().with_file_name("flushed");
+    rig.stop();
+    assert!(
+        Command::new("cp")
+            .arg("-r")
+            .args([&log, &flushed])
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    rig.start_again();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    produce(&mut kafka, 5..10);
+    assert_eq!(a.take(), [(5..10, 1)]);
+    a.ack(5..10, ACCEPT).unwrap();
+    // A power loss leaves the partition as it was last flushed.
+    rig.kill();
+    std::fs::remove_dir_all(&log).unwrap();
+    std::fs::rename(&flushed, &log).unwrap();
+
+    rig.start_again();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    produce(&mut kafka, 100..107);
+    assert_eq!(a.take(), [(5..12, 1)]);
+    assert_eq!(a.values[&5], "100");
+}
+
+#[test]
+fn the_dead_letter_topic_is_created_if_the_broker_allows_it() {
+    let file = tempfile::NamedTempFile::with_suffix(".properties").unwrap();
+    std::fs::write(
+        &file,
+        "errors.deadletterqueue.auto.create.topics.enable=true",
+    )
+    .unwrap();
+    let rig = Rig::start_with(&[("config", file.path().to_str().unwrap())]);
+    let (mut kafka, mut a) = connect(&rig, "g");
+    create_group(&mut kafka, "g", &DEAD_LETTERS[..1]);
+    produce(&mut kafka, 0..1);
+    a.take();
+    a.ack(0..1, REJECT).unwrap();
+    let letter = &letters(&mut kafka, 1)[0];
+    assert_eq!(
+        (&*letter["__dlq.errors.offset"], letter.get("value")),
+        ("0", None)
+    );
+}
+
+#[test]
+fn a_failed_write_confirms_nothing_and_pauses_delivery() {
+    let mut rig = Rig::start();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    create_group(&mut kafka, "g", &[]);
+    produce(&mut kafka, 0..3);
+    a.max_records = 2;
+    a.take();
+    a.ack(0..1, ACCEPT).unwrap();
+    limit_files(rig.pid(), 0);
+    for _ in 0..2 {
+        assert_eq!(a.ack(1..2, ACCEPT), Err(ErrorCode::KafkaStorageError));
+    }
+    a.send_fetch(0);
+    assert_eq!(a.receive_fetch(), Err(ErrorCode::KafkaStorageError));
+    rig.kill();
+    rig.start_again();
+    assert_eq!(connect(&rig, "g").1.take(), [(1..3, 1)]);
+}
