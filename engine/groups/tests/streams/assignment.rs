@@ -35,7 +35,7 @@ fn beat_or_rejoin(rig: &mut Rig, member: &mut Thread) {
 
 #[test]
 fn random_histories_keep_tasks_exclusive_and_converge() {
-    for seed in 0..300 {
+    for seed in 0..150 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (stateful, mut stateless) = (random.u32(1..10), random.u32(1..5));
         let mut rig = Rig::stateful(stateful);

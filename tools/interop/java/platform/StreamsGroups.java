@@ -64,7 +64,7 @@ final class StreamsGroups {
             Tools.says(Tools.run(context, tool, "--describe", "--group", group), words);
         }
         Suite.equal(committed(context, group, words), wanted.values().stream().mapToLong(count -> count).sum(), "the committed offsets");
-        Tools.run(context, tool, "--reset-offsets", "--group", group, "--input-topic", words, "--to-earliest", "--execute");
+        Tools.run(context, tool, "--reset-offsets", "--group", group, "--all-input-topics", "--to-earliest", "--execute");
         Suite.equal(committed(context, group, words), 0L, "the offsets after the reset");
         Tools.says(Tools.run(context, tool, "--delete", "--group", group, "--delete-all-internal-topics"), "successful");
         Suite.equal(typeOf(context, "managed"), "none", "the deleted group's type");

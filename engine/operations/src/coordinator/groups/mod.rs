@@ -317,7 +317,9 @@ impl<'a> Groups<'a> {
         request: Request,
         hurried: Option<flume::Receiver<ReleaseSignal>>,
     ) -> Response {
-        if request.creates_share_group()
+        let joins_streams =
+            matches!(&request, Request::StreamsHeartbeat(it) if it.topology.is_some());
+        if (joins_streams || request.creates_share_group())
             && let Some(failure) = Box::pin(share::enable(self.shard)).await
         {
             return failure;

@@ -67,8 +67,8 @@ pub(super) fn placement(shard: &Rc<Shard>) -> Box<Placement> {
     })
 }
 
-/// Raises the feature level before the first share group is stored. Returns the response if that
-/// fails.
+/// Raises the feature level before the first share group or Streams group is stored. Returns the
+/// response if that fails.
 pub(super) async fn enable(shard: &Shard) -> Option<Response> {
     let refusal = shard.require_feature_level(QUEUES).await.err()?;
     Some(match refusal.code {
