@@ -14,12 +14,12 @@ use millrace_model::{
 };
 use millrace_replication::cluster::{
     Acl, AclFilter, AlterPartition, Ask, Cluster, ClusterRequest, ClusterSnapshotError, Command,
-    CommandResult, ConfigChange, ConfigOwner, CredentialChange, ElectionKind, Endpoint, EntityName,
-    FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember, Introduction, LeaderRecovery,
-    MetadataSummary, NamedOwner, NewTopic, Operation, Partition, PartitionOutcome, PatternFilter,
-    PatternType, PeerAddress, PeerAnswer, PeerRequest, Permission, QuotaAmount, QuotaChange,
-    QuotaEntity, Registration, Resignation, ResourceType, ScramCredential, ScramMechanism,
-    VoterChange,
+    CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, ElectionKind,
+    Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember,
+    Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation, Partition,
+    PartitionOutcome, PatternFilter, PatternType, PeerAddress, PeerAnswer, PeerRequest, Permission,
+    QUEUES, QuotaAmount, QuotaChange, QuotaEntity, Registration, Resignation, ResourceType,
+    ScramCredential, ScramMechanism, TokenChange, VoterChange,
 };
 use millrace_replication::quorum::{
     Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
@@ -622,6 +622,81 @@ fn commands_and_snapshots_are_as_they_were() {
     assert_eq!(Cluster::from_snapshot(&snapshot), Ok(guarded()));
     found.push(("snapshot-with-access", snapshot));
     check("cluster.txt", &found);
+}
+
+#[test]
+fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
+    let Command::Register(mut registration) = commands().swap_remove(2).1 else {
+        unreachable!("the third command registers a broker");
+    };
+    registration.features.most = QUEUES;
+    let (broker, topic, id) = (registration.id, TopicId([5; 16]), || "id".to_owned());
+    let alter = |change| Command::AlterToken(Box::new(change));
+    let token = DelegationToken {
+        id: id(),
+        owner: "alice".to_owned(),
+        requester: "admin".to_owned(),
+        renewers: vec!["bob".to_owned()],
+        issued_ms: 1,
+        expiry_ms: 20,
+        max_ms: 300,
+    };
+    let commands = [
+        (
+            "found",
+            Command::Found {
+                cluster: registration.cluster,
+                level: QUEUES,
+            },
+        ),
+        ("register", Command::Register(registration)),
+        (
+            "unfence",
+            Command::Unfence {
+                broker,
+                epoch: BrokerEpoch(2),
+            },
+        ),
+        (
+            "create-topic",
+            Command::CreateTopic(NewTopic {
+                name: "jobs".to_owned(),
+                id: topic,
+                overrides: Vec::new(),
+                assignments: vec![vec![broker]],
+            }),
+        ),
+        ("add-share-state", Command::AddShareState { topic }),
+        ("remove-token", alter(TokenChange::Remove { id: id() })),
+        ("create-token", alter(TokenChange::Create(token))),
+        (
+            "set-token-expiry",
+            alter(TokenChange::SetExpiry {
+                id: id(),
+                now_ms: 2,
+                expiry_ms: 40,
+            }),
+        ),
+    ];
+    let (mut state, mut found) = (Cluster::default(), Vec::new());
+    for (index, (name, command)) in (1..).zip(commands) {
+        state.apply(Index(index), &command).unwrap();
+        let bytes = command.to_bytes_at(QUEUES);
+        assert_eq!(Command::from_bytes(&bytes), Ok(command));
+        found.push((name, bytes));
+    }
+    let snapshot = state.to_snapshot();
+    assert_eq!(Cluster::from_snapshot(&snapshot), Ok(state));
+    let mut random = fastrand::Rng::with_seed(7);
+    for _ in 0..5_000 {
+        let mut damaged = snapshot.clone();
+        damaged[random.usize(..snapshot.len())] = random.u8(..);
+        if let Ok(state) = Cluster::from_snapshot(&damaged) {
+            assert!(state.tokens().all(|token| token.check().is_ok()));
+        }
+    }
+    found.push(("snapshot", snapshot));
+    check("queues.txt", &found);
 }
 
 #[test]

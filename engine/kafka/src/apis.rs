@@ -78,7 +78,7 @@ macro_rules! apis {
         ) -> Option<Response> {
             Some(match request {
                 $($(Request::$api(request) => $handler(shard, context, request).await.into(),)?)*
-                _ => return None,
+                Request::Produce(_) | Request::Fetch(_) => return None,
             })
         }
 
@@ -92,7 +92,6 @@ macro_rules! apis {
                 $(Request::$api(_body) => {
                     verdict!($api, shard, caller, _body, $guard $(($($argument)*))?)
                 })*
-                _ => guard::allow(),
             }
         }
 

@@ -630,7 +630,6 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                     .shows("Some(\"t\")"),
             ]
         }
-        _ => Vec::new(),
     }
 }
 

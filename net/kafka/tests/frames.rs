@@ -226,8 +226,8 @@ fn what_a_version_cannot_say_is_left_out_or_refused() {
     );
     let request = Request::ListOffsets(ListOffsetsRequest::default());
     assert_eq!(
-        encode_request(&header(ApiKey::ListOffsets, 11), &request),
-        Err(EncodeError::Version(11))
+        encode_request(&header(ApiKey::ListOffsets, 99), &request),
+        Err(EncodeError::Version(99))
     );
     let long = Request::Heartbeat(HeartbeatRequest {
         group_id: "g".repeat(32_768),
@@ -277,7 +277,7 @@ fn the_apis_are_offered_as_clients_need_them() {
     }
     let produce = ApiKey::Produce.served();
     assert_eq!((produce.min, produce.api.min_version()), (0, 3));
-    assert_eq!(ApiKey::from_key(38), None);
+    assert_eq!(ApiKey::from_key(4), None);
     assert_eq!(
         ApiKey::ConsumerGroupHeartbeat.name(),
         "ConsumerGroupHeartbeat"

@@ -272,9 +272,9 @@ fn the_header_is_kept_as_far_as_it_could_be_read() {
         })
     );
     assert_eq!(
-        decode_request(frame(38, 0)),
+        decode_request(frame(4, 0)),
         Err(RequestError::UnknownApi {
-            key: 38,
+            key: 4,
             version: 0,
             correlation_id: 7
         })
