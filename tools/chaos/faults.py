@@ -272,6 +272,7 @@ FAULTS = {
     "empty-directory": (empty_directory, 1.0),
     "absence": (scenarios.absence, 0.5),
     "quiet": (scenarios.quiet, 0.5),
+    "crowd": (scenarios.crowd, 0.5),
 }
 NETWORK = ("cut", "cut-one-way", "isolate", "lossy", "slow", "cut-off")
 HUNG, THROTTLED = ("hung-disk", "hung-controller"), ("slow-disk", "slow-disks")
@@ -316,7 +317,7 @@ def possible(cluster, python):
         ("full-disk",): cluster.disks,
         HUNG: cluster.disks and cluster.disks.can_freeze(),
         THROTTLED: cluster.throttles,
-        ("absence", "quiet"): python,
+        ("absence", "quiet", "crowd"): python,
     }
     kinds = [kind for kind in FAULTS if all(met for some, met in needs.items() if kind in some)]
     return kinds + [f"{outer}+{inner}" for outer in OUTER if outer in kinds for inner in INNER]

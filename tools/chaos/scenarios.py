@@ -22,6 +22,7 @@ QUIET_PARTITIONS = 150
 # Brokers must look for logs to compact this often, or an absence would have to last for minutes.
 ABSENCE_SETTINGS = {"log.retention.check.interval.ms": 500}
 COMPACTED = ("cleanup.policy=compact", "segment.bytes=65536", "min.cleanable.dirty.ratio=0.01", "delete.retention.ms=1000")
+CROWD, CROWD_PARTITIONS, CROWD_RECORD_BYTES, CROWD_SECONDS = 60, 60, 900_000, 300
 FILLERS, FILLER_BYTES, FILLER_INTERVAL = 40, 40_000, 0.2
 
 
@@ -78,6 +79,27 @@ def quiet(stage: "Stage", chance: random.Random) -> Iterator[str]:
         raise Violation(f"without a fault {len(twice)} records are stored twice and {2 * QUIET_PARTITIONS - len(keys)} are missing")
     if before != after:
         raise Violation(f"without a fault in-sync sets changed {after - before} times")
+    cluster.patiently("topic delete", "topic", "delete", topic)
+
+
+def crowd(stage: "Stage", chance: random.Random) -> Iterator[str]:
+    """Many native consumers read a topic at once and overload all brokers. Each consumer must receive every record."""
+    cluster, topic = stage.cluster, f"crowd-{chance.getrandbits(32):x}"
+    cluster.create(topic, CROWD_PARTITIONS)
+    with scripted(stage, topic) as do:
+        for partition in range(CROWD_PARTITIONS):
+            do(f"send {partition} large {CROWD_RECORD_BYTES}")
+    command = [cluster.binaries / "millctl", "--broker", cluster.listen[VOTERS[0]]["quic"], "consume", topic, "--format", "%p\\n"]
+    options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True, "env": cluster.as_user("admin")}
+    with contextlib.ExitStack() as stack:
+        consumers = [stack.enter_context(subprocess.Popen(command, **options)) for _ in range(CROWD)]
+        for consumer in consumers:
+            stack.callback(consumer.kill)
+        yield f"{CROWD} consumers of {CROWD_PARTITIONS} partitions"
+        for consumer in consumers:
+            partitions, errors = consumer.communicate(timeout=CROWD_SECONDS)
+            if consumer.returncode or sorted(map(int, partitions.split())) != list(range(CROWD_PARTITIONS)):
+                raise Violation(f"a consumer did not receive every record: {errors}")
     cluster.patiently("topic delete", "topic", "delete", topic)
 
 

@@ -40,6 +40,14 @@ use std::time::{Duration, Instant};
 /// endpoint.
 const RECEIVE_BATCH: usize = 16;
 
+/// Bytes that are received before yielding, however long that takes. A [`Stint`] includes the time
+/// of other tasks, so a busy shard would otherwise read one batch per turn, and heartbeats would
+/// wait in the socket behind a growing backlog of acknowledgements.
+const MIN_RECEIVED_PER_TURN: usize = 512 << 10;
+
+/// The fixed cost of a message, in bytes.
+const MESSAGE_COST: usize = 1 << 10;
+
 /// Number of consecutive batches without a usable datagram after which receiving yields, so that a
 /// flood of garbage cannot monopolize the executor.
 const EMPTY_BATCHES: usize = 8;
@@ -71,6 +79,8 @@ struct Inner {
     /// The event to wait for before the next receive.
     waiting: RefCell<Option<Waiting>>,
     stint: RefCell<Stint>,
+    /// The cost of the messages received since the last yield or wait.
+    received: Cell<usize>,
     send_turns: Rc<SendTurns>,
     route: Option<Route>,
     counters: Rc<DatagramCounters>,
@@ -117,6 +127,7 @@ impl ShardSocket {
             state,
             waiting: RefCell::default(),
             stint: RefCell::default(),
+            received: Cell::default(),
             send_turns: Rc::default(),
             route,
             counters,
@@ -196,16 +207,23 @@ impl Inner {
         metas: &mut [RecvMeta],
     ) -> Poll<usize> {
         let mut stint = self.stint.borrow_mut();
-        ready!(stint.poll_go_on(cx));
+        if !(1..MIN_RECEIVED_PER_TURN).contains(&self.received.get())
+            && stint.poll_go_on(cx).is_pending()
+        {
+            self.received.set(0);
+            return Poll::Pending;
+        }
         let mut waiting = self.waiting.borrow_mut();
         let mut empty_batches = 0;
         while empty_batches < EMPTY_BATCHES {
             if let Some(count) = self.take_forwarded(cx, buffers, metas) {
+                self.count_received(&metas[..count]);
                 return Poll::Ready(count);
             }
             if let Some(what) = &mut *waiting {
                 if what.poll(cx).is_pending() {
                     stint.pause();
+                    self.received.set(0);
                     return Poll::Pending;
                 }
                 add(&self.counters.wakeups, 1);
@@ -224,6 +242,7 @@ impl Inner {
                         }
                     }
                     self.has_moved(metas[..count].iter().map(|meta| meta.len).sum());
+                    self.count_received(&metas[..count]);
                     if count < batch {
                         // Asking the ring whether more has arrived is cheaper than another call.
                         *waiting = Some(self.readable());
@@ -260,6 +279,11 @@ impl Inner {
             self.spinner.expect_within(usual.max(self.spinner.spin()));
         }
         Waiting::Readable(millrace_runtime::readable(self.socket.as_raw_fd()))
+    }
+
+    fn count_received(&self, metas: &[RecvMeta]) {
+        let cost: usize = metas.iter().map(|meta| meta.len + MESSAGE_COST).sum();
+        self.received.set(self.received.get() + cost);
     }
 
     fn has_moved(&self, len: usize) {
