@@ -343,3 +343,57 @@ fn several_brokers_are_one_cluster_with_one_clock() {
     assert_eq!(dev.end().0, Some(0));
     assert_eq!(left_by(process), Vec::<String>::new());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clock_moves_delays_locks_and_backoff() {
+    use millrace_client::{
+        Client, ConnectOptions, ProducerOptions, ProducerRecord, QueueOptions, Trust,
+    };
+    use std::time::Duration;
+    use tokio::time::timeout;
+
+    let dev = Dev::start(&[
+        "--clock",
+        "manual",
+        "--topic",
+        "jobs:1 delivery.delay.max.ms=86400000",
+    ]);
+    let directory = tempfile::tempdir().unwrap();
+    let trust = Trust::FirstUse(directory.path().join("known_brokers"));
+    let client = Client::connect(ConnectOptions::new(dev.address("quic"), trust))
+        .await
+        .unwrap();
+    let mut queue = client
+        .queue_consumer(QueueOptions::new("workers").topic("jobs"))
+        .await
+        .unwrap();
+    let producer = client.producer(ProducerOptions::new("jobs")).await.unwrap();
+    let record = ProducerRecord::new("job").deliver_after(Duration::from_millis(HOUR_MS));
+    producer.deliver(record).await.unwrap();
+    let mut receive_between = async |too_early_ms: u64, due_ms: u64| {
+        dev.pass(too_early_ms);
+        assert!(
+            timeout(Duration::from_millis(300), queue.receive())
+                .await
+                .is_err()
+        );
+        dev.pass(due_ms - too_early_ms);
+        timeout(Duration::from_secs(25), queue.receive())
+            .await
+            .unwrap()
+            .unwrap()
+    };
+
+    let delayed = receive_between(HOUR_MS - 1, HOUR_MS + 1).await;
+    dev.pass(20_000);
+    delayed.renew().await.unwrap();
+    let expired = receive_between(29_000, 31_000).await;
+    assert_eq!((delayed.delivery_count, expired.delivery_count), (1, 2));
+
+    client
+        .alter_queue("workers", &[("share.retry.backoff.ms", Some("100000"))])
+        .await
+        .unwrap();
+    expired.release().await.unwrap();
+    assert_eq!(receive_between(199_000, 241_000).await.delivery_count, 3);
+}

@@ -22,7 +22,8 @@ use millrace_shard::shard::pace::beside;
 use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_wire::{
     AccessTold, BrokerInfo, GroupResponse, OffsetSpec, PartitionLeader, PartitionReplicas,
-    PartitionState, Request, Response, StreamKind, TopicConfig, TopicDescription, encode,
+    PartitionState, QueueResponse, Request, Response, StreamKind, TopicConfig, TopicDescription,
+    encode,
 };
 
 use super::access;
@@ -78,6 +79,10 @@ fn items(response: &Response) -> usize {
             }
             GroupResponse::Offsets(offsets) => offsets.len(),
             GroupResponse::Described(group) => group.members.len(),
+            _ => 0,
+        },
+        Response::Queue(response) => match &**response {
+            QueueResponse::Partitions(partitions) => partitions.len(),
             _ => 0,
         },
         Response::Access(told) => match &**told {
@@ -163,10 +168,10 @@ async fn answer(
             let response = transactions::answer(shard, caller, *request).await?;
             Ok(Response::Transaction(Box::new(response)))
         }
-        Request::Queue(_) => Err(Refusal::new(
-            ErrorCode::UnsupportedVersion,
-            "queues are not served yet",
-        )),
+        Request::Queue(request) => {
+            let response = Box::pin(super::queues::answer(shard, caller, *request)).await?;
+            Ok(Response::Queue(Box::new(response)))
+        }
         Request::Access(ask) => access::answer(shard, caller, *ask).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,

@@ -29,7 +29,7 @@ const LINE_LEN: usize = 64;
 
 /// Client ids are truncated to this many characters. The id is stored in the group's records, which
 /// allow 32,767 bytes, and is only informational.
-const MAX_CLIENT_ID_CHARS: usize = 1024;
+pub(super) const MAX_CLIENT_ID_CHARS: usize = 1024;
 
 /// Handles one request.
 pub(super) async fn answer(
@@ -179,6 +179,20 @@ fn asked_commit(commit: GroupCommit) -> groups::CommitOffset {
         instance: commit.instance,
         retention_ms: None,
         offsets: commit.offsets.into_iter().map(offset).collect(),
+    }
+}
+
+/// Converts the response to a heartbeat.
+pub(super) fn assignment(
+    shard: &Shard,
+    response: groups::Response,
+) -> Result<GroupAssignment, Refusal> {
+    match told(shard, response, &AnswerScope::Nothing)? {
+        GroupResponse::Heartbeat(assignment) => Ok(assignment),
+        _ => Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            "unexpected response from the coordinator",
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The native protocol over QUIC: control requests, produce streams and consume streams.
+//! The native protocol over QUIC: control requests, and produce, consume and queue streams.
 //!
 //! Every stream is a task on its shard. A stream ends when the client ends it, its partition goes
 //! away, the client stalls ([`millrace_shard::stall`]), or the broker shuts down. One stream never ends
@@ -21,7 +21,9 @@ mod login;
 mod metadata;
 mod peers;
 mod produce;
+mod queues;
 mod quotas;
+mod share_session;
 mod stream;
 mod transactions;
 mod windows;
@@ -41,7 +43,7 @@ use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::partition::replicas::serve_replica_stream;
 use millrace_shard::shard::Shard;
 use millrace_wire::{
-    ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QuorumOpen, ReplicaOpen, Request,
+    ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QueueOpen, QuorumOpen, ReplicaOpen, Request,
     StreamKind, TransactionalProduceOpen,
 };
 
@@ -195,6 +197,10 @@ async fn serve_stream(
             let serving = consume::serve(shard, caller, spending, open, kind, incoming, send);
             named(doing, Box::pin(serving)).await;
         }
+        Opened::Queue((open, rest)) => {
+            let serving = share_session::serve(shard, known, open, incoming, send, rest);
+            named(Work::Consume, Box::pin(serving)).await;
+        }
         Opened::Quorum((open, rest)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
@@ -257,7 +263,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
         | StreamKind::ConsumeReplicaUncommitted => {
             Opened::Consume(opening.message(incoming).await?, preface.kind)
         }
-        StreamKind::Queue => return Err(AbortReason::Reset(ErrorCode::UnsupportedVersion).into()),
+        StreamKind::Queue => Opened::Queue(opening.message(incoming).await?),
         StreamKind::Quorum => Opened::Quorum(opening.message(incoming).await?),
         StreamKind::Replicate => Opened::Replicate(opening.message(incoming).await?),
     })
@@ -268,6 +274,7 @@ enum Opened {
     Control((Request, ChunkQueue)),
     Produce((produce::StreamRequest, ChunkQueue)),
     Consume((ConsumeOpen, ChunkQueue), StreamKind),
+    Queue((QueueOpen, ChunkQueue)),
     Quorum((QuorumOpen, ChunkQueue)),
     Replicate((ReplicaOpen, ChunkQueue)),
 }
@@ -278,7 +285,7 @@ impl Opened {
         match self {
             Self::Produce((wanted, _)) => Some(wanted.need()),
             Self::Consume((open, _), _) => Some(consume::need(open)),
-            Self::Control(_) | Self::Quorum(_) | Self::Replicate(_) => None,
+            Self::Control(_) | Self::Queue(_) | Self::Quorum(_) | Self::Replicate(_) => None,
         }
     }
 
@@ -305,7 +312,7 @@ impl Opened {
                 }
                 _ => true,
             },
-            Self::Produce(_) | Self::Consume(..) => true,
+            Self::Produce(_) | Self::Consume(..) | Self::Queue(_) => true,
             Self::Quorum(_) | Self::Replicate(_) => false,
         }
     }

@@ -157,6 +157,28 @@ impl Opening {
         }
     }
 
+    /// Reads a later message of an open stream, or returns `None` at its end. The stream may be
+    /// idle between messages.
+    pub(super) async fn next_message<M: Message>(
+        incoming: &mut Incoming,
+        mut rest: ChunkQueue,
+    ) -> Result<Option<(M, ChunkQueue)>, OpeningError> {
+        if rest.is_empty() {
+            let Some(chunk) = incoming.chunk().await? else {
+                return Ok(None);
+            };
+            rest.push(chunk);
+        }
+        incoming.watch.begin(millrace_runtime::now());
+        incoming.watch.holds(HeldMemory::Beside(OPENING_LEN));
+        Self {
+            reader: rest.into(),
+        }
+        .message(incoming)
+        .await
+        .map(Some)
+    }
+
     /// Reads the message, and returns it with the bytes that followed it.
     pub(super) async fn message<M: Message>(
         mut self,

@@ -20,7 +20,7 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
     TcpAcceptor, TransportLimits,
 };
-use millrace_operations::cluster_queries::LagHistory;
+use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
@@ -229,6 +229,7 @@ fn compose(
             groups,
             transactions,
             Box::new(LagHistory::default()),
+            Box::new(Redrives::default()),
         ]),
     });
     (shard, entrance)

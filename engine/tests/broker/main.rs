@@ -14,6 +14,7 @@ mod http;
 mod logins;
 mod observe;
 mod peers;
+mod queues;
 mod raw;
 mod refusals;
 mod rights;

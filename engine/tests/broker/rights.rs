@@ -14,9 +14,9 @@ use millrace_security::requirements::{
     NATIVE_APIS, NativeApi, Need, On, RefusedBy, Requirement, Right, When, needs_of_native,
 };
 use millrace_wire::{
-    ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, QueueOpen,
-    QueueRequest, Request, Response, StreamKind, TopicPartitions, TransactionRequest,
-    TransactionalCommit, TransactionalProduceOpen,
+    ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, QueueCommand,
+    QueueEvent, QueueOpen, QueueRequest, Request, Response, StreamKind, TopicPartitions,
+    TransactionRequest, TransactionalCommit, TransactionalProduceOpen,
 };
 
 use crate::logins::{connect_as, stored};
@@ -38,7 +38,7 @@ enum Ask {
     Produce(ProduceOpen),
     ProduceInTransaction(TransactionalProduceOpen),
     Consume(StreamKind, ConsumeOpen),
-    Queue(QueueOpen),
+    Queue(QueueOpen, LogId),
 }
 
 /// A request and the required permissions that apply to it.
@@ -73,6 +73,7 @@ impl Sample {
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
+            _ if matches!(self.ask, Ask::Queue(..) | Ask::Request(Request::Queue(_))) => "q",
             _ => "g",
         };
         AccessRule {
@@ -100,7 +101,7 @@ fn transaction(asked: TransactionRequest) -> Sample {
 }
 
 fn queue(asked: QueueRequest) -> Sample {
-    request(Request::Queue(Box::new(asked)))
+    request(Request::Queue(Box::new(asked))).when(&[When::FindsTopics])
 }
 
 fn access(asked: AccessAsk) -> Sample {
@@ -127,6 +128,7 @@ fn commit() -> GroupCommit {
 
 fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
     let (t, g) = (|| "t".to_owned(), || "g".to_owned());
+    let q = || "q".to_owned();
     let produce = ProduceOpen {
         log,
         acks: Acks::All,
@@ -263,37 +265,51 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             group: g(),
             partitions: partitions(),
         })],
-        // The permissions that need a share group with records are covered by the queue tests.
-        NativeApi::ConsumeQueue => vec![Sample::new(Ask::Queue(QueueOpen {
-            group: g(),
-            member: "m".to_owned(),
-        }))],
+        NativeApi::ConsumeQueue => {
+            let open = QueueOpen {
+                group: q(),
+                member: "m".to_owned(),
+            };
+            vec![Sample::new(Ask::Queue(open, log)).when(&[When::NamesTopics])]
+        }
         NativeApi::QueueHeartbeat => vec![queue(QueueRequest::Heartbeat {
-            group: g(),
+            group: q(),
             member: "m".to_owned(),
             epoch: JOIN_EPOCH,
             topics: vec![t()],
         })],
-        NativeApi::DescribeQueue => vec![queue(QueueRequest::Describe { group: g() })],
-        NativeApi::DescribeQueueConfigs => vec![queue(QueueRequest::Configs { group: g() })],
+        NativeApi::DescribeQueue => {
+            vec![queue(QueueRequest::Describe { group: q() }).shows("topic: \"t\"")]
+        }
+        NativeApi::DescribeQueueConfigs => {
+            vec![queue(QueueRequest::Configs { group: q() }).shows("dlq.t")]
+        }
         NativeApi::AlterQueueConfigs => vec![queue(QueueRequest::Alter {
-            group: g(),
+            group: q(),
             configs: Vec::new(),
         })],
         NativeApi::ResetQueue => vec![queue(QueueRequest::Reset {
-            group: g(),
+            group: q(),
             topic: t(),
             partitions: vec![(0, OffsetSpec::Earliest)],
         })],
-        NativeApi::ListDeadLetters => vec![queue(QueueRequest::DeadLetters {
-            group: g(),
-            from: None,
-        })],
-        NativeApi::Redrive => vec![queue(QueueRequest::Redrive {
-            group: g(),
-            skip_unusable: false,
-            until: None,
-        })],
+        NativeApi::ListDeadLetters => vec![Sample {
+            topic: "dlq.t",
+            ..queue(QueueRequest::DeadLetters {
+                group: q(),
+                from: None,
+            })
+            .shows("letters: []")
+        }],
+        NativeApi::Redrive => vec![Sample {
+            topic: "*",
+            ..queue(QueueRequest::Redrive {
+                group: q(),
+                skip_unusable: false,
+                until: None,
+            })
+            .shows("sent: 0")
+        }],
         NativeApi::DescribeDelays => vec![
             queue(QueueRequest::MaxDelay { topic: t() }),
             queue(QueueRequest::Delayed { topic: t() }),
@@ -445,12 +461,28 @@ impl Cast {
             Ask::ProduceInTransaction(open) => {
                 somebody.open(StreamKind::ProduceInTransaction, open).await
             }
-            Ask::Queue(open) => somebody.open(StreamKind::Queue, open).await,
+            Ask::Queue(open, _) => somebody.open(StreamKind::Queue, open).await,
             Ask::Consume(kind, open) => somebody.open(*kind, open).await,
         };
         let mut preface = [0; millrace_wire::PREFACE_LEN];
         stream.read(&mut preface).await.unwrap();
         let preface = millrace_wire::Preface::from_bytes(&preface).unwrap();
+        if let (Ask::Queue(_, log), StreamKind::Queue) = (&sample.ask, preface.kind) {
+            stream
+                .read(&mut vec![0; preface.message_len as usize])
+                .await
+                .unwrap();
+            let fetch = QueueCommand::Fetch {
+                partitions: Some(vec![*log]),
+                max_records: 1,
+            };
+            stream
+                .send
+                .write_all(&millrace_wire::encode(StreamKind::Queue, &fetch).unwrap())
+                .await
+                .unwrap();
+            return format!("{:?}", stream.message::<QueueEvent>().await);
+        }
         if preface.kind != StreamKind::Control {
             return "opened".to_owned();
         }
@@ -602,6 +634,9 @@ async fn each_request_asks_for_the_rights_of_the_table_and_for_no_others() {
     let (_rig, mut cast) = start().await;
     for api in NATIVE_APIS {
         let log = cast.prepare().await;
+        if *api == NativeApi::ConsumeQueue {
+            crate::queues::create_group(&cast.admin, "q", "t").await;
+        }
         let samples = samples(*api, log);
         assert!(!samples.is_empty(), "{api:?} is asked for");
         let missing = without_sample(*api, &samples);

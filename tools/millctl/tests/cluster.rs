@@ -9,6 +9,7 @@ mod cluster {
     mod faults;
     mod kafka;
     mod local;
+    mod queues;
     mod replication;
     mod rig;
     mod security;

@@ -12,17 +12,18 @@ use millrace_shard::shard::pace::beside;
 use millrace_wire::MAX_MESSAGE_LEN;
 use serde::Serialize;
 
-use super::parse;
+use super::dead_letters::{as_broker, load_progress};
 use super::question::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
+use super::{parse, redrive};
 use crate::coordinator::groups::share;
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, browse, disk, figures, open_transactions, produce,
-    progress, records, timeline,
+    progress, records, stored_records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -153,6 +154,20 @@ async fn respond(
         ClusterQuery::Transactions(producers) => {
             told(open_transactions::list(shard, caller, &producers).await?)
         }
+        ClusterQuery::Delays(_) => Err(Refusal::new(ErrorCode::UnsupportedVersion, "not counted")),
+        ClusterQuery::StoredRecords(partition, from) => {
+            let page = stored_records::read(shard, partition.into(), from).await?;
+            millrace_runtime::blocking(move || told(page)).await
+        }
+        ClusterQuery::Append(partition, batch) => told(
+            produce::produce_batch(shard, &as_broker(shard), partition.into(), batch.0.into())
+                .await?
+                .0,
+        ),
+        ClusterQuery::RedriveProgress { group, topic } => {
+            told(load_progress(shard, &group, &topic).await?)
+        }
+        ClusterQuery::Redrive(request) => told(redrive::run(shard, request).await?),
         ClusterQuery::Disk => told(disk::describe(shard, caller).await?),
         ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
         ClusterQuery::Produce(partition, record) => {

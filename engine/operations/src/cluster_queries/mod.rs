@@ -10,19 +10,25 @@
 //! | `groups`, `records` | group and partition operations, routed to the responsible broker |
 //! | `pages` | latency reports that are merged across brokers |
 //! | `lag` | the history of consumer lag |
+//! | `dead_letters`, `redrive` | the dead letters of share groups |
+//! | `delays` | the counts of delayed records |
 //!
 //! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
-//! if the user had connected directly.
+//! if the user had connected directly. Queries about dead letters and delays are instead
+//! authorized by the broker that received the request.
 //! **Invariant:** an unresponsive broker delays one request by a second. After that it is reported
 //! as unavailable immediately, and is probed in the background until it returns. It is probed only
 //! while queries arrive.
 
 mod answer;
+mod dead_letters;
+mod delays;
 mod groups;
 mod lag;
 mod pages;
 mod question;
 mod records;
+mod redrive;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -47,6 +53,7 @@ pub use answer::answer;
 pub use lag::LagHistory;
 pub use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
 use question::{PATH, QueryEnvelope, QueryResult, refusal};
+pub use redrive::{Redrive, Redrives};
 
 /// Timeout for queries that are served from memory.
 const QUICK: Duration = Duration::from_secs(1);

@@ -13,6 +13,7 @@ use crate::operations::browse::RecordRange;
 use crate::operations::figures::Sum;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
+use crate::operations::stored_records::Base64;
 
 /// The prefix that distinguishes queries from other `Observe` paths.
 pub(super) const PATH: &str = "/for-people ";
@@ -78,6 +79,16 @@ pub enum ClusterQuery {
     DeleteGroup(String),
     /// Appends a record. Returns its offset.
     Produce(Partition, NewRecord),
+    /// The delayed records of one topic or all. Returns a list of `PartitionDelays`.
+    Delays(Option<String>),
+    /// Complete records from an offset on. Returns a `StoredPage`.
+    StoredRecords(Partition, u64),
+    /// Appends a record batch. Returns its offset.
+    Append(Partition, Base64),
+    /// How far a group's dead letters have been sent back. Returns a `Progress` by partition.
+    RedriveProgress { group: String, topic: String },
+    /// Sends dead letters back. Returns a `RedriveResult`.
+    Redrive(super::Redrive),
 }
 
 impl ClusterQuery {
@@ -92,6 +103,7 @@ impl ClusterQuery {
                 | Self::Partitions(_)
                 | Self::PartitionEnds(_)
                 | Self::Changes
+                | Self::Delays(_)
         )
     }
 }

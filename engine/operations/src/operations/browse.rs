@@ -251,7 +251,7 @@ pub(super) fn unreadable(error: &batch::BatchError) -> Refusal {
     )
 }
 
-fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
+pub(super) fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
     let message = match error {
         ReadError::OutOfRange { offset, start, end } => {
             format!(

@@ -89,7 +89,7 @@ impl Caller<'_> {
 
     /// Records a change by this caller in the audit log: a log message, the operation and the
     /// resource type.
-    pub(super) fn audit_change(
+    pub(crate) fn audit_change(
         &self,
         message: &'static str,
         operation: Operation,

@@ -40,9 +40,18 @@ pub async fn produce(
     log: LogId,
     record: &NewRecord,
 ) -> Result<Offset, Refusal> {
+    produce_batch(shard, caller, log, batch(record)?).await
+}
+
+/// Like [`produce`], for a record batch that a broker has built.
+pub(crate) async fn produce_batch(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    log: LogId,
+    batch: Bytes,
+) -> Result<Offset, Refusal> {
     let takes = records::admit_producer(shard, caller, log)?;
     shard.metadata().led(log)?;
-    let batch = batch(record)?;
     records::check_batch_len(batch.len(), takes.longest_batch)?;
     let append = async move |shard: Rc<Shard>| append(&shard, log, batch).await;
     ask_owner(shard, log, append).await

@@ -407,7 +407,7 @@ async fn time_at(partition: &Partition, offset: Offset, reads: &AtomicUsize) -> 
     block.ok().flatten().map(|block| block.max_timestamp)
 }
 
-fn refusal(response: Response) -> Refusal {
+pub(crate) fn refusal(response: Response) -> Refusal {
     match response {
         Response::Failed(Failure { code, message }) => {
             Refusal::new(code, message.unwrap_or_else(|| code.name().to_owned()))

@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod groups;
+mod queues;
 mod replica;
 mod transactions;
 
@@ -263,6 +264,7 @@ pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
     let founded = replica::quorum_open(Some([0xf0; 32]));
     all.push(("quorum_open.founded".into(), founded));
     all.push(transactions::open());
+    all.extend(queues::encoded());
     all.into_iter()
         .map(|(name, bytes)| (name, bytes.to_vec()))
         .collect()

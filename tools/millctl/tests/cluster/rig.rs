@@ -60,6 +60,31 @@ fn millctl(args: &[&str], dir: &Path) -> Command {
 }
 
 impl Cluster {
+    /// Runs `millctl --json` against a broker, and returns its output or its error.
+    pub(crate) fn run(&self, broker: usize, words: &str, input: &str) -> Result<String, String> {
+        let mut child = millctl(&["--json"], self.dir.path())
+            .args(words.split(' '))
+            .env("MILLRACE_BROKER", &self.broker(broker).quic)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // A command that fails early does not read its input.
+        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+        let output = child.wait_with_output().unwrap();
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).unwrap()),
+            false => Err(String::from_utf8(output.stderr).unwrap()),
+        }
+    }
+
+    /// Returns the options for a native client of a broker.
+    pub(crate) fn options(&self, broker: usize) -> millrace_client::ConnectOptions {
+        let trust = millrace_client::Trust::FirstUse(self.dir().join("known_brokers"));
+        millrace_client::ConnectOptions::new(self.broker(broker).quic.parse().unwrap(), trust)
+    }
+
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }

@@ -1,0 +1,478 @@
+//! Sends dead letters back by appending their records to the original partitions.
+//!
+//! A *step* covers consecutive letters of one partition of the dead-letter topic:
+//!
+//! 1. It stores a new producer id and the end of its letters.
+//! 2. It appends one idempotent batch, with sequence 0, to each original partition.
+//! 3. It stores the new offset.
+//!
+//! The next run repeats an interrupted step with the same producer id, so partitions that already
+//! have their batch discard it. A transaction would not achieve this, because share groups read
+//! aborted records by default.
+//!
+//! **Invariant:** a group has one run at a time, on shard 0 of the broker that stores its progress.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Instant;
+
+use millrace_model::batch::{BuildError, Header};
+use millrace_model::{
+    BatchBuilder, BatchSpec, ErrorCode, LogId, PartitionId, ProducerEpoch, ProducerId,
+    ProducerStamp, Sequence, ShardId, Timestamp,
+};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Service;
+use millrace_shard::{clock, join};
+use millrace_wire::{DeadLetter, Redriven};
+use serde::{Deserialize, Serialize};
+
+use super::dead_letters::{
+    HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME, as_broker, header, letter, load_progress,
+    store_progress,
+};
+use super::{AT_A_TIME, ClusterQueries, ClusterQuery};
+use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
+use crate::operations::{Caller, produce, queue_admin, records};
+
+/// Maximum bytes of records per step. In base64, they must fit in a message between brokers.
+const MAX_STEP_LEN: usize = 2 << 20;
+
+/// An authorized request to send dead letters back.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Redrive {
+    group: String,
+    dead_letter_topic: String,
+    /// The group's topics. Anyone who may write to the dead-letter topic can name others.
+    topics: BTreeSet<String>,
+    /// Whether to skip letters that cannot be sent back, instead of failing.
+    pub skip_unusable: bool,
+    /// See [`Redriven::until`].
+    pub until: Option<Vec<u64>>,
+}
+
+/// A [`Redriven`] between brokers.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct RedriveResult {
+    sent: u64,
+    skipped: u64,
+    until: Option<Vec<u64>>,
+}
+
+/// The groups with a run in progress. Only the instance on shard 0 is used.
+#[derive(Default)]
+pub struct Redrives(RefCell<BTreeSet<String>>);
+
+impl Service for Redrives {}
+
+impl ClusterQueries {
+    /// Authorizes a redrive.
+    ///
+    /// # Errors
+    /// The group has no dead-letter topic, or the caller lacks `READ` on it, `READ` on the group, or
+    /// `READ` and `WRITE` on one of the group's topics.
+    pub async fn plan_redrive(&self, caller: &Caller<'_>, group: &str) -> Result<Redrive, Refusal> {
+        caller.may(Operation::Read, Resource::group(group))?;
+        let dead_letter_topic = self.dead_letter_topic(caller, group)?;
+        let partitions = queue_admin::describe(&self.shard, &as_broker(&self.shard), group).await?;
+        let topics: BTreeSet<String> = partitions.into_iter().map(|it| it.topic).collect();
+        for topic in &topics {
+            // The message omits the name, which the caller may not be allowed to know.
+            let message = "a redrive requires READ and WRITE on all topics of the group";
+            for operation in [Operation::Read, Operation::Write] {
+                let allowed = caller.may(operation, Resource::topic(topic));
+                allowed.map_err(|refusal| Refusal::new(refusal.code, message))?;
+            }
+        }
+        Ok(Redrive {
+            group: group.to_owned(),
+            dead_letter_topic,
+            topics,
+            skip_unusable: false,
+            until: None,
+        })
+    }
+
+    /// Sends dead letters back for about a second.
+    ///
+    /// # Errors
+    /// Another run is in progress, a letter is unusable, or a partition is unavailable.
+    pub async fn redrive(
+        self: &Rc<Self>,
+        caller: &Caller<'_>,
+        redrive: Redrive,
+    ) -> Result<Redriven, Refusal> {
+        caller.audit_change(
+            "dead letters redriven",
+            Operation::Read,
+            "group",
+            redrive.group.escape_debug(),
+        );
+        let RedriveResult {
+            sent,
+            skipped,
+            until,
+        } = match self.redrive_coordinator(&redrive.group).await? {
+            None => run(&self.shard, redrive).await?,
+            Some(broker) => {
+                self.ask(caller, broker, &ClusterQuery::Redrive(redrive))
+                    .await?
+            }
+        };
+        Ok(Redriven {
+            sent,
+            skipped,
+            until,
+        })
+    }
+}
+
+/// Runs a redrive on this broker.
+pub(super) async fn run(shard: &Rc<Shard>, redrive: Redrive) -> Result<RedriveResult, Refusal> {
+    let run = async move |shard: Rc<Shard>| {
+        if !shard
+            .service::<Redrives>()
+            .0
+            .borrow_mut()
+            .insert(redrive.group.clone())
+        {
+            let message = "the group's dead letters are already being sent back";
+            return Err(Refusal::new(ErrorCode::DuplicateResource, message));
+        }
+        let mut run = RedriveRun {
+            cluster: ClusterQueries::new(&shard),
+            redrive,
+            deadline: millrace_runtime::now() + REQUEST_TIME,
+            originals: None,
+            result: RedriveResult::default(),
+        };
+        run.result.until = Box::pin(run.send()).await?;
+        Ok(std::mem::take(&mut run.result))
+    };
+    shard.on(ShardId(0), run).await?
+}
+
+struct RedriveRun {
+    cluster: Rc<ClusterQueries>,
+    redrive: Redrive,
+    deadline: Instant,
+    /// The latest page that was read for a letter without a copy.
+    originals: Option<(LogId, StoredPage)>,
+    result: RedriveResult,
+}
+
+impl Drop for RedriveRun {
+    fn drop(&mut self) {
+        self.cluster
+            .shard
+            .service::<Redrives>()
+            .0
+            .borrow_mut()
+            .remove(&self.redrive.group);
+    }
+}
+
+#[derive(Default)]
+struct Step {
+    batches: BTreeMap<LogId, BatchBuilder>,
+    /// The original positions. A failover can write a record's letter twice.
+    sources: BTreeSet<(LogId, u64)>,
+    len: usize,
+    skipped: u64,
+    /// The offset after the step's letters.
+    end: u64,
+}
+
+impl RedriveRun {
+    /// Returns the end offsets of the run if it is incomplete.
+    async fn send(&mut self) -> Result<Option<Vec<u64>>, Refusal> {
+        let Redrive {
+            group,
+            dead_letter_topic,
+            ..
+        } = &self.redrive;
+        let logs = self.cluster.logs(dead_letter_topic);
+        let stored = load_progress(&self.cluster.shard, group, dead_letter_topic).await?;
+        let pages = logs
+            .iter()
+            .map(|log| self.cluster.stored_records(*log, u64::MAX));
+        let mut until = Vec::new();
+        for (at, page) in join::all(pages, AT_A_TIME).await.into_iter().enumerate() {
+            let limit = self.redrive.until.as_ref().and_then(|it| it.get(at));
+            until.push(page?.high_watermark.min(*limit.unwrap_or(&u64::MAX)));
+        }
+        for (log, end) in logs.into_iter().zip(&until) {
+            let mut progress = stored.get(&log.partition.0).copied().unwrap_or_default();
+            while progress.offset < *end {
+                progress = self.step(log, progress, *end).await?;
+                if millrace_runtime::now() > self.deadline {
+                    return Ok(Some(until));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn step(
+        &mut self,
+        log: LogId,
+        progress: Progress,
+        end: u64,
+    ) -> Result<Progress, Refusal> {
+        let step = self
+            .collect(log, progress, progress.pending.map_or(end, |it| it.end))
+            .await?;
+        let (
+            shard,
+            Redrive {
+                group,
+                dead_letter_topic,
+                ..
+            },
+        ) = (&self.cluster.shard, &self.redrive);
+        let store =
+            |progress| store_progress(shard, group, dead_letter_topic, log.partition.0, progress);
+        if !step.batches.is_empty() {
+            let id = match progress.pending {
+                Some(pending) => ProducerId(pending.producer_id),
+                None => shard.producer_id().await?,
+            };
+            store(Progress {
+                pending: Some(PendingStep {
+                    producer_id: id.0,
+                    end: step.end,
+                }),
+                ..progress
+            })
+            .await?;
+            let appends = step
+                .batches
+                .into_iter()
+                .map(|(log, batch)| self.append(log, batch, id));
+            join::all(appends, AT_A_TIME)
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
+        }
+        let progress = Progress {
+            offset: step.end,
+            pending: None,
+        };
+        store(progress).await?;
+        self.result.sent += step.sources.len() as u64;
+        self.result.skipped += step.skipped;
+        Ok(progress)
+    }
+
+    /// Builds a step from the letters below `end`. A new step may end earlier, but a repeated one
+    /// must cover them all.
+    async fn collect(&mut self, log: LogId, progress: Progress, end: u64) -> Result<Step, Refusal> {
+        let (mut step, now) = (
+            Step {
+                end: progress.offset,
+                ..Step::default()
+            },
+            clock::timestamp(),
+        );
+        let cluster = Rc::clone(&self.cluster);
+        let mut pace = cluster.shard.pace();
+        loop {
+            let page = cluster.stored_records(log, step.end).await?;
+            if page.high_watermark < end {
+                let message = "the dead-letter topic ends before the letters of this redrive";
+                return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
+            }
+            for record in page.records.into_iter().take_while(|it| it.offset < end) {
+                pace.step().await;
+                let Some(letter) = letter(&self.redrive.group, log.partition.0, &record) else {
+                    continue;
+                };
+                step.end = record.offset;
+                let may_end = progress.pending.is_none() && step.end > progress.offset;
+                match self.restore(&letter, record).await? {
+                    _ if may_end && millrace_runtime::now() > self.deadline => return Ok(step),
+                    Ok(record) if may_end && !step.has_room(&record) => return Ok(step),
+                    Ok(record) => step.add(&record, now)?,
+                    Err(_) if self.redrive.skip_unusable => step.skipped += 1,
+                    Err(_) if may_end => return Ok(step),
+                    Err(reason) => {
+                        let message = format!(
+                            "the dead letter at offset {} of {}-{} is unusable because {reason}; the letters before it were sent back",
+                            letter.offset, self.redrive.dead_letter_topic, letter.partition
+                        );
+                        return Err(Refusal::new(ErrorCode::InvalidRecord, message));
+                    }
+                }
+            }
+            step.end = page.next.min(end);
+            if progress.pending.is_none() || step.end == end {
+                return Ok(step);
+            }
+        }
+    }
+
+    /// Returns the record of a letter, or the reason why no retry could send it back.
+    async fn restore(
+        &mut self,
+        letter: &DeadLetter,
+        mut record: StoredRecord,
+    ) -> Result<Result<OriginalRecord, &'static str>, Refusal> {
+        const TOO_LARGE: &str = "its record is too large";
+        let shard = Rc::clone(&self.cluster.shard);
+        let topic = shard
+            .metadata()
+            .cluster()
+            .topic_named(&letter.source_topic)
+            .filter(|it| (letter.source_partition as usize) < it.partitions.len())
+            .map(|it| it.id);
+        let Some(topic) = topic.filter(|_| self.redrive.topics.contains(&letter.source_topic))
+        else {
+            return Ok(Err("the group does not consume its partition"));
+        };
+        let log = LogId {
+            topic,
+            partition: PartitionId(letter.source_partition),
+        };
+        if (record.key.is_some() || record.value.is_some()) && header(&record, "omitted").is_none()
+        {
+            record
+                .headers
+                .retain(|(key, _)| !key.0.starts_with(HEADER_PREFIX));
+            record.offset = letter.source_offset.0;
+        } else {
+            record = match self.read_original(log, letter.source_offset.0).await {
+                Ok(Some(original)) => original,
+                Ok(None) => return Ok(Err("it has no copy of its record, which has been deleted")),
+                Err(refusal) => {
+                    return match refusal.code {
+                        ErrorCode::MessageTooLarge => Ok(Err(TOO_LARGE)),
+                        ErrorCode::CorruptMessage => Ok(Err("its record is corrupt")),
+                        _ => Err(refusal),
+                    };
+                }
+            };
+        }
+        let max_batch_len = records::admit_producer(&shard, &as_broker(&shard), log)?.longest_batch;
+        let original = OriginalRecord {
+            log,
+            max_batch_len,
+            record,
+        };
+        Ok(Step::default()
+            .has_room(&original)
+            .then_some(original)
+            .ok_or(TOO_LARGE))
+    }
+
+    async fn read_original(
+        &mut self,
+        log: LogId,
+        offset: u64,
+    ) -> Result<Option<StoredRecord>, Refusal> {
+        let find = |(of, page): &(LogId, StoredPage)| {
+            let at = page
+                .records
+                .binary_search_by_key(&offset, |it| it.offset)
+                .ok()?;
+            (*of == log).then(|| page.records[at].clone())
+        };
+        if let Some(record) = self.originals.as_ref().and_then(find) {
+            return Ok(Some(record));
+        }
+        let page = self.cluster.stored_records(log, offset).await?;
+        Ok(find(self.originals.insert((log, page))))
+    }
+
+    async fn append(
+        &self,
+        log: LogId,
+        mut batch: BatchBuilder,
+        id: ProducerId,
+    ) -> Result<(), Refusal> {
+        let producer = Some(ProducerStamp {
+            id,
+            epoch: ProducerEpoch(0),
+            base_sequence: Sequence(0),
+        });
+        let batch = batch
+            .build(&BatchSpec {
+                producer,
+                ..BatchSpec::default()
+            })
+            .map_err(too_large)?;
+        let (shard, caller) = (&self.cluster.shard, as_broker(&self.cluster.shard));
+        let appended = match self.cluster.leader(log)? {
+            None => produce::produce_batch(shard, &caller, log, batch.into())
+                .await
+                .map(|it| it.0),
+            Some(leader) => {
+                self.cluster
+                    .ask(
+                        &caller,
+                        leader,
+                        &ClusterQuery::Append(log.into(), Base64(batch)),
+                    )
+                    .await
+            }
+        };
+        // These errors mean that the batch was stored before retention removed some of its letters.
+        let is_stored = |code| {
+            matches!(
+                code,
+                ErrorCode::DuplicateSequenceNumber | ErrorCode::OutOfOrderSequenceNumber
+            )
+        };
+        match appended {
+            Err(refusal) if !is_stored(refusal.code) => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A failed record with its original offset, and the partition to which it returns.
+struct OriginalRecord {
+    log: LogId,
+    max_batch_len: usize,
+    record: StoredRecord,
+}
+
+impl Step {
+    fn has_room(&self, original: &OriginalRecord) -> bool {
+        let len = original.record.len_bound();
+        let batch_len = self
+            .batches
+            .get(&original.log)
+            .map_or(millrace_model::batch::BATCH_HEADER_LEN, BatchBuilder::len);
+        self.len + len <= MAX_STEP_LEN && batch_len + len <= original.max_batch_len
+    }
+
+    fn add(
+        &mut self,
+        OriginalRecord { log, record, .. }: &OriginalRecord,
+        now: Timestamp,
+    ) -> Result<(), Refusal> {
+        fn bytes(bytes: &Option<Base64>) -> Option<&[u8]> {
+            bytes.as_ref().map(|it| it.0.as_slice())
+        }
+        if self.sources.insert((*log, record.offset)) {
+            let headers = record.headers.iter().map(|(key, value)| Header {
+                key: &key.0,
+                value: bytes(value),
+            });
+            let batch = self.batches.entry(*log).or_default();
+            batch
+                .append(bytes(&record.key), bytes(&record.value), headers, now)
+                .map_err(too_large)?;
+            self.len += record.len_bound();
+        }
+        Ok(())
+    }
+}
+
+fn too_large(error: BuildError) -> Refusal {
+    Refusal::new(ErrorCode::MessageTooLarge, error.to_string())
+}

@@ -1,0 +1,138 @@
+//! Reads complete records for the broker's own use. The caller authorizes the read.
+
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use millrace_model::batch::{BatchError, RecordBatch};
+use millrace_model::{Decompressor, LogId, Offset};
+use millrace_replication::Refusal;
+use millrace_runtime::blocking;
+use millrace_shard::shard::Shard;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::browse::{UNPACKED_LIMIT, refuse, unreadable};
+use super::owners::ask_owner;
+use super::readers::ReadSource;
+
+/// Bytes per page. The last record may exceed it.
+const PAGE_LEN: usize = 256 << 10;
+
+/// Upper bounds on the encoded size of a record and a header without their contents.
+const RECORD_OVERHEAD: usize = 36;
+const HEADER_OVERHEAD: usize = 10;
+
+/// Bytes that brokers exchange as base64.
+#[derive(Clone, Debug)]
+pub struct Base64(pub Vec<u8>);
+
+impl Serialize for Base64 {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&BASE64_STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Base64 {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let decoded = BASE64_STANDARD.decode(String::deserialize(deserializer)?);
+        decoded.map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredRecord {
+    pub offset: u64,
+    pub timestamp: i64,
+    pub key: Option<Base64>,
+    pub value: Option<Base64>,
+    pub headers: Vec<(Base64, Option<Base64>)>,
+}
+
+impl StoredRecord {
+    /// Returns an upper bound on the record's size in a batch.
+    pub(crate) fn len_bound(&self) -> usize {
+        let len = |bytes: &Option<Base64>| bytes.as_ref().map_or(0, |it| it.0.len());
+        let headers = self
+            .headers
+            .iter()
+            .map(|(key, value)| HEADER_OVERHEAD + key.0.len() + len(value));
+        RECORD_OVERHEAD + len(&self.key) + len(&self.value) + headers.sum::<usize>()
+    }
+}
+
+/// Consecutive records of a partition.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredPage {
+    pub records: Vec<StoredRecord>,
+    /// The offset at which to continue.
+    pub next: u64,
+    pub high_watermark: u64,
+}
+
+/// Reads a page from a partition that this broker leads, starting at the first existing offset that
+/// is not below `from`.
+pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<StoredPage, Refusal> {
+    let read = async move |shard: Rc<Shard>| {
+        let partition = ReadSource::Leader.replica(&shard, log).await?;
+        let reading = async move {
+            let (from, end) = (
+                Offset(from).max(partition.log().log_start()),
+                partition.high_watermark(),
+            );
+            let mut page = StoredPage {
+                records: Vec::new(),
+                next: end.0,
+                high_watermark: end.0,
+            };
+            if from >= end {
+                return Ok(page);
+            }
+            let runs = partition.log().read(from, PAGE_LEN, end).await;
+            let mut batches = Vec::new();
+            for run in runs.map_err(|error| refuse(&partition, &error))? {
+                batches.extend(run.batches().map(|batch| run.as_bytes()[batch].to_vec()));
+                page.next = run.next.0;
+            }
+            blocking(move || fill(page, &batches, from))
+                .await
+                .map_err(|error| unreadable(&error))
+        };
+        shard.spawn_catch_up(reading).await
+    };
+    ask_owner(shard, log, read).await
+}
+
+fn fill(mut page: StoredPage, batches: &[Vec<u8>], from: Offset) -> Result<StoredPage, BatchError> {
+    let (mut scratch, mut len) = (Decompressor::new(), 0);
+    let copy = |bytes: &[u8]| Base64(bytes.to_vec());
+    for batch in batches {
+        let batch = RecordBatch::check(batch)?;
+        if batch.header().attributes.is_control() {
+            continue;
+        }
+        for record in batch.records(&mut scratch, UNPACKED_LIMIT)? {
+            let record = record?;
+            if len >= PAGE_LEN {
+                return Ok(StoredPage {
+                    next: record.offset.0,
+                    ..page
+                });
+            }
+            if record.offset >= from {
+                let record = StoredRecord {
+                    offset: record.offset.0,
+                    timestamp: record.timestamp.0,
+                    key: record.key.map(copy),
+                    value: record.value.map(copy),
+                    headers: record
+                        .headers()
+                        .map(|it| (copy(it.key), it.value.map(copy)))
+                        .collect(),
+                };
+                len += record.len_bound();
+                page.records.push(record);
+            }
+        }
+    }
+    Ok(page)
+}
