@@ -58,6 +58,41 @@ export const withOperations = [
     },
   },
   {
+    name: 'a queue shows its records, and its dead letters are sent back',
+    async test({ cluster, open, look }) {
+      const base = cluster.url(2)
+      cluster.millctl('topic create jobs --partitions 3 --config delivery.delay.max.ms=86400000')
+      cluster.millctl('topic create dlq.jobs --partitions 2 --config errors.deadletterqueue.group.enable=true')
+      const settings = ['share.auto.offset.reset=earliest', 'share.retry.backoff.ms=600000', 'errors.deadletterqueue.topic.name=dlq.jobs', 'errors.deadletterqueue.copy.record.enable=true']
+      cluster.millctl(`queue alter <workers> --config ${settings.join(' --config ')}`)
+      cluster.millctl('produce jobs --key-separator =', Array.from({ length: 20 }, (_, index) => `${index}=<b>job ${index}</b>\n`).join(''))
+      cluster.millctl('produce jobs --deliver-after 2h', 'later\n'.repeat(7))
+      cluster.millctl('queue consume <workers> --topic jobs --ack reject --count 3 --idle 30')
+      cluster.millctl('queue consume <workers> --topic jobs --ack release --count 2 --idle 30')
+      const page = await open(new URL(base).origin)
+      await page.goto(`${base}groups`)
+      await says(page, /<workers>queue17/, 'tr')
+      await click(page, 'link', 'Queues')
+      await says(page, /<workers>170\d+30/, 'tr')
+      await says(page, /^jobs7/, 'tr')
+      await look(page, 'queues')
+      await page.goto(`${base}group?id=<workers>`)
+      await until(async () => await rows(page, 'Dead letters').filter({ hasText: '<b>job' }).count() === 3, 'the dead letters')
+      await look(page, 'queue')
+      await click(page, 'link', 'Send dead letters back')
+      await says(page, "millctl queue redrive '<workers>'")
+      await look(page, 'queue-redrive')
+      await click(page, 'button', 'Send back')
+      await says(page, 'There are no dead letters to send back.')
+      await says(page, 'Waiting20', 'dl')
+      await click(page, 'link', 'Reset')
+      await page.getByLabel('Start', { exact: true }).selectOption('latest')
+      await says(page, '--to latest')
+      await click(page, 'button', 'Reset')
+      await says(page, 'Waiting0', 'dl')
+    },
+  },
+  {
     name: 'lag includes partitions without a commit, and disks list their topics',
     async test({ cluster, open, kafka, look }) {
       const base = cluster.url(1)

@@ -7,7 +7,7 @@ import { notRead } from './overview.js'
 import { briefly } from './records.js'
 import { go, say } from './router.js'
 import { actions, partly, refused, session } from './session.js'
-import { bar, command, empty, field, missing, naming, notice, state, strange, table } from './parts.js'
+import { bar, command, empty, field, groupsHead, missing, naming, notice, state, strange, table } from './parts.js'
 
 const EVERY_MS = 5000
 const A_PAGE = 100
@@ -34,14 +34,14 @@ export async function groups(page) {
     }), { kept: true })
     const worst = Math.max(...answer.groups.map(row => row.behind_ms ?? 0), 1)
     page.show('Groups',
-      h('div.head', h('h1', 'Groups'), h('span.soft', whole(answer.total)), input),
+      groupsHead('groups', h('span.soft', many(answer.total, 'group')), input),
       missing(answer),
       answer.groups.length === 0
         ? match ? empty(h('span', 'No group has ', h('code', strange(match)), ' in its name.')) : empty('No groups. One appears when a consumer joins it or commits an offset:', command('millctl consume TOPIC --group audit'))
         : table({
           label: 'Groups', rows: answer.groups, key: row => row.group, href: row => at('group', { id: row.group }),
           columns: [
-            { label: 'Group', wide: true, cell: row => strange(row.group) },
+            { label: 'Group', wide: true, cell: row => [strange(row.group), row.type === 'share' && h('small.tag', 'queue')] },
             { label: 'Lag (time)', num: true, cell: late },
             { label: '', cell: row => row.behind_ms > 0 && !WELL.includes(row.verdict) && bar(row.behind_ms / worst, 'f1') },
             { label: 'Lag (records)', num: true, cell: row => (row.lag === null ? '' : count(Number(row.lag))) },
@@ -67,6 +67,7 @@ export async function group(page) {
   let all = false
   const look = async () => {
     const about = await get(page.source, page.signal)
+    if (about.type === 'share') return void go(at('queue', { id }), { quietly: true })
     const rank = row => (WELL.includes(row.verdict) ? 1 : 0)
     const rows = about.offsets.toSorted((a, b) => rank(a) - rank(b) || (b.behind_ms ?? 0) - (a.behind_ms ?? 0) || Number(b.lag ?? 0) - Number(a.lag ?? 0))
     const unwell = rows.filter(row => !WELL.includes(row.verdict))
@@ -211,7 +212,7 @@ async function remove(page, id, head) {
       }
     },
   }, 'Delete ', strange(id, 60))
-  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', `This deletes its committed offsets for ${many(about.offsets.filter(row => row.committed !== null).length, 'partition')}. Consumers that use this group id later start without offsets.`),
+  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', about.type === 'share' ? 'This deletes its start offsets, acknowledgements and delivery counts.' : `This deletes its committed offsets for ${many(about.offsets.filter(row => row.committed !== null).length, 'partition')}. Consumers that use this group id later start without offsets.`),
     about.members.length > 0 ? notice('warn', `Stop its ${many(about.members.length, 'member')} first.`) : [field('Type the group\u2019s name', typed)], says, command(naming('millctl group delete', id)), h('div.buttons', button))
   form.kept = true
   page.show(title, head(about), form)

@@ -29,6 +29,7 @@ const SCREENS = [
   [/^topics\/([^/]+)(?:\/(partitions|groups|settings|produce|delete))?$/, topic],
   [/^groups$/, groups],
   [/^group$/, group],
+  [/^queues?$/, lazy('./queues.js', 'queues')],
   [/^latency\/history$/, lazy('./history.js', 'latencyHistory')],
   [/^latency\/shards$/, lazy('./shards.js', 'shardLoad')],
   [/^latency$/, latency],

@@ -11,9 +11,12 @@ export function notice(kind, text, ...more) {
 
 const CLUSTER_PAGES = { brokers: 'Brokers', disks: 'Disks', clients: 'Clients', transactions: 'Transactions', access: 'Users and ACLs' }
 
-/** Renders the heading and tabs that the pages about the cluster share. */
-export const clusterHead = (current, ...more) => h('div.head', h('h1', CLUSTER_PAGES[current]),
-  h('nav.tabs', { 'aria-label': 'Cluster' }, Object.entries(CLUSTER_PAGES).map(([href, name]) => h('a', { href, 'aria-current': href === current && 'page' }, name))), more)
+/** Returns a function that renders the heading and tabs of related pages. */
+const tabbedHead = (label, pages) => (current, ...more) => h('div.head', h('h1', pages[current]),
+  h('nav.tabs', { 'aria-label': label }, Object.entries(pages).map(([href, name]) => h('a', { href, 'aria-current': href === current && 'page' }, name))), more)
+
+export const clusterHead = tabbedHead('Cluster', CLUSTER_PAGES)
+export const groupsHead = tabbedHead('Groups and queues', { groups: 'Groups', queues: 'Queues' })
 
 /** Renders an empty state with an explanation. */
 export const empty = (text, ...more) => h('div.empty', h('p', text), more)

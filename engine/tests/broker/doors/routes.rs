@@ -29,7 +29,12 @@ const PUBLIC: [&str; 7] = [
 ];
 
 /// The routes that serve every user, and omit what the user may not see.
-const FILTERED: [&str; 2] = ["GET /api/v1/topics", "GET /api/v1/groups"];
+const FILTERED: [&str; 4] = [
+    "GET /api/v1/queues",
+    "GET /api/v1/delays",
+    "GET /api/v1/topics",
+    "GET /api/v1/groups",
+];
 
 /// The routes that need only the Describe permission on the topic.
 const DESCRIBING: [&str; 2] = [
@@ -59,7 +64,9 @@ fn request(browser: &Browser, route: &str, topic_id: &str, flags: &str) -> (u16,
         "POST /api/v1/topics" => json!({"name": "new"}),
         "PATCH /api/v1/topics/{topic}" => json!({"id": topic_id, "partitions": 2}),
         "DELETE /api/v1/topics/{topic}" => json!({"id": topic_id, "name": TOPIC}),
-        "POST /api/v1/group/reset" => json!({"topic": TOPIC, "to": "earliest"}),
+        "POST /api/v1/group/reset" | "POST /api/v1/queue/reset" => {
+            json!({"topic": TOPIC, "to": "earliest"})
+        }
         "POST /api/v1/users" | "PATCH /api/v1/users" => json!({"name": "new", "password": SECRET}),
         "DELETE /api/v1/users" => json!({"name": "alice"}),
         "POST /api/v1/acls" | "DELETE /api/v1/acls" => json!({
@@ -173,7 +180,11 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
             let (status, text) = request(&admin, &route, &id, "&plan");
             let expected = match route.as_str() {
                 "POST /api/v1/session" => 400,
-                "GET /ui" | "GET /api/v1/group" | "DELETE /api/v1/group" => 404,
+                // The group has no dead-letter topic.
+                "GET /api/v1/queue/dead-letters" | "POST /api/v1/queue/redrive" => 400,
+                "GET /ui" | "GET /api/v1/queue" | "GET /api/v1/group" | "DELETE /api/v1/group" => {
+                    404
+                }
                 route if route.contains(" /dev/") => 404,
                 _ => 200,
             };

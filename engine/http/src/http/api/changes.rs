@@ -287,7 +287,7 @@ pub(super) async fn delete_group(request: &Request<'_>) -> ApiResult {
 
 /// Parses the target of an offset reset. Returns the position and the equivalent `millctl` flag and
 /// value.
-fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Problem> {
+pub(super) fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Problem> {
     let text = match to {
         Value::String(text) => text.clone(),
         other => other.to_string(),

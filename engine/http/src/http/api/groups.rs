@@ -21,7 +21,7 @@ use millrace_shard::clock;
 use millrace_shard::shard::pace::{Pace, beside, discard};
 
 use super::problem::Problem;
-use super::{ApiResult, Request, cluster, json, transactions};
+use super::{ApiResult, Request, cluster, json, queues, transactions};
 use crate::http::visitors::HttpClient;
 
 /// Maximum age of the cached list of groups.
@@ -57,8 +57,8 @@ struct CachedGroups {
 
 /// The groups of a cluster, and the brokers that did not report theirs.
 pub(super) struct AllGroups {
-    readings: Vec<GroupSummary>,
-    unheard: Vec<FailedBroker>,
+    pub(super) readings: Vec<GroupSummary>,
+    pub(super) unheard: Vec<FailedBroker>,
 }
 
 impl AllGroups {
@@ -117,7 +117,7 @@ impl SeenGroups {
 }
 
 /// Returns all groups visible to the user, from the cache if it is fresh.
-async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
+pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     let seen = &request.console.groups;
     if let Some(told) = &*seen.all.borrow()
         && told.visitor.has_rights_of(request.visitor)
@@ -199,7 +199,8 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     }
     let total = rows.len();
     let after = request.query.value("after").map(str::to_owned);
-    let (from, page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
+    let (from, mut page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
+    queues::add_lags(request, &mut page).await;
     let last = page.last().filter(|_| from + page.len() < total);
     Ok(json(&Groups {
         total,
@@ -308,7 +309,10 @@ fn described(
             .and_then(|log| transactions.get(&log.producer?))
             .map(String::as_str),
     });
-    let mut sentence = sentences::group(group.size, worst);
+    let mut sentence = match group.kind == queues::SHARE {
+        true => "This is a share group, which has no committed offsets.".to_owned(),
+        false => sentences::group(group.size, worst),
+    };
     let latest = looked.iter().filter_map(|(_, looks, _)| looks.last());
     let unread: Vec<u64> = latest
         .filter(|it| it.is_unread())

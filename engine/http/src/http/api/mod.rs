@@ -16,6 +16,7 @@
 //! | `search` | streams of search results and of new records |
 //! | `timeline` | record counts over time |
 //! | `groups` | consumer groups and their lag |
+//! | `queues` | share groups, dead letters and delayed records |
 //! | `latency` | batch latency and CPU usage |
 //! | `changes` | changes to topics, records and groups |
 //! | `problem` | JSON error responses |
@@ -32,6 +33,7 @@ mod groups;
 mod guards;
 mod latency;
 mod problem;
+mod queues;
 mod records;
 mod routes;
 mod search;
@@ -173,6 +175,12 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Group => groups::one(request).await,
         Endpoint::DeleteGroup => changes::delete_group(request).await,
         Endpoint::ResetGroup => changes::reset(request).await,
+        Endpoint::Queues => queues::list(request).await,
+        Endpoint::Queue => queues::one(request).await,
+        Endpoint::ResetQueue => queues::reset(request).await,
+        Endpoint::DeadLetters => queues::dead_letters(request).await,
+        Endpoint::Redrive => queues::redrive(request).await,
+        Endpoint::Delays => queues::delays(request).await,
         Endpoint::Latency => latency::latency(request).await,
         Endpoint::History => latency::history(request).await,
         Endpoint::Lag => latency::lag(request).await,
