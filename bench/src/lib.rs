@@ -40,6 +40,7 @@ pub mod pace;
 mod payload;
 pub mod produce;
 mod progress;
+pub mod queue;
 pub mod ramp;
 mod read;
 pub mod report;

@@ -13,16 +13,16 @@ use millrace_bench::bottleneck::Around;
 use millrace_bench::interrupt::unless_interrupted;
 use millrace_bench::limits::Limits;
 use millrace_bench::options::{
-    Compare, Kind, LimitsOptions, Load, Mode, Options, RunOptions, Sink, TransactionsOptions,
-    WorkerOptions,
+    Compare, Kind, LimitsOptions, Load, Mode, Options, QueueLoad, RunOptions, Sink,
+    TransactionsOptions, WorkerOptions,
 };
 use millrace_bench::report::Report;
 use millrace_bench::sink::Delays;
 use millrace_bench::workers::Worker;
 use millrace_bench::workload::Workload;
 use millrace_bench::{
-    BenchError, application, compare, consume, e2e, hgrm, html, mixed, produce, ramp, sink, sweep,
-    transactions,
+    BenchError, application, compare, consume, e2e, hgrm, html, mixed, produce, queue, ramp, sink,
+    sweep, transactions,
 };
 use millrace_engine::device_memory::DeviceMemory;
 
@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Mode::Run(options) => run_file(&options, &matches),
         Mode::Worker(options) => work(&options),
         Mode::Transactions(options) => in_transactions(&options),
+        Mode::Queue(options) => as_queue(&options),
         Mode::Limits(options) => limits(&options),
         Mode::Compare(reports) => lay_side_by_side(&reports),
         Mode::Sink(sink) => serve(sink),
@@ -217,14 +218,26 @@ fn in_transactions(options: &TransactionsOptions) -> Result<ExitCode, BenchError
     options.check().map_err(BenchError::Options)?;
     let running = unless_interrupted(transactions::run(options));
     let report = runtime(options.load.client_threads)?.block_on(running)?;
-    let mut out = std::io::stdout().lock();
-    if options.load.json {
-        serde_json::to_writer_pretty(&mut out, &report).map_err(std::io::Error::from)?;
-        writeln!(out)?;
-    } else {
-        write!(out, "{report}")?;
-    }
+    print(&report, &options.load)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn as_queue(options: &QueueLoad) -> Result<ExitCode, BenchError> {
+    options.check().map_err(BenchError::Options)?;
+    let running = unless_interrupted(queue::run(options));
+    let report = runtime(options.load.client_threads)?.block_on(running)?;
+    print(&report, &options.load)?;
+    Ok(ExitCode::from(u8::from(report.duplicates > 0)))
+}
+
+fn print(report: &(impl serde::Serialize + std::fmt::Display), load: &Load) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    if load.json {
+        serde_json::to_writer_pretty(&mut out, report)?;
+        writeln!(out)
+    } else {
+        write!(out, "{report}")
+    }
 }
 
 fn serve(options: Sink) -> Result<ExitCode, BenchError> {

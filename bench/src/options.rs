@@ -97,6 +97,8 @@ pub enum Mode {
     Worker(WorkerOptions),
     /// Measure the cost of transactions by running a producer alternately with and without them.
     Transactions(TransactionsOptions),
+    /// Measure a queue: the members of a share group accept each record individually.
+    Queue(QueueLoad),
     /// Measure the limits of this machine: device, QUIC, checksum, copy and mesh, each in
     /// isolation.
     Limits(LimitsOptions),
@@ -144,6 +146,23 @@ pub struct TransactionsOptions {
     #[arg(long, default_value = "5", help_heading = "Time")]
     pub pairs: NonZeroUsize,
     /// The producer and broker options. `--duration` applies to one pair.
+    #[command(flatten)]
+    pub load: Load,
+}
+
+/// Options of the `queue` mode.
+#[derive(Clone, Debug, Args)]
+pub struct QueueLoad {
+    /// Time that a consumer spends on each record.
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration, help_heading = "Queue")]
+    pub work: Duration,
+    /// Maximum records that a consumer acquires per fetch.
+    #[arg(long, default_value = "500", help_heading = "Queue")]
+    pub max_records: NonZeroU32,
+    /// Delay the delivery of each record by this time.
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "rate", help_heading = "Queue")]
+    pub delay: Option<Duration>,
+    /// The client and broker options.
     #[command(flatten)]
     pub load: Load,
 }

@@ -81,20 +81,20 @@ pub async fn run(options: &TransactionsOptions) -> Result<Report, BenchError> {
 }
 
 /// Creates records from the payload pool.
-struct Records {
+pub(crate) struct Records {
     pool: Bytes,
     sizes: std::ops::RangeInclusive<usize>,
 }
 
 impl Records {
-    fn new(load: &Load) -> Result<Self, BenchError> {
+    pub(crate) fn new(load: &Load) -> Result<Self, BenchError> {
         Ok(Self {
             pool: Pool::new(load)?.into_bytes(),
             sizes: load.record_size.from..=load.record_size.to,
         })
     }
 
-    fn next(&self) -> ProducerRecord {
+    pub(crate) fn next(&self) -> ProducerRecord {
         let len = fastrand::usize(self.sizes.clone());
         let from = fastrand::usize(0..=self.pool.len() - len);
         ProducerRecord::new(self.pool.slice(from..from + len))
@@ -111,7 +111,7 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     async fn pairs(&self, number: usize) -> Result<Vec<Pair>, BenchError> {
-        let options = self.options();
+        let options = producer_options(self.topic, self.load);
         let id = format!("{}-transactions", self.topic);
         let mut transactional = TransactionalOptions::new(id);
         transactional.records = options.clone();
@@ -137,17 +137,6 @@ impl Bench<'_> {
         }
         without.close().await;
         Ok(pairs)
-    }
-
-    fn options(&self) -> ProducerOptions {
-        let mut options = ProducerOptions::new(self.topic);
-        options.compression = self.load.compression.into();
-        options.max_in_flight = self.load.in_flight();
-        options.linger = self.load.linger.unwrap_or(options.linger);
-        if let Some(bytes) = self.load.batch_bytes {
-            options.batch_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        }
-        options
     }
 
     /// Returns the throughput in MB/s and the commit latencies.
@@ -218,6 +207,17 @@ impl Bench<'_> {
         }
         Ok(records)
     }
+}
+
+pub(crate) fn producer_options(topic: &str, load: &Load) -> ProducerOptions {
+    let mut options = ProducerOptions::new(topic);
+    options.compression = load.compression.into();
+    options.max_in_flight = load.in_flight();
+    options.linger = load.linger.unwrap_or(options.linger);
+    if let Some(bytes) = load.batch_bytes {
+        options.batch_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    }
+    options
 }
 
 fn len(record: &ProducerRecord) -> usize {

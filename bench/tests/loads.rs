@@ -5,7 +5,7 @@
 use clap::Parser;
 use millrace_bench::options::{Kind, Mode, Options};
 use millrace_bench::report::{Measured, Report};
-use millrace_bench::{consume, e2e, mixed, produce, transactions};
+use millrace_bench::{consume, e2e, mixed, produce, queue, transactions};
 
 async fn measured(line: &str) -> (Measured, Report) {
     let line = format!("millrace-bench {line}");
@@ -170,5 +170,24 @@ async fn transactions_are_measured_beside_the_same_without() {
         report.single_record_us,
     ] {
         assert!(figure > 0.0, "{report:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_accepts_every_record_once() {
+    let options = |more: &str| {
+        let line = format!("millrace-bench queue --embedded --consumers 3 --count 200 {more}");
+        match Options::parse_from(line.split_ascii_whitespace()).mode {
+            Mode::Queue(options) => options,
+            other => panic!("another mode: {other:?}"),
+        }
+    };
+    assert!(options("--producers 2").check().is_err());
+    for options in ["--work 1ms --max-records 5", "--rate 1000 --delay 50ms"].map(options) {
+        assert_eq!(options.check(), Ok(()));
+        let report = queue::run(&options).await.unwrap();
+        assert_eq!((report.records, report.duplicates), (200, 0));
+        assert_eq!(report.latency_p99_us.is_some(), options.delay.is_some());
+        assert_eq!(report.utilization > 0.0, options.delay.is_none());
     }
 }

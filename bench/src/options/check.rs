@@ -1,8 +1,9 @@
 //! Validates option combinations. It rejects only what would otherwise mislead: an option that the
 //! mode does not use, or two options that conflict.
 
-use super::{AcksOption, Keys, Kind, Load, STAMP_LEN, StartFrom, TransactionsOptions};
+use super::{AcksOption, Keys, Kind, Load, QueueLoad, STAMP_LEN, StartFrom, TransactionsOptions};
 use crate::application::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS};
+use crate::queue::{MAX_RECORDS, NUMBER_LEN};
 
 /// A check: whether it failed, and its error message.
 type Refusal = (bool, &'static str);
@@ -29,6 +30,68 @@ impl TransactionsOptions {
                     .to_owned(),
             ),
             false => Ok(()),
+        }
+    }
+}
+
+impl QueueLoad {
+    /// Checks that the mode uses all given options.
+    ///
+    /// # Errors
+    /// A message that names an unsupported option.
+    pub fn check(&self) -> Result<(), String> {
+        let load = &self.load;
+        let unsupported = [
+            (
+                load.kafka.is_some() || load.access.needs_kafka(),
+                "the Kafka protocol",
+            ),
+            (load.application.is_used(), "application clients"),
+            (
+                load.ramp.is_some() || !load.sweep.is_empty(),
+                "--ramp or --sweep",
+            ),
+            (
+                load.producers.get() > 1 || load.topics.get() > 1,
+                "--producers or --topics",
+            ),
+            (
+                load.acks != AcksOption::All || load.batch.is_some(),
+                "--acks or --batch",
+            ),
+            (
+                load.connections.is_some() || load.fetch.is_some(),
+                "--connections or --fetch",
+            ),
+            (
+                load.from.is_some() || load.fill.is_some() || load.cold,
+                "--from, --fill or --cold",
+            ),
+            (
+                load.hgrm.is_some() || load.hlog.is_some() || load.html.is_some(),
+                "--hgrm, --hlog or --html",
+            ),
+            (
+                load.warm_up.is_some() || load.limits.limits || load.label.is_some(),
+                "--warm-up, --limits or --label",
+            ),
+            (
+                load.duration.is_some() && load.rate.is_none(),
+                "--duration without --rate; use --count",
+            ),
+            (
+                load.record_size.from < NUMBER_LEN,
+                "records of less than 8 bytes",
+            ),
+            (self.records() > MAX_RECORDS, "more than 2^30 records"),
+        ];
+        match unsupported.into_iter().find(|(is_given, _)| *is_given) {
+            Some((_, what)) => Err(format!("queue does not support {what}")),
+            None => Load {
+                consumers: None,
+                ..load.clone()
+            }
+            .check(Kind::Produce),
         }
     }
 }
