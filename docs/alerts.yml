@@ -88,3 +88,30 @@ groups:
         for: 15m
         annotations:
           summary: Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}, and falls back further.
+      - alert: MillraceQueueBacklogGrows
+        expr: sum by (instance) (millrace_share_records_waiting) > 100000 and deriv(sum by (instance) (millrace_share_records_waiting)[10m:1m]) > 0
+        for: 15m
+        annotations:
+          summary: "{{ $value }} records wait in queues on {{ $labels.instance }}, and the backlog is growing: millctl queue list."
+      - alert: MillraceQueueRecordsFail
+        expr: sum by (instance) (increase(millrace_share_records_dead_total[15m])) > 0
+        annotations:
+          summary: "Records on {{ $labels.instance }} were rejected or reached the delivery limit: millctl queue list."
+      - alert: MillraceQueueRecordsExpire
+        expr: sum by (instance) (increase(millrace_share_records_expired_total[15m])) > 0
+        annotations:
+          summary: "Records on {{ $labels.instance }} were deleted before their share group processed them: millctl queue list."
+      - alert: MillraceDeadLettersNotWritten
+        expr: sum by (instance) (millrace_share_dead_letters_pending) > 0 and sum by (instance) (rate(millrace_share_dead_letter_failures_total[5m])) > 0
+        for: 10m
+        annotations:
+          summary: The broker at {{ $labels.instance }} cannot write {{ $value }} dead letters. Check the dead-letter topics.
+      - alert: MillraceDelayedRecordsLate
+        expr: max by (instance) (millrace_delayed_late_milliseconds) / 1000 > 10
+        for: 5m
+        annotations:
+          summary: Delayed records on {{ $labels.instance }} are {{ $value | humanizeDuration }} overdue.
+      - alert: MillraceDelayedPartitionsFull
+        expr: sum by (instance) (millrace_delayed_full_partitions) > 0
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.instance }} have reached delivery.delay.max.bytes and reject records."

@@ -9,6 +9,7 @@ cluster: see `closing.py`.
 """
 
 import difflib
+import os
 import pathlib
 import re
 import subprocess
@@ -119,6 +120,16 @@ def run(document, start, logs):
     return 0
 
 
+def _environment(serving: object, place: str) -> dict[str, str]:
+    """Points `millctl` at the broker, if the broker is Millrace."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
+    binary, quic = getattr(serving, "binary", None), getattr(serving, "quic", None)
+    if binary and quic:
+        path = os.pathsep.join([str(binary.resolve().parent), os.environ["PATH"]])
+        environment |= {"PATH": path, "MILLRACE_BROKER": quic, "MILLRACE_KNOWN_BROKERS": f"{place}/known_brokers"}
+    return environment
+
+
 def _programs(text, start, log):
     serving = start()
     host, port = serving.bootstrap.rsplit(":", 1)
@@ -130,7 +141,7 @@ def _programs(text, start, log):
                 _compare(name, body)
                 pathlib.Path(place, name).write_text(body)
             for script, wanted in scripts:
-                typed(script, wanted, place, log)
+                typed(script, wanted, place, log, _environment(serving, place))
     finally:
         door.sever()
         serving.stop()
