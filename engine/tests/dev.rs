@@ -6,6 +6,9 @@
 #[path = "dev/share_delivery.rs"]
 mod share_delivery;
 
+#[path = "dev/delays.rs"]
+mod delays;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -92,6 +95,11 @@ impl Drop for Dev {
 }
 
 fn ask(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
+    let (status, body) = ask_text(http, method, path, body);
+    (status, serde_json::from_str(&body).unwrap_or_default())
+}
+
+fn ask_text(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(http).unwrap();
     let length = body.len();
     let head = format!(
@@ -102,7 +110,7 @@ fn ask(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, serde_json::from_str(body).unwrap_or_default())
+    (status, body.to_owned())
 }
 
 fn left_by(process: u32) -> Vec<String> {

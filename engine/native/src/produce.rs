@@ -193,7 +193,7 @@ async fn open_destination(
     let ProduceOpen { log, acks } = wanted.open;
     let takes = records::admit_producer(shard, caller, log)?;
     let max_message_bytes = u32::try_from(takes.longest_batch).expect("a frame is below 4 GiB");
-    let here = shard.owns(log);
+    let (log, here) = (takes.log, shard.owns(log));
     let opened = ProduceOpened {
         max_message_bytes,
         on_owning_shard: here,

@@ -5,6 +5,7 @@
 
 pub mod cluster_queries;
 pub mod coordinator;
+pub mod delays;
 mod log_io;
 pub mod observe;
 pub mod operations;

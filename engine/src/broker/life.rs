@@ -22,6 +22,7 @@ use millrace_net::{
 };
 use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
+use millrace_operations::delays::Movers;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
 use millrace_operations::queues::{self, Queues};
@@ -230,6 +231,7 @@ fn compose(
             transactions,
             Box::new(LagHistory::default()),
             Box::new(Redrives::default()),
+            Box::new(Movers::default()),
         ]),
     });
     (shard, entrance)

@@ -9,6 +9,7 @@ mod certificate_logins;
 mod cleanup_settings;
 mod compaction;
 mod connections;
+mod delays;
 mod delegation_tokens;
 mod dynamic_settings;
 mod fetch;

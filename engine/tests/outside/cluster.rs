@@ -1,6 +1,7 @@
 //! Tests clusters of three that are configured as for Kafka, with a plaintext controller listener
 //! and no certificates.
 
+mod delays;
 mod share_failover;
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};

@@ -97,6 +97,9 @@ time that a batch of dead letters | engine/operations/src/queues/dead_letters.rs
 connections in one list | engine/operations/src/observe/connections.rs | MAX_LIMIT
 size of a Fetch response | engine/kafka/src/fetch/collect.rs | MAX_RESPONSE
 idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG
+uncompressed size of a batch for a delaying | engine/delays/src/delay.rs | MAX_BATCH_BYTES
+records in such a batch | engine/delays/src/delay.rs | MAX_BATCH_RECORDS
+record headers in such a batch | engine/delays/src/delay.rs | MAX_BATCH_HEADERS
 time that a Fetch waits | engine/kafka/src/fetch/collect.rs | MAX_WAIT
 time that requests of a throttled | engine/kafka/src/connection/backlog.rs | MAX_AGE";
 

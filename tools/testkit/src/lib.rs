@@ -9,6 +9,7 @@
 pub mod allocator;
 pub mod certificates;
 pub mod client;
+pub mod delays;
 pub mod group_client;
 pub mod queue_worker;
 pub mod script;

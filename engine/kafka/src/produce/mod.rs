@@ -276,7 +276,10 @@ impl Plan {
                         let takes = records::admit_producer(shard, &caller, log)?;
                         takes_append_time =
                             takes.settings.message_timestamp_type == TimestampType::LogAppendTime;
-                        Ok((log, check(partition, context.version, takes.longest_batch)?))
+                        Ok((
+                            takes.log,
+                            check(partition, context.version, takes.longest_batch)?,
+                        ))
                     }),
                 };
                 self.placed.push(Placed {

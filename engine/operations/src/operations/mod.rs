@@ -46,6 +46,7 @@ pub mod browse;
 mod caller;
 pub mod cluster;
 mod decoding;
+pub mod delays;
 pub mod delegation_tokens;
 pub mod disk;
 pub mod fetch;

@@ -75,7 +75,9 @@ fn batch(record: &NewRecord) -> Result<Bytes, Refusal> {
 }
 
 async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offset, Refusal> {
-    let partition = shard.partition(log).await?;
+    let partition = shard
+        .partition(shard.metadata().log_for_producers(log))
+        .await?;
     let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
     let growth = checked.await.map_err(|refused| refused.refusal)?;
     let too_late = async {

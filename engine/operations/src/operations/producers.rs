@@ -34,6 +34,7 @@ pub async fn describe(
 ) -> Vec<Result<Vec<DescribedProducer>, Refusal>> {
     let questions = allowed(shard, caller, Operation::Read, questions);
     let list = |shard: Rc<Shard>, log, ()| async move {
+        let log = shard.metadata().log_for_producers(log);
         let replica = shard.in_sync_replica(log).await?;
         Ok(shard.spawn_catch_up(producers_of(replica)).await)
     };

@@ -151,6 +151,8 @@ pub(super) fn allowed<Q>(
 
 /// The settings and limits that apply to a partition's producers.
 pub struct ProduceSettings {
+    /// The log to append to, which is the waiting log on a topic with delayed delivery.
+    pub log: LogId,
     pub settings: Rc<TopicSettings>,
     /// Maximum batch size in bytes.
     pub longest_batch: usize,
@@ -168,6 +170,10 @@ pub fn admit_producer(
     names::may_use_log(shard, caller, Operation::Write, log)?;
     let settings = shard.metadata().settings_for_producers(log)?;
     Ok(ProduceSettings {
+        log: match settings.delays() {
+            true => shard.metadata().log_for_producers(log),
+            false => log,
+        },
         longest_batch: longest_batch(shard, &settings),
         settings,
     })

@@ -215,6 +215,7 @@ pub async fn append_dead_letters(
 ) -> Result<(), Refusal> {
     check_enabled(shard, log)?;
     let work = async move |shard: Rc<Shard>| {
+        let log = shard.metadata().log_for_producers(log);
         let (partition, mut batch) = (shard.partition(log).await?, Bytes::from(batch));
         let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
         let growth = checked.await.map_err(|refused| refused.refusal)?;

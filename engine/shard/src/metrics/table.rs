@@ -111,6 +111,8 @@ table! {
         "Bytes of segments that compaction has rewritten." CompactedBytes = "compacted", Bytes;
         "Bytes that compaction has freed." CompactionFreedBytes = "compaction_freed", Bytes;
         "Records removed by compaction because a newer record has the same key." RecordsCompactedAway = "compacted_records", Count;
+        "Records that delayed delivery has appended to visible logs." DelayedDelivered = "delayed_records_delivered", Count;
+        "Failures of a partition's delayed delivery, after which it is retried." DelayedFailures = "delayed_failures", Count;
         "Times a group coordinator was loaded from its log." GroupLoads = "group_loads", Count;
         "Records replayed to load group coordinators." GroupRecordsReplayed = "group_records_replayed", Count;
         "Checkpoints of group state, which keep its log short." GroupCheckpoints = "group_checkpoints", Count;
@@ -157,6 +159,11 @@ table! {
         "Records that share consumers have acquired and not acknowledged." ShareRecordsInFlight = "share_records_in_flight", Count;
         "Waiting records of share groups that were delivered before." ShareRecordsRetried = "share_records_retried", Count;
         "Records whose dead letter is not committed yet." ShareDeadLettersPending = "share_dead_letters_pending", Count;
+        "Records that wait for delayed delivery in the partitions that this broker leads." DelayedRecords = "delayed_records", Count;
+        "Size of the records that wait for delayed delivery." DelayedBytes = "delayed", Bytes;
+        "Memory in use by records that wait for delayed delivery, without runs that are being merged." DelayedMemory = "delayed_memory", Bytes;
+        "Longest time that an undelivered record has been due, in milliseconds." DelayedLate = "delayed_late_milliseconds", Count;
+        "Partitions that reject producers because of delivery.delay.max.bytes." DelayedFull = "delayed_full_partitions", Count;
         "Open segment files." OpenFiles = "open_files", Count;
         "Segments of open logs." Segments = "segments", Count;
         "Size of the open logs on disk." LogBytes = "log", Bytes;

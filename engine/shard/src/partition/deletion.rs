@@ -28,6 +28,7 @@ impl Partition {
             let message = format!("offset {to} is above the high watermark {high_watermark}");
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
         }
+        self.cursor_released(to).await?;
         let from = self.log.log_start();
         let log_start = self.log.set_log_start(to).await;
         // Frames may have been appended while the deletion occupied the device.

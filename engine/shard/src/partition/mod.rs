@@ -14,6 +14,7 @@
 mod companions;
 mod confirmation;
 mod damage;
+mod delays;
 mod deletion;
 mod device;
 mod dirty;
@@ -61,6 +62,7 @@ use crate::planted::{Planted, is_planted};
 use crate::trace::Trace;
 use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
+use delays::DelayState;
 pub use device::DeviceWatch;
 use frame_memory::FrameMemory;
 pub use held_back::BlockingTransaction;
@@ -91,6 +93,8 @@ pub struct Partition {
     /// A reference to itself, for spawned tasks.
     me: Weak<Self>,
     role: RoleState,
+    /// Only the visible log and the waiting log of a topic with delayed delivery have this.
+    delays: Option<Box<DelayState>>,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
     waiting: Waiting,
@@ -194,6 +198,7 @@ impl Partition {
             name,
             me: Weak::clone(me),
             role: RoleState::new(log.log_start()),
+            delays: DelayState::of(id, &log.settings()),
             log,
             companions: Cell::default(),
             waiting: Waiting::default(),
@@ -215,6 +220,9 @@ impl Partition {
                 partition.log_changed();
             }
         });
+        if partition.delays.is_some() {
+            partition.bound_cleanup();
+        }
         context.dirty.start();
         partition
     }
@@ -367,6 +375,9 @@ impl Partition {
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
+            if self.delays.is_some() {
+                self.admit_delayed(sent)?;
+            }
             let now = clock::timestamp();
             let check = |keys: Result<(), ErrorCode>| {
                 let message = "the topic is compacted, and a record has no key";

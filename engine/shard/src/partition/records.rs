@@ -11,6 +11,7 @@
 //!   decompressed; see [`ValidationSampler`].
 //! - **Compacted topics** reject records without a key, which compaction could never replace. Every
 //!   batch is inspected.
+//! - **Delayed delivery** validates the delay of every record.
 //! - **`compression.type`**: a batch in another codec is recompressed.
 //!
 //! A small batch can expand to a large size, so the shard itself decompresses only up to a limit.
@@ -40,6 +41,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 
 use super::Partition;
+use super::delays::check_delays;
 use crate::budget::{MemoryBudget, Permit};
 use crate::clock;
 
@@ -60,7 +62,7 @@ const MOST_KEPT: usize = 4 << 20;
 
 /// Maximum number of invalid records listed in an error. Clients report the remaining records as
 /// failed because of them.
-const MAX_NAMED: usize = 100;
+pub(super) const MAX_NAMED: usize = 100;
 
 /// Number of compressed batches at the start of a connection that are all decompressed.
 const FIRST_BATCHES: u32 = 64;
@@ -165,7 +167,7 @@ impl Partition {
             // The log reports the malformed header.
             return Some(Ok(()));
         };
-        let requirements = TopicRequirements::of(&self.log.settings());
+        let requirements = self.requirements();
         let looked = match requirements.reason(&header, validation) {
             None => Inspection::Good,
             Some(Reason::Recompress(_)) => Inspection::TooMuch,
@@ -189,10 +191,14 @@ impl Partition {
         if let Some(told) = self.look_at_records(batch, validation) {
             return told.map(|()| None);
         }
-        let requirements = TopicRequirements::of(&self.log.settings());
+        let requirements = self.requirements();
+        let limit = match requirements.max_delay_ms {
+            0 => FILTER_LIMIT,
+            _ => millrace_delays::MAX_BATCH_BYTES,
+        };
         let looking = {
             let batch = batch.clone();
-            move || requirements.look(&batch, validation, FILTER_LIMIT)
+            move || requirements.look(&batch, validation, limit)
         };
         let turns = TURNS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
@@ -208,7 +214,7 @@ impl Partition {
             // records decompressed.
             return Ok(None);
         }
-        let message = format!("the records decompress to more than {FILTER_LIMIT} bytes");
+        let message = format!("the records decompress to more than {limit} bytes");
         self.stats.refused(ErrorCode::MessageTooLarge);
         Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
     }
@@ -227,7 +233,7 @@ impl Partition {
             return Ok(None);
         };
         let validation = client.validation(header.compression);
-        let requirements = TopicRequirements::of(&self.log.settings());
+        let requirements = self.requirements();
         if requirements.reason(&header, validation).is_none() {
             return Ok(None);
         }
@@ -238,7 +244,8 @@ impl Partition {
             client.begin_anew();
             refused.refusal.code
         })?;
-        if batch.as_ptr() != sent.as_ptr() {
+        // A client seals its frames for the partition, not for the waiting log.
+        if batch.as_ptr() != sent.as_ptr() || self.delays.is_some() {
             let reframed = frame_for_batch(self.id, &batch);
             *frame = vec![reframed.map_err(|error| error.code())?.into()];
             // The caller waited only for room for the original size.
@@ -256,7 +263,7 @@ impl Partition {
         );
         let records = match RecordBatch::check(batch) {
             Ok(batch) if is_of_records && batch.bytes().len() <= AT_ONCE => {
-                let rules = TopicRequirements::of(&self.log.settings()).rules();
+                let rules = self.requirements().rules();
                 TOOLS.with_borrow_mut(|tools| {
                     let unpacked = batch.unpack(&mut tools.scratch, AT_ONCE);
                     unpacked.map_or_else(|_| Vec::new(), |all| all.faults(&rules, MAX_NAMED).1)
@@ -265,6 +272,12 @@ impl Partition {
             _ => Vec::new(),
         };
         BatchRefusal { refusal, records }
+    }
+
+    fn requirements(&self) -> TopicRequirements {
+        let mut requirements = TopicRequirements::of(&self.log.settings());
+        requirements.needs_key |= self.delays.as_ref().is_some_and(|it| it.needs_key.get());
+        requirements
     }
 
     fn told(&self, looked: Inspection, batch: &mut Bytes) -> Option<Result<(), BatchRefusal>> {
@@ -304,6 +317,8 @@ async fn growth(budget: &MemoryBudget, bytes: usize) -> Option<Permit> {
 struct TopicRequirements {
     limits: ProduceLimits,
     needs_key: bool,
+    /// `delivery.delay.max.ms`.
+    max_delay_ms: u64,
     codec: CompressionType,
     levels: CompressionLevels,
 }
@@ -322,6 +337,7 @@ impl TopicRequirements {
         Self {
             limits: settings.produce_limits(),
             needs_key: settings.cleanup_policy.compacts(),
+            max_delay_ms: settings.delivery_delay_max_ms,
             codec: settings.compression_type,
             levels: settings.compression_levels,
         }
@@ -336,12 +352,12 @@ impl TopicRequirements {
         let is_packed = header.compression != Compression::None;
         let contradicts_itself = header.max_timestamp < header.base_timestamp;
         let is_suspect = validation == ValidationLevel::Records || contradicts_itself;
-        (self.needs_key || is_packed && is_suspect).then_some(Reason::Look)
+        (self.needs_key || self.max_delay_ms > 0 || is_packed && is_suspect).then_some(Reason::Look)
     }
 
     /// Returns whether every batch of the topic must be decompressed.
     fn must_unpack(&self) -> bool {
-        self.needs_key || self.codec != CompressionType::Producer
+        self.needs_key || self.max_delay_ms > 0 || self.codec != CompressionType::Producer
     }
 
     fn rules(&self) -> RecordRules {
@@ -378,6 +394,11 @@ impl TopicRequirements {
                     return Inspection::Refused(BatchRefusal { refusal, records });
                 }
             };
+            if self.max_delay_ms > 0
+                && let Err(refused) = check_delays(&records, self.max_delay_ms)
+            {
+                return Inspection::Refused(refused);
+            }
             let stored = match reason {
                 Reason::Recompress(codec) => records
                     .recompress(codec, self.levels.of(codec), latest, &mut tools.compressor)

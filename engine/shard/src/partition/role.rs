@@ -523,7 +523,7 @@ impl Partition {
     /// Sets the limits for retention and compaction, which must not touch uncommitted records. On a
     /// sole replica, all records are committed. A follower deletes only what its leader has
     /// deleted, so that consumers find the same records on both, but it compacts independently.
-    fn bound_cleanup(&self) {
+    pub(super) fn bound_cleanup(&self) {
         let high_watermark = self.role.high_watermark.get();
         self.log.compact_below(match self.is_alone() {
             true => Offset(u64::MAX),
@@ -532,13 +532,14 @@ impl Partition {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
         let slowest = leader.and_then(Leader::slowest_end);
+        let cursor = self.cursor_kept_from(high_watermark);
         self.log
-            .keep_tombstones_from(slowest.unwrap_or(Offset(u64::MAX)));
+            .keep_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
         self.log
             .keep_from(match replica.as_ref().map(Replica::role) {
-                _ if self.is_alone() => Offset(u64::MAX),
+                _ if self.is_alone() => cursor,
                 Some(Role::Follower(follower)) => follower.keeps_from().min(high_watermark),
-                _ => high_watermark,
+                _ => high_watermark.min(cursor),
             });
     }
 
@@ -687,7 +688,8 @@ impl Partition {
         self.see_to_damage();
     }
 
-    fn move_start(&self, to: Offset) {
+    /// Advances the log start offset in a separate task.
+    pub fn move_start(&self, to: Offset) {
         let Some(partition) = self.me.upgrade() else {
             return;
         };

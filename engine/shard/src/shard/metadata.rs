@@ -140,6 +140,15 @@ impl MetadataImage {
         Ok(self.known_settings(topic, log.companion_kind()))
     }
 
+    /// Returns the log that takes a partition's produced batches and markers: its waiting log if the
+    /// topic has delayed delivery, or else its own.
+    pub fn log_for_producers(&self, log: LogId) -> LogId {
+        match self.companions(log.topic).contains(Companion::Waiting) && log == log.parent() {
+            true => log.companion(Companion::Waiting),
+            false => log,
+        }
+    }
+
     fn known_settings(&self, topic: &ClusterTopic, kind: Option<Companion>) -> Rc<TopicSettings> {
         if kind.is_none() && topic.overrides.is_empty() && !is_internal_topic(&topic.name) {
             return self.defaults();
@@ -314,6 +323,11 @@ fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
     let settings = resolve(defaults, &topic.overrides);
     match is_internal_topic(&topic.name) {
         true => written_by_broker(settings),
+        // A checkpoint of delayed delivery must not outlive the records that it describes.
+        false if settings.delays() => TopicSettings {
+            write_caching: false,
+            ..settings
+        },
         false => settings,
     }
 }
@@ -385,12 +399,18 @@ pub fn check_changes(
     let stays: Vec<Override> = present.filter(stays).cloned().collect();
     let set = changes.iter();
     let set = set.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-    TopicSettings::resolve(
+    let changed = TopicSettings::resolve(
         &resolve(&shard.metadata.defaults(), &stays),
         &set.collect::<Vec<_>>(),
     )
-    .map(drop)
-    .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
+    .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+    let is_switched = |it: &ClusterTopic| it.has_companion(Companion::Waiting) != changed.delays();
+    if cluster.topic_named(topic).is_some_and(is_switched) {
+        let message =
+            "delivery.delay.max.ms cannot change from or to 0; create a new topic instead";
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }
 
 /// Returns a broker's topic defaults: its configuration with dynamic settings applied.

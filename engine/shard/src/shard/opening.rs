@@ -236,9 +236,17 @@ impl Shard {
         };
         for partition in open {
             if let Ok(settings) = self.metadata.settings(partition.id()) {
-                partition.apply_settings(of_log(settings, partition.id()));
+                self.configure_partition(&partition, settings);
             }
         }
+    }
+
+    fn configure_partition(&self, partition: &Partition, settings: Rc<TopicSettings>) {
+        partition.apply_settings(of_log(settings, partition.id()));
+        partition.require_keys(|| {
+            let visible = self.metadata.settings(partition.id().parent());
+            visible.is_ok_and(|settings| settings.cleanup_policy.compacts())
+        });
     }
 
     /// Removes this shard's directories that belong to no topic or to no replica of this broker.
@@ -338,7 +346,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
     if let (Some(partition), Ok(settings)) =
         (shard.partitions.open(id), shard.metadata.settings(id))
     {
-        partition.apply_settings(of_log(settings, id));
+        shard.configure_partition(&partition, settings);
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
     shard.maintenance.note_deadline(id, clock::timestamp());

@@ -121,7 +121,7 @@ impl Shard {
         let (mut all, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
             let held_back = partition.held_back(max_timeout).await;
-            all.extend(held_back.map(|held_back| (partition.id(), held_back)));
+            all.extend(held_back.map(|held_back| (partition.id().parent(), held_back)));
             pace.step().await;
         }
         all

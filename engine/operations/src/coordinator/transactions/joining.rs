@@ -41,7 +41,7 @@ pub async fn admit(
     };
     let epoch = partition.leader_epoch();
     layout::say(shard).await.map_err(|refusal| refusal.code)?;
-    let id = partition.id();
+    let id = partition.id().parent();
     let request = TransactionRequest::Join {
         id: transaction.id.to_string(),
         producer: ProducerIdentity {

@@ -82,6 +82,7 @@ pub async fn write_markers(
             for partition in &topic.partitions {
                 match locate(shard, &topic.topic, *partition) {
                     Some(log) => {
+                        let log = shard.metadata().log_for_producers(log);
                         let ending = PendingMarker { log, marker, flow };
                         let of_owner = of_owner.entry(shard.owner(log)).or_default();
                         of_owner.push(((at, told.len()), ending));

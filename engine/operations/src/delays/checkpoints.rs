@@ -1,0 +1,192 @@
+//! Writes a mover's schedule log concurrently with delivery, and deletes what a committed
+//! checkpoint no longer needs.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use millrace_delays::{Checkpoint, Page, SortedSpill};
+use millrace_model::{BatchBuilder, BatchSpec, Compression, Offset};
+use millrace_net::Stint;
+use millrace_replication::Refusal;
+use millrace_runtime::{blocking, sleep};
+use millrace_shard::clock;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::pace::discard;
+
+use super::mover::Mover;
+use super::output::OutputLog;
+use super::{reading, storage_error};
+
+/// A checkpoint follows a change after this long, or after this many delivered bytes. Both bound
+/// the pages that a new leader reads in vain.
+const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_BYTES: u64 = 8 << 20;
+
+/// The size of a page. Larger pages need fewer reads, but more memory for each run.
+const PAGE_BYTES: usize = 24 << 10;
+
+/// A spill waits for the disk after this many bytes, so that other writes do not queue behind it.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// Advancing a log start offset costs a write on every replica, so it is done only after this
+/// long, or to free this many bytes.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+const TRIM_BYTES: u64 = 16 << 20;
+
+/// The writer of a schedule log, with the state at its last checkpoint.
+pub(super) struct Checkpoints {
+    visible_end: Offset,
+    replay_from: Offset,
+    /// The size of the schedule log from its first needed page.
+    log_bytes: u64,
+    /// Alternates, so that spilling memory and moving old runs cannot starve each other.
+    prefers_memory: bool,
+    trimmed: Instant,
+}
+
+impl Checkpoints {
+    pub(super) fn after(checkpoint: &Checkpoint, stored: &OutputLog) -> Self {
+        let first = checkpoint.first_page().unwrap_or(stored.end());
+        Self {
+            visible_end: checkpoint.visible_end,
+            replay_from: checkpoint.replay_from,
+            log_bytes: stored.partition.log().estimate_len(first..stored.end()),
+            prefers_memory: true,
+            trimmed: millrace_runtime::now(),
+        }
+    }
+
+    /// Runs until a log fails or the leadership ends.
+    pub(super) async fn run(mut self, mover: &Mover) -> Result<Infallible, Refusal> {
+        loop {
+            // The limits may have risen since reading was paused, so that no spill follows.
+            mover.wake.notify();
+            self.due(mover).await;
+            mover.stored.enough_replicas().await;
+            if self.wants_spill(mover) {
+                self.spill(mover).await?;
+            }
+            let checkpoint = mover
+                .schedule
+                .borrow()
+                .checkpoint(mover.delivered_end.get());
+            mover.visible.committed(checkpoint.visible_end).await?;
+            let offset = mover.stored.end();
+            let batch = batch(Checkpoint::KEY, &checkpoint.encode(), Compression::None)?;
+            mover.stored.append(batch).await?;
+            mover.stored.committed(mover.stored.end()).await?;
+            self.release(mover, &checkpoint, offset);
+            self = Self {
+                prefers_memory: !self.prefers_memory,
+                trimmed: self.trimmed,
+                ..Self::after(&checkpoint, &mover.stored)
+            };
+        }
+    }
+
+    async fn spill(&self, mover: &Mover) -> Result<(), Refusal> {
+        let _permit = mover.memory.spill_permit().await;
+        let limits = mover.limits();
+        let begin = |log_bytes| mover.schedule.borrow().begin_spill(&limits, log_bytes);
+        let of_memory = self.prefers_memory.then(|| begin(0)).flatten();
+        let Some(mut spill) = of_memory.or_else(|| begin(self.log_bytes)) else {
+            return Ok(());
+        };
+        let (sources, mut stint) = (spill.sources().to_vec(), Stint::default());
+        for offset in sources.iter().flat_map(|run| run.page.0..run.end.0) {
+            if let Some(page) = reading::page(&mover.stored.partition, Offset(offset)).await? {
+                spill.add(page);
+            }
+            stint.go_on().await;
+        }
+        let spill = blocking(move || spill.sort(PAGE_BYTES)).await;
+        let first_page = mover.stored.end();
+        write_pages(&mover.stored, &spill).await?;
+        mover.schedule.borrow_mut().finish_spill(&spill, first_page);
+        mover.wake.notify();
+        discard(spill.record_count(), spill);
+        Ok(())
+    }
+
+    /// Releases what the committed checkpoint at `offset` no longer needs.
+    fn release(&mut self, mover: &Mover, checkpoint: &Checkpoint, offset: Offset) {
+        mover
+            .visible
+            .partition
+            .set_checkpointed_end(checkpoint.visible_end);
+        let is_due = millrace_runtime::elapsed(self.trimmed) >= TRIM_INTERVAL;
+        if is_due {
+            self.trimmed = millrace_runtime::now();
+        }
+        let trim = |partition: &Rc<Partition>, to| {
+            let log = partition.log();
+            let freed = log.estimate_len(log.log_start()..to);
+            if is_due || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
+                partition.move_start(to);
+            }
+        };
+        trim(&mover.waiting, checkpoint.replay_from);
+        trim(
+            &mover.stored.partition,
+            checkpoint.first_page().unwrap_or(offset),
+        );
+    }
+
+    /// Waits until a checkpoint is due. Has no timer while nothing changes.
+    async fn due(&self, mover: &Mover) {
+        let due_at = mover.delivered_bytes.get() + INTERVAL_BYTES;
+        let is_urgent = || self.wants_spill(mover) || mover.delivered_bytes.get() >= due_at;
+        let has_changed = || {
+            mover.delivered_end.get() != self.visible_end
+                || mover.schedule.borrow().replay_from() != self.replay_from
+        };
+        let interval = async {
+            until(mover, has_changed).await;
+            sleep(INTERVAL).await;
+        };
+        or(until(mover, is_urgent), interval).await;
+    }
+
+    fn wants_spill(&self, mover: &Mover) -> bool {
+        mover
+            .schedule
+            .borrow()
+            .wants_spill(&mover.limits(), self.log_bytes)
+    }
+}
+
+async fn until(mover: &Mover, is_done: impl Fn() -> bool) {
+    while !is_done() {
+        mover.stepped.notified().await;
+    }
+}
+
+/// Appends a spill's pages. It does not wait for followers, because a slow one would then block the
+/// spills of other partitions.
+async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Refusal> {
+    let mut stint = Stint::default();
+    for page in spill.pages() {
+        stored
+            .append(batch(Page::KEY, &page, spill.codec())?)
+            .await?;
+        if stored.partition.log().pending_bytes() >= WRITE_BYTES {
+            stint.awaiting(stored.written()).await?;
+        }
+        stint.go_on().await;
+    }
+    stored.written().await
+}
+
+fn batch(key: &[u8], value: &[u8], compression: Compression) -> Result<Vec<u8>, Refusal> {
+    let spec = BatchSpec {
+        compression,
+        ..BatchSpec::default()
+    };
+    let mut builder = BatchBuilder::new();
+    let appended = builder.append(Some(key), Some(value), [], clock::timestamp());
+    appended
+        .and_then(|()| builder.build(&spec))
+        .map_err(storage_error)
+}

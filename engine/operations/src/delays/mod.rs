@@ -1,0 +1,156 @@
+//! Delayed delivery: runs the schedule of `millrace-delays` for each delaying partition that this
+//! shard leads. A *mover* starts with the leadership and needs no request.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `mover` | loads a schedule and delivers its due records |
+//! | `checkpoints` | writes runs and checkpoints, and frees space |
+//! | `reading` | reads the three logs |
+//! | `output` | appends to the visible log and the schedule log |
+//! | `memory` | divides the shard's memory among its movers |
+
+mod checkpoints;
+mod memory;
+mod mover;
+mod output;
+mod reading;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId};
+use millrace_replication::Refusal;
+use millrace_runtime::sleep;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::partition_name;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::{Service, ServiceFuture};
+
+use memory::MemoryPool;
+use mover::Mover;
+
+/// Delay before a failed mover is loaded again. It doubles with each failure, up to the maximum.
+const RELOAD_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_RELOAD_PAUSE: Duration = Duration::from_secs(5);
+
+/// The movers of a shard.
+#[derive(Default)]
+pub struct Movers {
+    terms: RefCell<BTreeMap<LogId, Rc<Term>>>,
+    memory: Rc<MemoryPool>,
+}
+
+/// This broker's leadership of a partition in one epoch.
+struct Term {
+    epoch: LeaderEpoch,
+    ended: Signal<()>,
+    mover: RefCell<Weak<Mover>>,
+}
+
+impl Service for Movers {
+    fn companion_leadership(&self, shard: &Rc<Shard>, log: LogId, epoch: Option<LeaderEpoch>) {
+        if log.companion_kind() == Some(Companion::Waiting) {
+            self.follow_leadership(shard, log.parent(), epoch);
+        }
+    }
+
+    fn clock_turned(&self) {
+        for mover in self.loaded() {
+            mover.wake.notify();
+        }
+    }
+
+    fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
+        Box::pin(async {
+            let (all, metrics) = (self.statistics(shard).await, shard.metrics());
+            let of = |value: fn(&Statistics) -> u64| all.iter().map(value);
+            metrics.set(Gauge::DelayedRecords, of(|it| it.records).sum());
+            metrics.set(Gauge::DelayedBytes, of(|it| it.bytes).sum());
+            metrics.set(Gauge::DelayedFull, of(|it| u64::from(it.is_full)).sum());
+            metrics.set(Gauge::DelayedLate, of(|it| it.late_ms).max().unwrap_or(0));
+            metrics.set(Gauge::DelayedMemory, self.memory.used() as u64);
+        })
+    }
+}
+
+/// The waiting records of a partition.
+pub(crate) struct Statistics {
+    pub(crate) log: LogId,
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) late_ms: u64,
+    pub(crate) next_due_ms: Option<i64>,
+    is_full: bool,
+}
+
+impl Movers {
+    /// Returns the statistics of the partitions whose mover is loaded.
+    pub(crate) async fn statistics(&self, shard: &Shard) -> Vec<Statistics> {
+        let movers = self.loaded();
+        shard.pace().map(movers, |mover| mover.statistics()).await
+    }
+
+    fn loaded(&self) -> Vec<Rc<Mover>> {
+        let terms = self.terms.borrow();
+        let movers = terms.values().filter_map(|it| it.mover.borrow().upgrade());
+        movers.collect()
+    }
+
+    /// Stops a partition's mover, and starts another if this broker leads in a new epoch.
+    fn follow_leadership(&self, shard: &Rc<Shard>, log: LogId, led: Option<LeaderEpoch>) {
+        if let Some(term) = self.terms.borrow_mut().remove(&log) {
+            term.ended.raise(());
+        }
+        let Some(epoch) = led else { return };
+        let term = Rc::new(Term {
+            epoch,
+            ended: Signal::default(),
+            mover: RefCell::default(),
+        });
+        self.terms.borrow_mut().insert(log, Rc::clone(&term));
+        let task = Rc::clone(shard);
+        shard.spawn(async move {
+            let ended = or(term.ended.wait(), task.draining().wait());
+            or(ended, term.serve(&task, log)).await;
+        });
+    }
+}
+
+impl Term {
+    /// Runs a mover, and loads it again after each failure. Never returns.
+    async fn serve(&self, shard: &Rc<Shard>, log: LogId) {
+        shard.joined().wait().await;
+        let mut pause = RELOAD_PAUSE;
+        loop {
+            let began = millrace_runtime::now();
+            let Err(refusal) = self.run(shard, log).await;
+            if refusal.code != ErrorCode::NotLeaderOrFollower {
+                let name = partition_name(&shard.metadata().name(log.topic), log);
+                millrace_log::error!(partition = %name, %refusal, "delayed delivery has failed and will be retried");
+                shard.metrics().count(Counter::DelayedFailures);
+            }
+            if millrace_runtime::elapsed(began) > LONGEST_RELOAD_PAUSE {
+                pause = RELOAD_PAUSE;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_RELOAD_PAUSE);
+        }
+    }
+
+    async fn run(&self, shard: &Rc<Shard>, log: LogId) -> Result<Infallible, Refusal> {
+        let memory = shard.service::<Movers>().memory.join();
+        let (mover, checkpoints) = Mover::load(shard, log, self.epoch, memory).await?;
+        let mover = Rc::new(mover);
+        self.mover.replace(Rc::downgrade(&mover));
+        or(mover.run(shard.metrics()), checkpoints.run(&mover)).await
+    }
+}
+
+fn storage_error(error: impl ToString) -> Refusal {
+    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+}

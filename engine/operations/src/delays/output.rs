@@ -1,0 +1,96 @@
+//! A log of which the mover is the only writer.
+//!
+//! **Invariant:** after a write is lost, nothing more is appended. A full disk rolls the log back,
+//! and a later cursor would then include records that the log does not have.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_replication::Refusal;
+use millrace_replication::partition::Acks;
+use millrace_runtime::sleep;
+use millrace_shard::partition::Partition;
+
+use super::storage_error;
+
+/// How often a mover with work checks whether enough replicas are in sync again.
+const REPLICAS_PAUSE: Duration = Duration::from_millis(100);
+
+/// The visible log or the schedule log of a partition, in one leader epoch.
+pub(super) struct OutputLog {
+    pub(super) partition: Rc<Partition>,
+    epoch: LeaderEpoch,
+    end: Cell<Offset>,
+}
+
+impl OutputLog {
+    pub(super) fn new(partition: Rc<Partition>, epoch: LeaderEpoch) -> Self {
+        Self {
+            end: Cell::new(partition.log().accepted_end()),
+            partition,
+            epoch,
+        }
+    }
+
+    /// Returns the offset of the next append.
+    pub(super) fn end(&self) -> Offset {
+        self.end.get()
+    }
+
+    /// Waits until `min.insync.replicas` is met.
+    pub(super) async fn enough_replicas(&self) {
+        while self.partition.admit(Acks::All) == Err(ErrorCode::NotEnoughReplicas) {
+            sleep(REPLICAS_PAUSE).await;
+        }
+    }
+
+    pub(super) async fn append(&self, batch: Vec<u8>) -> Result<(), Refusal> {
+        self.partition.room(batch.len()).await;
+        self.check()?;
+        self.end.set(self.partition.append_copy(batch.into())?);
+        Ok(())
+    }
+
+    /// Waits until everything before `end` is committed.
+    pub(super) async fn committed(&self, end: Offset) -> Result<(), Refusal> {
+        self.until(|| self.partition.readable_end() >= end).await
+    }
+
+    /// Waits until everything appended is durable on this broker.
+    pub(super) async fn written(&self) -> Result<(), Refusal> {
+        self.until(|| self.partition.log().readable_end() >= self.end())
+            .await
+    }
+
+    /// Returns an error if the leadership has ended or a write was lost.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        check_epoch(&self.partition, self.epoch)?;
+        match self.partition.log().accepted_end() == self.end() {
+            true => Ok(()),
+            false => Err(storage_error("a write was rolled back")),
+        }
+    }
+
+    async fn until(&self, is_done: impl Fn() -> bool) -> Result<(), Refusal> {
+        loop {
+            let changed = self.partition.changed();
+            self.check()?;
+            if is_done() {
+                return Ok(());
+            }
+            changed.await;
+        }
+    }
+}
+
+/// Returns an error unless this broker leads the log in `epoch`.
+pub(super) fn check_epoch(partition: &Partition, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    partition.check_leads()?;
+    if partition.leads_in() == Some(epoch) && partition.ended_with().is_none() {
+        return Ok(());
+    }
+    let message = "the leader epoch has ended";
+    Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+}

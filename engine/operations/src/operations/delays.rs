@@ -1,0 +1,63 @@
+//! Lists the records that wait for delayed delivery.
+
+use std::rc::Rc;
+
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
+use serde::{Deserialize, Serialize};
+
+use super::Caller;
+use crate::delays::{Movers, Statistics};
+
+/// The waiting records of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionDelays {
+    pub topic: String,
+    pub partition: u32,
+    /// Behind an open transaction, markers and aborted records are counted too.
+    pub records: u64,
+    /// The size that counts towards `delivery.delay.max.bytes`.
+    pub bytes: u64,
+    /// How long the first record has been due, or 0 if none is.
+    pub late_ms: u64,
+    /// When the first record is due, in milliseconds since the Unix epoch.
+    pub next_due_ms: Option<i64>,
+}
+
+/// Lists the delaying partitions that this broker leads, of one topic or of all, sorted by name.
+/// Omits those that the caller may not describe, and those whose schedule is not loaded yet.
+///
+/// # Errors
+/// A shard has stopped.
+pub async fn list(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    topic: Option<&str>,
+) -> Result<Vec<PartitionDelays>, Refusal> {
+    let describe = |found: Statistics| {
+        let name = shard.metadata().name(found.log.topic);
+        let is_listed = topic.is_none_or(|topic| topic == &*name)
+            && caller.can(Operation::Describe, Resource::topic(&name));
+        is_listed.then(|| PartitionDelays {
+            topic: name.to_string(),
+            partition: found.log.partition.0,
+            records: found.records,
+            bytes: found.bytes,
+            late_ms: found.late_ms,
+            next_due_ms: found.next_due_ms,
+        })
+    };
+    let here = async |shard: Rc<Shard>| shard.service::<Movers>().statistics(&shard).await;
+    let mut all = Vec::new();
+    for of_one in shard.on_all(here).await {
+        all.extend(shard.pace().filter_map(of_one?, describe).await);
+    }
+    let sorted = beside(all.len(), move || {
+        all.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        all
+    });
+    Ok(sorted.await)
+}

@@ -1,0 +1,166 @@
+//! What a partition's logs enforce for delayed delivery: the waiting log validates delays and
+//! limits the backlog, and the visible log keeps its last cursor and rejects producers.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_lite::future::or;
+use millrace_delays::{Delay, MAX_BATCH_HEADERS, MAX_BATCH_RECORDS};
+use millrace_model::batch::{RecordFault, Unpacked};
+use millrace_model::{Companion, ErrorCode, LogId, Offset, TopicSettings};
+use millrace_replication::Refusal;
+use millrace_runtime::sleep;
+
+use super::records::MAX_NAMED;
+use super::{BatchInput, BatchRefusal, Partition};
+use crate::clock;
+
+/// How long DeleteRecords waits for a checkpoint, which normally takes a second.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);
+
+/// The additional state of a log of a topic with delayed delivery.
+#[derive(Default)]
+pub(super) struct DelayState {
+    /// In the visible log: the end that the last committed checkpoint describes.
+    checkpointed_end: Cell<Offset>,
+    /// In the waiting log: the size of the scheduled records, and the first unread offset.
+    backlog: Cell<Option<(u64, Offset)>>,
+    /// In the waiting log: whether the visible log is compacted.
+    pub(super) needs_key: Cell<bool>,
+}
+
+impl DelayState {
+    /// Returns the state for the visible log or the waiting log of a delaying topic.
+    pub(super) fn of(id: LogId, settings: &TopicSettings) -> Option<Box<Self>> {
+        let is_used = matches!(id.companion_kind(), None | Some(Companion::Waiting));
+        (is_used && settings.delays()).then(Box::default)
+    }
+}
+
+impl Partition {
+    /// Appends a batch of the mover, and returns the new end of the log. The batch does not count
+    /// as produced, and the caller watches the log for the result.
+    ///
+    /// # Errors
+    /// This broker is not the leader, or the log rejects appends.
+    pub fn append_copy(&self, batch: Bytes) -> Result<Offset, Refusal> {
+        self.check_leads()?;
+        self.settle_taken_back();
+        let appended = self.log.append_copy(clock::timestamp(), &[batch]);
+        let appended = appended.map_err(|error| self.refusal(error.code(), error))?;
+        self.settle();
+        self.write();
+        self.note_deadline();
+        Ok(appended.next_offset)
+    }
+
+    /// Allows the records of a visible log before `end` to be deleted.
+    pub fn set_checkpointed_end(&self, end: Offset) {
+        if let Some(delays) = &self.delays {
+            delays.checkpointed_end.set(end);
+            self.bound_cleanup();
+            self.log.notify();
+        }
+    }
+
+    /// Sets the size of a waiting log's undelivered records before `unread`.
+    pub fn set_backlog(&self, bytes: u64, unread: Offset) {
+        if let Some(delays) = &self.delays {
+            delays.backlog.set(Some((bytes, unread)));
+        }
+    }
+
+    /// Returns the size of a waiting log's undelivered records. The unread part is an estimate.
+    pub fn backlog_bytes(&self) -> u64 {
+        let backlog = self.delays.as_ref().and_then(|it| it.backlog.get());
+        backlog.map_or(0, |(bytes, unread)| {
+            bytes + self.log.estimate_len(unread..self.log.accepted_end())
+        })
+    }
+
+    /// Returns whether a waiting log has reached `delivery.delay.max.bytes`.
+    pub fn is_backlog_full(&self) -> bool {
+        self.backlog_bytes() >= self.log.settings().delivery_delay_max_bytes
+    }
+
+    /// Makes a waiting log require keys if `is_compacted` says that its visible log does.
+    pub(crate) fn require_keys(&self, is_compacted: impl FnOnce() -> bool) {
+        if let Some(delays) = &self.delays {
+            delays.needs_key.set(is_compacted());
+        }
+    }
+
+    /// Checks whether a log of a delaying topic accepts a produced batch.
+    #[cold]
+    pub(super) fn admit_delayed(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
+        if self.id.companion_kind().is_none() {
+            let why = "records of a topic with delayed delivery must go to its waiting log";
+            return Err(self.refusal(ErrorCode::InvalidRequest, why));
+        }
+        // A marker is always accepted, because its transaction may be what holds the backlog.
+        if !matches!(sent, BatchInput::Marker(..)) && self.is_backlog_full() {
+            let why = "the waiting records have reached delivery.delay.max.bytes";
+            return Err(self.refusal(ErrorCode::KafkaStorageError, why));
+        }
+        Ok(())
+    }
+
+    /// Returns the offset from which records and tombstones must be kept for their cursor.
+    /// Compaction removes other records only for a later one, whose batch has a later cursor.
+    pub(super) fn cursor_kept_from(&self, high_watermark: Offset) -> Offset {
+        match self
+            .delays
+            .as_ref()
+            .filter(|_| self.id.companion_kind().is_none())
+        {
+            None => Offset(u64::MAX),
+            // A follower reads no checkpoints, and is never truncated below this record.
+            Some(_) if self.follows() => Offset(high_watermark.0.saturating_sub(1)),
+            Some(delays) => delays.checkpointed_end.get(),
+        }
+    }
+
+    /// Waits until no cursor before `end` is needed.
+    pub(super) async fn cursor_released(&self, end: Offset) -> Result<(), Refusal> {
+        let released = async {
+            while self.cursor_kept_from(end) < end {
+                self.log.changed().await;
+                self.check_leads()?;
+            }
+            Ok(())
+        };
+        let late = async {
+            sleep(CHECKPOINT_WAIT).await;
+            let why = "delayed delivery has not checkpointed these records yet";
+            Err(self.refusal(ErrorCode::RequestTimedOut, why))
+        };
+        or(released, late).await
+    }
+}
+
+/// Validates the delay of every record in a well-formed batch.
+pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), BatchRefusal> {
+    let (now, mut records, mut headers) = (clock::timestamp(), Vec::new(), 0);
+    for (index, record) in (0..).zip(batch.records()) {
+        let record = record.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        headers += record.headers().len();
+        if index >= MAX_BATCH_RECORDS || headers > MAX_BATCH_HEADERS {
+            let message = format!(
+                "with delayed delivery, a batch may have at most {MAX_BATCH_RECORDS} records and {MAX_BATCH_HEADERS} headers"
+            );
+            return Err(Refusal::new(ErrorCode::MessageTooLarge, message).into());
+        }
+        if let Err(error) = Delay::of(&record).and_then(|delay| delay.check(now, max_ms))
+            && records.len() < MAX_NAMED
+        {
+            let what = error.to_string();
+            records.push(RecordFault { index, what });
+        }
+    }
+    let Some(RecordFault { index, what }) = records.first() else {
+        return Ok(());
+    };
+    let refusal = Refusal::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));
+    Err(BatchRefusal { refusal, records })
+}
