@@ -22,8 +22,8 @@ use crate::coordinator::groups::share;
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
-    Caller, CallerIdentity, Protocol, Rights, browse, disk, figures, open_transactions, produce,
-    progress, records, stored_records, timeline,
+    Caller, CallerIdentity, Protocol, Rights, browse, delays, disk, figures, open_transactions,
+    produce, progress, records, stored_records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -154,7 +154,10 @@ async fn respond(
         ClusterQuery::Transactions(producers) => {
             told(open_transactions::list(shard, caller, &producers).await?)
         }
-        ClusterQuery::Delays(_) => Err(Refusal::new(ErrorCode::UnsupportedVersion, "not counted")),
+        ClusterQuery::Delays(topic) => {
+            let all = delays::list(shard, &as_broker(shard), topic.as_deref()).await?;
+            beside(all.len(), move || told(all)).await
+        }
         ClusterQuery::StoredRecords(partition, from) => {
             let page = stored_records::read(shard, partition.into(), from).await?;
             millrace_runtime::blocking(move || told(page)).await
