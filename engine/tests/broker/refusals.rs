@@ -1,7 +1,8 @@
 //! Tests that invalid input returns a typed error and does not affect other clients.
 
 use millrace_client::{Acks, ErrorCode, LogId, Offset, OffsetSpec, PartitionId, TopicId};
-use millrace_wire::{ConsumeOpen, ProduceOpen, StreamKind};
+use millrace_model::Companion;
+use millrace_wire::{ConsumeOpen, ProduceOpen, Request, Response, StreamKind};
 
 use crate::raw::{Raw, Stream, frame};
 use crate::rig::{Rig, consume_all, log_of, texts};
@@ -63,6 +64,34 @@ async fn unknown_topics_and_partitions_are_named() {
         assert_eq!(stream.refusal().await, code);
     }
     assert_serves(&rig, &raw, log).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_cannot_address_companion_logs() {
+    let (_rig, raw, log) = rig_with_topic(&[("delivery.delay.max.ms", "1000")]).await;
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    for log in Companion::ALL.map(|kind| log.companion(kind)) {
+        let (acks, from) = (Acks::All, OffsetSpec::Earliest);
+        let mut stream = raw
+            .open(StreamKind::Produce, &ProduceOpen { log, acks })
+            .await;
+        assert_eq!(stream.refusal().await, unknown);
+        let mut stream = raw
+            .open(StreamKind::Consume, &ConsumeOpen { log, from })
+            .await;
+        assert_eq!(stream.refusal().await, unknown);
+        for request in [
+            Request::DeleteRecords { log, before: None },
+            Request::ListOffset { log, at: from },
+            Request::DescribePartition { log },
+        ] {
+            let response = raw.request(&request).await;
+            assert!(
+                matches!(&response, Response::Error(error) if error.code == unknown as i16),
+                "{request:?}: {response:?}"
+            );
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,11 +14,13 @@ use millrace_kafka::{
     OffsetFetchRequestGroup, Response,
 };
 use millrace_model::{ErrorCode, RecordBatch};
+use millrace_testkit::delays::visible;
 use serde_json::{Value, json};
 
 use crate::client::{Kafka, batches, metadata};
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::{Rig, consume_all};
+use crate::share::consumer::ShareConsumer;
 
 /// Kafka's codes for the topic resource type and the topic configuration source.
 const TOPIC: i8 = 2;
@@ -40,6 +42,10 @@ async fn what_earlier_releases_stored_is_found_whole() {
                 // The groups are as old as the archive.
                 config.offsets_retention_minutes = Minutes(NonZeroU32::MAX);
             });
+            if let Some(queue) = holds.get("queue") {
+                assert_queue(&rig, queue);
+                continue;
+            }
             assert_holds(&rig, &holds).await;
             rig.shut_down();
             rig.start_again();
@@ -47,6 +53,17 @@ async fn what_earlier_releases_stored_is_found_whole() {
             assert_closes(&mut rig, &holds);
         }
     }
+}
+
+/// Checks that the delayed records arrive once and in order, and that the share group receives
+/// exactly its unfinished records, with their delivery counts.
+fn assert_queue(rig: &Rig, queue: &Value) {
+    let count = |list: &str| queue[list].as_array().unwrap().len();
+    let values = visible(&mut connect(rig), 0, count("values"));
+    let values: Vec<_> = values.iter().map(|it| it.trim_end()).collect();
+    assert_eq!(json!(values), queue["values"]);
+    let deliveries = ShareConsumer::new(rig, "member", &[0]).take(count("deliveries"));
+    assert_eq!(json!(deliveries), queue["deliveries"]);
 }
 
 /// Checks that the first user enables authentication on a previously open cluster, which requires a

@@ -1,7 +1,9 @@
 //! The faults that can be planted in any of the product's crates.
 
+use millrace_delays::planted as delays;
 use millrace_engine::planted as engine;
 use millrace_groups::planted as groups;
+use millrace_queues::planted as queues;
 use millrace_replication::partition::planted as replicas;
 use millrace_replication::planted as metadata;
 use millrace_storage::planted as storage;
@@ -51,6 +53,8 @@ macro_rules! places {
 }
 
 places! {
+    Delays: delays,
+    Queues: queues,
     Engine: engine,
     Groups: groups,
     Replicas: replicas,
