@@ -463,8 +463,7 @@ impl Client {
         }
         loop {
             self.shared().runtime.sleep(SILENCE).await;
-            // Treat a failed lookup as an unchanged leader.
-            let _ = self.find_leader(log).await;
+            self.check_leader(log).await;
             if !Arc::ptr_eq(&self.link(log), link) {
                 return;
             }
@@ -492,7 +491,7 @@ impl Client {
                 return done.map_err(|error| self.named(log, error));
             }
             attempt += 1;
-            if self.find_leader(log).await != Ok(true) {
+            if self.request_leader(log).await != Ok(true) {
                 self.shared().runtime.sleep(LEADER_BACKOFF).await;
             }
         }
@@ -507,9 +506,9 @@ impl Client {
         self.at_leader(log, ask).await
     }
 
-    /// Refreshes a partition's leader after a rejection or a timeout. Returns whether the leader or
+    /// Requests the metadata of a partition's topic. Returns whether the leader or
     /// its epoch changed.
-    pub(crate) async fn find_leader(&self, log: LogId) -> Result<bool, ClientError> {
+    pub(crate) async fn request_leader(&self, log: LogId) -> Result<bool, ClientError> {
         let (known, name) = {
             let directory = self.shared().directory();
             let name = directory.name(log.topic).map(str::to_owned);

@@ -63,6 +63,7 @@ mod group;
 mod hosts;
 mod isolation;
 mod known_brokers;
+mod leader_lookups;
 mod link;
 mod links;
 mod login;

@@ -13,6 +13,7 @@ use tokio::sync::Mutex;
 use crate::bootstrap::Bootstrap;
 use crate::directory::{Directory, ShardAddress};
 use crate::hosts::Hosts;
+use crate::leader_lookups::LeaderLookups;
 use crate::login::{self, KnownKeys};
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) bootstrap: Vec<Bootstrap>,
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KnownKeys,
+    pub(crate) leader_lookups: LeaderLookups,
     directory: std::sync::Mutex<Directory>,
     hosts: Hosts,
 }
@@ -46,6 +48,7 @@ impl Shared {
             bootstrap,
             outstanding: Outstanding::default(),
             login_keys: KnownKeys::default(),
+            leader_lookups: LeaderLookups::default(),
             directory: std::sync::Mutex::default(),
             hosts: Hosts::default(),
         }

@@ -213,8 +213,7 @@ impl Fetcher {
             if source == Source::Nearby {
                 return Err(link.remote().disconnected("the replica stopped responding"));
             }
-            // Treat a failed lookup as an unchanged leader.
-            let _ = self.client.find_leader(self.log).await;
+            self.client.check_leader(self.log).await;
             if !Arc::ptr_eq(&self.client.link(self.log), link) {
                 return Err(link
                     .remote()

@@ -397,8 +397,7 @@ impl Pump {
     /// slow disk or a failed broker.
     async fn look_for_leader(&mut self, link: &Arc<Link>) -> Result<(), ClientError> {
         let log = self.options.log;
-        // Treat a failed lookup as an unchanged leader.
-        let _ = self.client.find_leader(log).await;
+        self.client.check_leader(log).await;
         self.heard = self.runtime().now();
         match Arc::ptr_eq(&self.client.link(log), link) {
             true => Ok(()),
