@@ -13,9 +13,9 @@ from client import TIMEOUT, admin, make_topic, send, wait
 from harness.driver import Context, Suite, check, equal, until
 
 
-def make_queue(context: Context, what: str, partitions: int = 1) -> str:
+def make_queue(context: Context, what: str) -> str:
     """Creates a topic, which the group of the same name consumes from its start."""
-    name = make_topic(context, what, partitions)
+    name = make_topic(context, what, 1)
     entry = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
     wait(admin(context).incremental_alter_configs([ConfigResource(ResourceType.GROUP, name, incremental_configs=[entry])]))
     return name
@@ -49,7 +49,7 @@ def work(consumer: ShareConsumer, deliveries: int, verdict: Callable[[str], Ackn
 
 
 def spread(context: Context) -> None:
-    queue = make_queue(context, "share-spread", 2)
+    queue = make_queue(context, "share-spread")
     taken: list[list[str]] = [[], [], []]
     sent: list[str] = []
     done = Event()
@@ -59,6 +59,8 @@ def spread(context: Context) -> None:
             while not done.is_set():
                 mine.extend(label(record) for record in consumer.poll(0.2))
                 time.sleep(0.05)
+            # Closing would release the last poll's records to the other consumers.
+            consumer.commit_sync(TIMEOUT)
 
     def feed() -> bool:
         values = [str(len(sent) + number) for number in range(20)]

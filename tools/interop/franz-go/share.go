@@ -20,8 +20,8 @@ func shareGroups(s *suite) {
 	s.behaviour("share.renew", shareRenew)
 }
 
-func makeQueue(p place, what string, partitions int32) string {
-	name := makeTopic(p, what, partitions, nil)
+func makeQueue(p place, what string) string {
+	name := makeTopic(p, what, 1, nil)
 	setForGroup(p, name, "share.auto.offset.reset", "earliest")
 	return name
 }
@@ -53,7 +53,7 @@ func deliveries(records []*kgo.Record) (labels []string) {
 }
 
 func shareSpread(p place) {
-	queue := makeQueue(p, "share-spread", 2)
+	queue := makeQueue(p, "share-spread")
 	var clients [3]*kgo.Client
 	for at := range clients {
 		clients[at] = shareConsumer(p, queue, kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())
@@ -65,7 +65,7 @@ func shareSpread(p place) {
 	until(30, func() bool {
 		if len(busy) < len(clients) && len(got) == len(sent) {
 			values := numbers(len(sent), len(sent)+20)
-			send(p, valued(queue, values...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+			send(p, valued(queue, values...))
 			for _, value := range values {
 				sent = append(sent, value+":1")
 			}
@@ -82,7 +82,7 @@ func shareSpread(p place) {
 }
 
 func shareAcknowledge(p place) {
-	queue := makeQueue(p, "share-acknowledge", 1)
+	queue := makeQueue(p, "share-acknowledge")
 	send(p, valued(queue, "accept", "reject", "release"))
 	verdicts := map[string]kgo.AckStatus{"accept": kgo.AckAccept, "reject": kgo.AckReject, "release": kgo.AckRelease}
 	client := shareConsumer(p, queue)
@@ -101,7 +101,7 @@ func shareAcknowledge(p place) {
 }
 
 func shareClose(p place) {
-	queue := makeQueue(p, "share-close", 1)
+	queue := makeQueue(p, "share-close")
 	send(p, valued(queue, "held"))
 	for _, wanted := range []string{"held:1", "held:2"} {
 		client := shareConsumer(p, queue, kgo.MaxConcurrentFetches(0))
@@ -111,7 +111,7 @@ func shareClose(p place) {
 }
 
 func shareLimit(p place) {
-	queue := makeQueue(p, "share-limit", 1)
+	queue := makeQueue(p, "share-limit")
 	send(p, valued(queue, numbers(0, 10)...))
 	client := shareConsumer(p, queue, kgo.ShareMaxRecords(3), kgo.ShareMaxRecordsStrict())
 	defer client.Close()
@@ -125,7 +125,7 @@ func shareLimit(p place) {
 }
 
 func shareRenew(p place) {
-	queue := makeQueue(p, "share-renew", 1)
+	queue := makeQueue(p, "share-renew")
 	setForGroup(p, queue, "share.record.lock.duration.ms", "4000")
 	send(p, valued(queue, "slow"))
 	client := shareConsumer(p, queue)

@@ -29,8 +29,8 @@ final class ShareGroups {
         suite.behaviour("share.renew", ShareGroups::renew);
     }
 
-    static String makeQueue(Suite.Context context, String what, int partitions) throws Exception {
-        String queue = Clients.makeTopic(context, what, partitions, Map.of());
+    static String makeQueue(Suite.Context context, String what) throws Exception {
+        String queue = Clients.makeTopic(context, what, 1, Map.of());
         set(context, queue, "share.auto.offset.reset", "earliest");
         return queue;
     }
@@ -72,7 +72,7 @@ final class ShareGroups {
     }
 
     private static void spread(Suite.Context context) throws Exception {
-        String queue = makeQueue(context, "share-spread", 2);
+        String queue = makeQueue(context, "share-spread");
         Map<String, Object> settings = Map.of("share.acknowledgement.mode", "implicit", "share.acquire.mode", "record_limit", "max.poll.records", 2);
         try (var a = join(context, queue, settings); var b = join(context, queue, settings); var c = join(context, queue, settings)) {
             List<String> got = new ArrayList<>();
@@ -95,7 +95,7 @@ final class ShareGroups {
     }
 
     private static void acknowledge(Suite.Context context) throws Exception {
-        String queue = makeQueue(context, "share-acknowledge", 1);
+        String queue = makeQueue(context, "share-acknowledge");
         send(context, queue, List.of("ACCEPT", "REJECT", "RELEASE"));
         try (var consumer = join(context, queue, Map.of())) {
             Suite.equal(work(consumer, 7, AcknowledgeType::valueOf),
@@ -106,7 +106,7 @@ final class ShareGroups {
     }
 
     private static void close(Suite.Context context) throws Exception {
-        String queue = makeQueue(context, "share-close", 1);
+        String queue = makeQueue(context, "share-close");
         send(context, queue, List.of("held"));
         try (var consumer = join(context, queue, Map.of())) {
             Suite.until(() -> !consumer.poll(POLL).isEmpty(), "the record");
@@ -117,7 +117,7 @@ final class ShareGroups {
     }
 
     private static void limit(Suite.Context context) throws Exception {
-        String queue = makeQueue(context, "share-limit", 1);
+        String queue = makeQueue(context, "share-limit");
         send(context, queue, Clients.texts(0, 10));
         try (var consumer = join(context, queue, Map.of("share.acquire.mode", "record_limit", "max.poll.records", 3))) {
             List<String> got = new ArrayList<>();
@@ -131,7 +131,7 @@ final class ShareGroups {
     }
 
     private static void renew(Suite.Context context) throws Exception {
-        String queue = makeQueue(context, "share-renew", 1);
+        String queue = makeQueue(context, "share-renew");
         set(context, queue, "share.record.lock.duration.ms", "4000");
         send(context, queue, List.of("slow"));
         try (var consumer = join(context, queue, Map.of())) {

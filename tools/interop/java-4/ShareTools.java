@@ -17,7 +17,7 @@ final class ShareTools {
     }
 
     private static void groups(Suite.Context context) throws Exception {
-        String queue = ShareGroups.makeQueue(context, "tool-share-groups", 1);
+        String queue = ShareGroups.makeQueue(context, "tool-share-groups");
         Clients.send(context, Clients.numbered(queue, 3));
         try (var consumer = ShareGroups.join(context, queue, Map.of("client.id", "worker"))) {
             ShareGroups.work(consumer, 3, ShareGroups.ACCEPT);
@@ -40,7 +40,7 @@ final class ShareTools {
     }
 
     private static void console(Suite.Context context) throws Exception {
-        String queue = ShareGroups.makeQueue(context, "tool-share-console", 1);
+        String queue = ShareGroups.makeQueue(context, "tool-share-console");
         Class<?> tool = Tools.find("org.apache.kafka.tools.consumer.ConsoleShareConsumer");
         for (String value : List.of("first", "second")) {
             Clients.send(context, List.of(Clients.record(queue, 0, null, value)));
