@@ -811,3 +811,48 @@ fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
     }
     assert!(cast.faults.is_empty(), "{}", cast.faults.join("\n"));
 }
+
+#[test]
+fn offsets_by_topic_id_need_the_rights_of_the_topics_name() {
+    let rig = Rig::start();
+    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    let mut admin = connect_as(&rig, "admin");
+    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    admin.topic("t");
+    let all = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let Response::Metadata(metadata) = admin.ask(12, all) else {
+        panic!("another answer");
+    };
+    let topic_id = metadata.topics[0].topic_id;
+    let mut cast = Cast {
+        admin,
+        alice: connect_as(&rig, "alice"),
+        faults: Vec::new(),
+    };
+    let mut commit = millrace_testkit::group_client::commit("g", "", &[(0, 1)], "");
+    commit.topics[0].topic_id = topic_id;
+    cast.check(&sample(10, commit).shows("error_code: 0"));
+    let topics = Some(vec![OffsetFetchRequestTopics {
+        topic_id,
+        partition_indexes: vec![0],
+        ..Default::default()
+    }]);
+    let groups = vec![OffsetFetchRequestGroup {
+        group_id: "g".to_owned(),
+        topics,
+        ..Default::default()
+    }];
+    let fetch = OffsetFetchRequest {
+        groups,
+        ..Default::default()
+    };
+    cast.check(
+        &sample(10, fetch)
+            .when(&[When::NamesTopics])
+            .shows("committed_offset: 0"),
+    );
+    assert!(cast.faults.is_empty(), "{}", cast.faults.join("\n"));
+}
