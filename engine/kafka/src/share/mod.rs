@@ -1,4 +1,4 @@
-//! ShareFetch and ShareAcknowledge (KIP-932): sessions and the translation to [`millrace_operations::operations::queues`].
+//! ShareFetch and ShareAcknowledge (KIP-932): sessions, and the translation to [`queues`].
 //!
 //! **Invariant:** a request's acknowledgements are applied before it acquires records, and it is
 //! answered only when they are committed.

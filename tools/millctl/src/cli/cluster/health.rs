@@ -276,6 +276,16 @@ mod tests {
     }
 
     #[test]
+    fn brokers_with_different_delegation_keys_are_named() {
+        let mut keys = BTreeMap::from([(Some(7), vec![1, 2])]);
+        assert_eq!(key_mismatch(&keys), None);
+        keys.insert(None, vec![3]);
+        assert!(
+            key_mismatch(&keys).is_some_and(|it| it.ends_with("not set on 3; one value on 1,2"))
+        );
+    }
+
+    #[test]
     fn brokers_say_what_is_wrong_with_their_logs() {
         let told = r#"{"version":1,"not_ready":null,"total":3,"troubles":[
             {"topic":"orders","partition":1,"trouble":"disk_full","since_ms":5,"message":"the disk is full"}]}"#;
