@@ -10,7 +10,13 @@ use crate::Dev;
 fn start(topic: &[(&str, &str)], group: &[(&str, &str)]) -> (Dev, Kafka) {
     let dev = Dev::start(&[]);
     let mut kafka = Kafka::connect(dev.address("kafka"));
-    create_topic(&mut kafka, "t", &[], topic);
+    // With write.caching, a record becomes readable shortly after it is acknowledged.
+    create_topic(
+        &mut kafka,
+        "t",
+        &[],
+        &[topic, &[("write.caching", "false")]].concat(),
+    );
     create_group(&mut kafka, "g", group);
     (dev, kafka)
 }
@@ -140,7 +146,7 @@ fn a_held_record_does_not_stop_the_partition_and_locks_stay_limited() {
         for start in (first..100_000).step_by(free as usize) {
             let offsets = start..(start + free).min(100_000);
             assert_eq!(
-                (a.poll(), a.poll()),
+                (a.take(), a.poll()),
                 (vec![(offsets.clone(), count)], vec![])
             );
             a.ack(offsets, kind).unwrap();
@@ -231,7 +237,7 @@ fn backoff_doubles_while_other_records_pass() {
         dev.pass(wait - 30_000);
         let other = i64::from(count)..i64::from(count) + 1;
         produce(&mut kafka, other.clone());
-        assert_eq!(a.poll(), [(other.clone(), 1)]);
+        assert_eq!(a.take(), [(other.clone(), 1)]);
         a.ack(other, ACCEPT).unwrap();
         dev.pass(30_000 + wait / 5);
         assert_eq!(a.take(), [(0..1, count + 1)]);

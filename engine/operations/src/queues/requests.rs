@@ -179,7 +179,7 @@ async fn resolve(
     Ok(start.max(log.log_start()))
 }
 
-/// Returns a group's statistics for each partition, or `None` where it has no state.
+/// Returns a group's committed statistics for each partition, or `None` where it has no state.
 pub async fn statistics(
     shard: &Rc<Shard>,
     group: &str,
@@ -195,15 +195,19 @@ pub async fn statistics(
             };
             let queue = slot.once_loaded().await?;
             queue.partition().visible_end().ok_or_else(end_unknown)?;
-            Ok(queue
+            let found = queue
                 .group(&group)
-                .and_then(|group| describe(&shard, &queue, &group)))
+                .and_then(|it| describe(&shard, &queue, &it));
+            // An operator may delete the records below the reported start offset.
+            queue.log.committed(queue.log.barrier()).await?;
+            Ok(found)
         }
     })
     .await
 }
 
-/// Returns the group, the partition and the statistics of all loaded share-partitions.
+/// Returns the group, the partition and the statistics of all loaded share-partitions. They
+/// include changes that are not committed yet.
 ///
 /// # Errors
 /// A shard has ended.
@@ -233,7 +237,12 @@ pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<(String, LogId, St
 }
 
 fn describe(shard: &Shard, queue: &Queue, group: &Group) -> Option<Statistics> {
-    let end = queue.readable_end(shard, group);
+    // With write.caching, the readable end can be behind the acknowledged records.
+    let committed = queue.partition().high_watermark();
+    let end = match group.settings(shard).read_committed {
+        true => queue.partition().log().last_stable_offset(committed),
+        false => committed,
+    };
     let summary = queue.apply(shard, group, |state, _| state.summary(end))?;
     queue.follow_up(shard, group);
     Some(Statistics {

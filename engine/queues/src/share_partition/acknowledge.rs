@@ -45,6 +45,9 @@ pub enum AcknowledgeError {
     /// The member holds no lock on the offset.
     #[error("offset {0} is not acquired by this member; its lock may have expired")]
     NotHeld(Offset),
+    /// Nothing has been acquired since the state was loaded or reset.
+    #[error("the locks were lost, because the share-partition was reset or has a new leader")]
+    StateReplaced,
     /// The group does not allow renewal.
     #[error("locks cannot be renewed, because share.renew.acknowledge.enable is false")]
     RenewalDisabled,
@@ -55,6 +58,7 @@ impl AcknowledgeError {
     pub fn code(self) -> ErrorCode {
         match self {
             Self::Malformed | Self::NeverAcquired(_) => ErrorCode::InvalidRequest,
+            Self::StateReplaced => ErrorCode::NotLeaderOrFollower,
             Self::NotHeld(_) | Self::RenewalDisabled => ErrorCode::InvalidRecordState,
         }
     }
@@ -92,7 +96,8 @@ impl SharePartition {
                 held.push((part, state.clone(), *kind));
             }
             if next < offsets.end {
-                return Err(match self.has_acquired && next >= self.ranges.end() {
+                return Err(match next >= self.ranges.end() {
+                    _ if !self.has_acquired => AcknowledgeError::StateReplaced,
                     true => AcknowledgeError::NeverAcquired(next),
                     false => AcknowledgeError::NotHeld(next),
                 });
