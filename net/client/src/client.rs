@@ -458,12 +458,22 @@ impl Client {
     /// Polls the metadata and resolves when `link` no longer leads to the partition's leader. Never
     /// resolves for a single broker.
     pub(crate) async fn led_elsewhere(&self, log: LogId, link: &Arc<Link>) {
+        self.poll_leader(log, link, || self.check_leader(log)).await;
+    }
+
+    /// As [`Self::led_elsewhere`], with the given lookup.
+    pub(crate) async fn poll_leader<F: Future>(
+        &self,
+        log: LogId,
+        link: &Arc<Link>,
+        look_up: impl Fn() -> F,
+    ) {
         if !self.has_others() {
             return std::future::pending().await;
         }
         loop {
             self.shared().runtime.sleep(SILENCE).await;
-            self.check_leader(log).await;
+            look_up().await;
             if !Arc::ptr_eq(&self.link(log), link) {
                 return;
             }

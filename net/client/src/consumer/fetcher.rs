@@ -31,6 +31,10 @@ const STORAGE_ATTEMPTS: u32 = 20;
 /// limit.
 const OPEN_ATTEMPTS: u32 = 3;
 
+/// Attempts to open the initial stream that may time out while other partitions fill their windows
+/// over a slow connection.
+const CROWDED_ATTEMPTS: u32 = 10;
+
 /// Attempts (30 seconds) to open the initial stream while the leader changes, or does not know its
 /// high watermark yet. It learns that from its followers, or when the failed followers are fenced.
 const FAILOVER_ATTEMPTS: u32 = 300;
@@ -281,8 +285,15 @@ impl Fetcher {
             {
                 After::Again
             }
+            _ if attempt < CROWDED_ATTEMPTS && self.is_behind_records(error) => After::Again,
             _ => After::Fail,
         }
+    }
+
+    /// Returns whether the response may have been delayed by the records of other partitions.
+    fn is_behind_records(&self, error: &ClientError) -> bool {
+        matches!(error, ClientError::TimedOut { .. })
+            && self.bytes.available_permits() < self.buffer_bytes
     }
 
     /// Adds the broker's explanation to the error, if there is one.

@@ -243,7 +243,7 @@ async fn ask_once(
         return client.request(request).await;
     };
     let link = client.link(log);
-    let moved = client.led_elsewhere(log, &link);
+    let moved = client.poll_leader(log, &link, || client.request_leader(log));
     match race(control::request(&link, request), moved).await {
         Either::Left(answered) => answered,
         Either::Right(()) => Err(link.remote().disconnected("the coordinator has moved")),
