@@ -277,7 +277,7 @@ impl Queue {
                 let mut message =
                     format!("the broker rejected a batch for {}", self.options.name());
                 if code == ErrorCode::InvalidRecord {
-                    message.push_str("; if the topic is compacted, each record needs a key");
+                    message.push_str("; if the topic is compacted, each record needs a key, and a delay must be within delivery.delay.max.ms");
                 }
                 batch
                     .completion

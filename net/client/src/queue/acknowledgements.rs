@@ -80,6 +80,11 @@ impl Acknowledgements {
         }
     }
 
+    /// Returns a partition of the outstanding request.
+    pub(super) fn first_partition(&self) -> Option<LogId> {
+        self.sent.first().map(|partition| partition[0].log)
+    }
+
     pub(super) fn is_outstanding(&self) -> bool {
         !self.sent.is_empty()
     }

@@ -151,16 +151,11 @@ impl Task {
         let shared = self.client.shared();
         let (runtime, after) = (&shared.runtime, shared.options.request_timeout);
         let (mut acknowledgements, mut is_closing) = (Acknowledgements::default(), false);
-        let (mut batch, mut deadline) = (Vec::new(), runtime.now());
+        let (mut batch, mut failure) = (Vec::new(), Box::pin(self.unconfirmed(None)));
         while !is_closing || acknowledgements.is_outstanding() {
             let next = inputs.recv_many(&mut batch, usize::MAX);
-            if !acknowledgements.is_outstanding() {
-                next.await;
-            } else if let Either::Right(()) = race(next, runtime.sleep_until(deadline)).await {
-                return Err(ClientError::TimedOut {
-                    what: "an acknowledgement",
-                    after,
-                });
+            if let Either::Right(error) = race(next, failure.as_mut()).await {
+                return Err(error);
             }
             let mut commands = Vec::new();
             for input in batch.drain(..) {
@@ -174,7 +169,9 @@ impl Task {
             // Acknowledgements go first because they free locks for the fetch.
             if let Some(request) = acknowledgements.next_request() {
                 commands.insert(0, request);
-                deadline = runtime.now() + after;
+                failure.set(self.unconfirmed(acknowledgements.first_partition()));
+            } else if !acknowledgements.is_outstanding() {
+                failure.set(self.unconfirmed(None));
             }
             for command in commands {
                 let bytes = encode(StreamKind::Queue, &command).map_err(|error| {
@@ -188,6 +185,33 @@ impl Task {
         let _ = send.finish();
         runtime.sleep(after).await;
         Ok(())
+    }
+
+    /// Resolves when an outstanding acknowledgement for `log` times out or its leader is replaced.
+    async fn unconfirmed(&self, log: Option<LogId>) -> ClientError {
+        let (shared, Some(log)) = (self.client.shared(), log) else {
+            return std::future::pending().await;
+        };
+        let replaced = async {
+            loop {
+                shared.runtime.sleep(crate::client::SILENCE).await;
+                // Treat a failed lookup as an unchanged leader.
+                let _ = self.client.find_leader(log).await;
+                if shared
+                    .directory()
+                    .place(log)
+                    .is_some_and(|it| it.broker != self.broker)
+                {
+                    return self.link.remote().disconnected("the leader has moved");
+                }
+            }
+        };
+        let after = shared.options.request_timeout;
+        let error = shared.runtime.timeout(after, replaced).await;
+        error.unwrap_or(ClientError::TimedOut {
+            what: "an acknowledgement",
+            after,
+        })
     }
 
     async fn read_events(

@@ -89,7 +89,9 @@ fn dead_letters_return_once_and_a_consumer_follows_the_leaders() {
             if values.insert(job.record.value.clone()) && values.len() == 50 {
                 cluster.signal(2, "-KILL");
             }
-            job.accept();
+            if let Err(error) = job.accept().await {
+                assert!(error.is_retriable(), "{error}");
+            }
         }
     });
 }

@@ -131,6 +131,17 @@ async fn run_reset(client: &Client, reset: Reset, output: &Output) -> Result<(),
             .list_offset(topic::log_of(&topic, partition)?, reset.to)
             .await;
         let start = found.map_err(|error| failure(&error))?.offset;
+        if let OffsetSpec::At(_) = reset.to {
+            let end = client
+                .list_offset(topic::log_of(&topic, partition)?, OffsetSpec::Latest)
+                .await;
+            let end = end.map_err(|error| failure(&error))?.offset;
+            if start > end {
+                return Err(Failure::usage(format!(
+                    "partition {partition} ends at offset {end}"
+                )));
+            }
+        }
         rows.push(Row {
             topic: &topic.name,
             partition,
