@@ -218,7 +218,9 @@ async function produce(page, about, frame) {
     wants: () => ({ method: 'POST', path: topicPath(about.name, 'records'), body: { partition: partition.value === '' ? null : Number(partition.value), key: key.value === '' ? null : key.value, value: nothing.checked ? null : value.value, headers: named() } }),
     done: ({ partition: where, offset }) => {
       const place = `${where}:${offset}`
-      said.replaceChildren(notice('good', `Stored as offset ${offset} of partition ${where}.`, h('a.button', { href: at(topicPath(about.name), { at: place }) }, 'Show it')))
+      // A topic with delays returns a ticket, which is not the offset of the delivered record.
+      const delays = about.configs.some(({ name, value }) => name === 'delivery.delay.max.ms' && Number(value) > 0)
+      said.replaceChildren(delays ? notice('good', `Stored as ticket ${offset} of partition ${where}. The record appears when it is due.`) : notice('good', `Stored as offset ${offset} of partition ${where}.`, h('a.button', { href: at(topicPath(about.name), { at: place }) }, 'Show it')))
       form.requestChange()
     },
   })

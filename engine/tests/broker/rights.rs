@@ -481,7 +481,12 @@ impl Cast {
                 .write_all(&millrace_wire::encode(StreamKind::Queue, &fetch).unwrap())
                 .await
                 .unwrap();
-            return format!("{:?}", stream.message::<QueueEvent>().await);
+            return match stream.message().await.unwrap().1 {
+                QueueEvent::Fetched { partitions, .. } => {
+                    format!("Error({:?})", partitions.first().map(|it| it.code))
+                }
+                other => format!("{other:?}"),
+            };
         }
         if preface.kind != StreamKind::Control {
             return "opened".to_owned();

@@ -58,6 +58,7 @@ struct CachedGroups {
 /// The groups of a cluster, and the brokers that did not report theirs.
 pub(super) struct AllGroups {
     pub(super) readings: Vec<GroupSummary>,
+    queues: BTreeMap<String, queues::QueueSummary>,
     pub(super) unheard: Vec<FailedBroker>,
 }
 
@@ -131,6 +132,7 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal>
         .groups(&request.caller())
         .await?;
     let all = Rc::new(AllGroups {
+        queues: queues::summaries(request, &groups.0).await,
         readings: groups.0,
         unheard: groups.1,
     });
@@ -150,7 +152,10 @@ pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<S
     let all = all(request).await?;
     let (mut names, mut pace) = (Vec::new(), request.shard.pace());
     for reading in &all.readings {
-        if reading.places.iter().any(|place| place.topic == topic) {
+        let queue = all.queues.get(&reading.group);
+        if reading.places.iter().any(|place| place.topic == topic)
+            || queue.is_some_and(|it| it.topics.contains(topic))
+        {
             names.push(reading.group.clone());
         }
         pace.steps(1 + reading.places.len()).await;
@@ -193,14 +198,21 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let (mut rows, mut pace) = (Vec::new(), request.shard.pace());
     for reading in &all.readings {
         if word.is_empty() || reading.group.to_lowercase().contains(&word) {
-            rows.push(row(request, reading, now, &mut pace).await);
+            let mut row = row(request, reading, now, &mut pace).await;
+            if reading.kind == queues::SHARE {
+                let counts = all.queues.get(&reading.group).and_then(|it| it.counts);
+                (row.lag, row.verdict) = (
+                    counts.map(|it| it.lag()),
+                    queues::verdict(counts, reading.size),
+                );
+            }
+            rows.push(row);
         }
         pace.step().await;
     }
     let total = rows.len();
     let after = request.query.value("after").map(str::to_owned);
-    let (from, mut page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
-    queues::add_lags(request, &mut page).await;
+    let (from, page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
     let last = page.last().filter(|_| from + page.len() < total);
     Ok(json(&Groups {
         total,
@@ -265,9 +277,11 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let blockers = request.shard.pace().filter_map(places, blocker).await;
     let transactions = transactions::ids_of(request, blockers).await;
     let missing = cluster::missing(request.shard, &unheard);
-    let items = group.places.len() + group.members.len();
+    let share_offsets = queues::group_offsets(request, &group).await?;
+    let items = share_offsets.len() + group.places.len() + group.members.len();
     let text = beside(items, move || {
-        let described = described(group, looks, &transactions, coordinator, missing);
+        let mut described = described(group, looks, &transactions, coordinator, missing);
+        described.offsets.extend(share_offsets);
         serde_json::to_string(&described).expect("all map keys are strings")
     });
     Ok(Reply::new(StatusCode::OK, "application/json", text.await))
@@ -310,7 +324,7 @@ fn described(
             .map(String::as_str),
     });
     let mut sentence = match group.kind == queues::SHARE {
-        true => "This is a share group, which has no committed offsets.".to_owned(),
+        true => "This is a share group, whose records are acknowledged individually.".to_owned(),
         false => sentences::group(group.size, worst),
     };
     let latest = looked.iter().filter_map(|(_, looks, _)| looks.last());

@@ -1,12 +1,19 @@
 //! Share groups, their dead letters, and delayed records.
 
-use millrace_console::answers::Group;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_console::answers::GroupOffset;
 use millrace_console::commands;
 use millrace_console::record::Long;
 use millrace_console::verdict::Verdict;
 use millrace_model::{ErrorCode, Offset};
+use millrace_operations::operations::progress::GroupSummary;
 use millrace_operations::operations::{Intent, queue_admin, topics};
 use millrace_replication::Refusal;
+use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::shard::pace::beside;
 use millrace_wire::{QueueCounts, QueuePartition, Redriven};
@@ -22,6 +29,9 @@ pub(super) const SHARE: &str = "share";
 
 /// Maximum groups whose records are counted concurrently.
 const AT_A_TIME: usize = 16;
+
+/// Maximum time that share groups add to a page that lists groups.
+const SUMMARY_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -75,31 +85,87 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     })))
 }
 
-/// Fills in the lag of the share groups in a list of groups.
-pub(super) async fn add_lags(request: &Request<'_>, rows: &mut [Group]) {
-    let queues = rows
-        .iter_mut()
-        .filter(|row| row.kind == SHARE)
-        .map(async |row| {
-            let counts = complete_counts(request, &row.group).await;
-            row.lag = counts.map(|it| it.lag());
-            row.verdict = match (counts.map(|it| it.waiting), row.members) {
-                (Some(0), 0) => Verdict::Idle,
-                (Some(0), _) => Verdict::KeepsUp,
-                _ => Verdict::Behind,
-            };
-        });
-    join::all(queues, AT_A_TIME).await;
+/// The records of a share group, for the lists of all groups.
+pub(super) struct QueueSummary {
+    pub(super) topics: BTreeSet<String>,
+    pub(super) counts: Option<QueueCounts>,
+}
+
+/// Summarizes the share groups that can be counted within [`SUMMARY_TIME`].
+pub(super) async fn summaries(
+    request: &Request<'_>,
+    groups: &[GroupSummary],
+) -> BTreeMap<String, QueueSummary> {
+    let (summaries, mut pace) = (RefCell::new(BTreeMap::new()), request.shard.pace());
+    let queues = pace
+        .filter_map(groups, |it| (it.kind == SHARE).then_some(&it.group))
+        .await;
+    let each = queues.into_iter().map(async |group| {
+        if let Ok(partitions) = queue_admin::describe(request.shard, &request.caller(), group).await
+        {
+            let counts = total(&partitions);
+            let topics = partitions.into_iter().map(|it| it.topic).collect();
+            summaries
+                .borrow_mut()
+                .insert(group.clone(), QueueSummary { topics, counts });
+        }
+    });
+    or(
+        async { drop(join::all(each, AT_A_TIME).await) },
+        sleep(SUMMARY_TIME),
+    )
+    .await;
+    summaries.take()
+}
+
+pub(super) fn verdict(counts: Option<QueueCounts>, members: usize) -> Verdict {
+    match (counts.map(|it| it.waiting), members) {
+        (Some(0), 0) => Verdict::Idle,
+        (Some(0), _) => Verdict::KeepsUp,
+        _ => Verdict::Behind,
+    }
+}
+
+/// Returns the partitions of a share group, with the start offset as the committed offset.
+pub(super) async fn group_offsets(
+    request: &Request<'_>,
+    group: &GroupSummary,
+) -> Result<Vec<GroupOffset>, Refusal> {
+    if group.kind != SHARE {
+        return Ok(Vec::new());
+    }
+    let partitions = queue_admin::describe(request.shard, &request.caller(), &group.group).await?;
+    let row = |it: QueuePartition| {
+        let offsets = it.offsets.ok();
+        GroupOffset {
+            topic: it.topic,
+            partition: it.partition,
+            committed: offsets.map(|it| Long(it.start.0)),
+            high_watermark: offsets.map(|it| Long(it.end.0)),
+            lag: offsets.map(|_| it.counts.lag()),
+            behind_ms: None,
+            verdict: verdict(offsets.map(|_| it.counts), group.size),
+            member: None,
+            host: None,
+        }
+    };
+    Ok(request.shard.pace().map(partitions, row).await)
 }
 
 async fn complete_counts(request: &Request<'_>, group: &str) -> Option<QueueCounts> {
-    let partitions = queue_admin::describe(request.shard, &request.caller(), group)
-        .await
-        .ok()?;
+    total(
+        &queue_admin::describe(request.shard, &request.caller(), group)
+            .await
+            .ok()?,
+    )
+}
+
+/// Adds up the partitions, unless a leader did not respond.
+fn total(partitions: &[QueuePartition]) -> Option<QueueCounts> {
     partitions
         .iter()
         .all(|it| it.offsets.is_ok())
-        .then(|| QueueCounts::total(&partitions))
+        .then(|| QueueCounts::total(partitions))
 }
 
 /// `GET queue`.
@@ -125,7 +191,7 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
             "configs": configs,
             "has_dead_letter_topic": has_dead_letter_topic,
             "records": counts(QueueCounts::total(&partitions)),
-            "topics": std::collections::BTreeSet::from_iter(partitions.iter().map(|it| &it.topic)),
+            "topics": BTreeSet::from_iter(partitions.iter().map(|it| &it.topic)),
             "partition_count": partitions.len(),
             "partitions": Vec::from_iter(partitions.iter().take(limit).map(partition)),
         })
