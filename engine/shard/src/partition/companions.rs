@@ -4,12 +4,18 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
-use millrace_model::{Companions, LogId};
+use futures_lite::future::or;
+use millrace_runtime::sleep;
+use millrace_model::{Companion, Companions, LogId, Offset};
 use millrace_replication::partition::{Expansion, Input, LeaderInput};
 
 use super::Partition;
 use crate::planted::{Planted, is_planted};
+
+/// Maximum time for which the first write to a new companion waits for followers to open it.
+const FOLLOWERS_OPENING: Duration = Duration::from_secs(15);
 
 /// The open logs of a shard that share their in-sync set with other logs.
 #[derive(Default)]
@@ -45,6 +51,23 @@ impl Partition {
     /// Returns whether this log is a companion or has one.
     pub(super) fn shares_in_sync(&self) -> bool {
         !self.companions.get().is_empty()
+    }
+
+    /// Returns whether this log was added to an existing partition and is still empty.
+    pub(super) fn is_new_companion(&self) -> bool {
+        self.id.companion_kind() == Some(Companion::ShareState) && self.log.accepted_end() == Offset::ZERO
+    }
+
+    /// Waits until all in-sync followers have subscribed. A follower that is still opening a
+    /// topic's new companions would count as disconnected once it lacks a record, and leave the ISR.
+    pub(super) async fn followers_subscribed(&self) {
+        let subscribed = async {
+            while self.awaits_subscription() {
+                self.log.changed().await;
+            }
+        };
+        let ended = async { self.ended().await; };
+        or(subscribed, or(ended, sleep(FOLLOWERS_OPENING))).await;
     }
 
     /// Proposes the followers that have caught up in every log of the partition. Each log calls
