@@ -56,6 +56,21 @@ fn one_sick_broker_does_not_stall_producers() {
 }
 
 #[test]
+fn a_replica_with_a_failed_companion_leaves_the_isr_and_does_not_lead() {
+    let summary = brokers::run_history(Load::Queues, 0).unwrap();
+    assert_eq!(summary.faults.count(Fault::FailingCompanion), 2);
+}
+
+#[test]
+fn queues_and_delays_survive_faults() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    match brokers::run_many(Load::Queues, 1, HISTORIES, jobs, || {}) {
+        Ok(total) => assert!(total.sum.commits > 20 * HISTORIES, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
 fn the_same_seed_is_the_same_history() {
     for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9)] {
         let first = brokers::run_history(load, seed).unwrap();

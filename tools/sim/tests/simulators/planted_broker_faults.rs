@@ -14,8 +14,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use millrace_delays::planted as delays;
 use millrace_engine::planted as engine;
 use millrace_groups::planted as groups;
+use millrace_queues::planted as queues;
 use millrace_replication::partition::planted as replicas;
 use millrace_replication::planted as metadata;
 use millrace_sim::brokers::{self, Load};
@@ -90,6 +92,15 @@ noticed! { Stalls:
     an_isolated_broker_that_keeps_its_clients: engine OutdatedBrokerServes from 6;
     a_returning_replica_that_misses_tombstones: replicas MissedTombstones from 7;
     transactions_that_wait_for_a_cut_link: engine NoRelay from 8;
+}
+
+noticed! { Queues:
+    a_follower_that_joins_without_its_companions: engine JoinWithOneLog from 0;
+    a_delay_that_counts_from_the_create_time: delays DelayFromCreateTime from 0;
+    #[ignore = "needs several histories"]
+    a_joining_follower_that_only_one_log_waits_for: engine JoinCountedInOneLog from 4;
+    #[ignore = "needs several histories"]
+    an_acknowledgement_that_is_confirmed_before_its_commit: queues ConfirmBeforeCommit from 2;
 }
 
 noticed! { Transactions:
