@@ -29,6 +29,23 @@ fn what_is_written_is_read_back_and_survives_a_restart() {
 }
 
 #[test]
+fn the_append_time_follows_a_clock_that_jumps_back_only_with_delayed_delivery() {
+    let ahead = Timestamp(now().0 + 1_000_000);
+    for (delivery_delay_max_ms, expected) in [(0, ahead), (1, now())] {
+        let machine = Machine::new(
+            1,
+            TopicSettings {
+                delivery_delay_max_ms,
+                ..small()
+            },
+        );
+        let (log, _) = machine.open();
+        log.append(ahead, &[frame(0, None)]).unwrap();
+        assert_eq!(append(&log, 10).append_timestamp, expected);
+    }
+}
+
+#[test]
 fn nothing_is_acknowledged_before_it_is_durable() {
     let machine = Machine::new(2, small());
     let (log, _) = machine.open();

@@ -149,9 +149,11 @@ fn a_backlog_beyond_memory_is_delivered_in_order_and_a_far_record_pins_no_space(
             .into_iter()
             .eq((1..=COUNT).map(value))
     );
+    // The waiting log still has every batch, because a producer may resend it.
+    assert!(metric(&dev, "log_bytes") > 2 * COUNT * 4000);
     dev.pass(8 * DAY_MS);
     wait_until("free space", || {
-        dev.pass(1);
+        dev.pass(30_000);
         metric(&dev, "log_bytes") < 6 << 20
     });
     dev.pass(YEAR_MS - 8 * DAY_MS);

@@ -2,21 +2,20 @@
 //! checkpoint no longer needs.
 
 use std::convert::Infallible;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::or;
+use futures_lite::future::{or, pending};
 use millrace_delays::{Checkpoint, Page, SortedSpill};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Offset};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::clock;
-use millrace_shard::partition::Partition;
 use millrace_shard::shard::pace::discard;
 
 use super::mover::Mover;
 use super::output::OutputLog;
+use super::retry_window::RetryWindow;
 use super::{reading, storage_error};
 
 /// A checkpoint follows a change after this long, or after this many delivered bytes. Both bound
@@ -30,9 +29,7 @@ const PAGE_BYTES: usize = 24 << 10;
 /// A spill waits for the disk after this many bytes, so that other writes do not queue behind it.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Advancing a log start offset costs a write on every replica, so it is done only after this
-/// long, or to free this many bytes.
-const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+/// The schedule log is trimmed together with the waiting log, or earlier to free this many bytes.
 const TRIM_BYTES: u64 = 16 << 20;
 
 /// The writer of a schedule log, with the state at its last checkpoint.
@@ -43,19 +40,20 @@ pub(super) struct Checkpoints {
     log_bytes: u64,
     /// Alternates, so that spilling memory and moving old runs cannot starve each other.
     prefers_memory: bool,
-    trimmed: Instant,
+    retry_window: RetryWindow,
 }
 
 impl Checkpoints {
-    pub(super) fn after(checkpoint: &Checkpoint, stored: &OutputLog) -> Self {
-        let first = checkpoint.first_page().unwrap_or(stored.end());
-        Self {
-            visible_end: checkpoint.visible_end,
-            replay_from: checkpoint.replay_from,
-            log_bytes: stored.partition.log().estimate_len(first..stored.end()),
-            prefers_memory: true,
-            trimmed: millrace_runtime::now(),
-        }
+    pub(super) fn new(checkpoint: &Checkpoint, stored: &OutputLog, waiting_start: Offset) -> Self {
+        let mut checkpoints = Self {
+            visible_end: Offset::ZERO,
+            replay_from: Offset::ZERO,
+            log_bytes: 0,
+            prefers_memory: false,
+            retry_window: RetryWindow::new(waiting_start),
+        };
+        checkpoints.committed(checkpoint, stored);
+        checkpoints
     }
 
     /// Runs until a log fails or the leadership ends.
@@ -78,12 +76,17 @@ impl Checkpoints {
             mover.stored.append(batch).await?;
             mover.stored.committed(mover.stored.end()).await?;
             self.release(mover, &checkpoint, offset);
-            self = Self {
-                prefers_memory: !self.prefers_memory,
-                trimmed: self.trimmed,
-                ..Self::after(&checkpoint, &mover.stored)
-            };
+            self.committed(&checkpoint, &mover.stored);
         }
+    }
+
+    fn committed(&mut self, checkpoint: &Checkpoint, stored: &OutputLog) {
+        let first = checkpoint.first_page().unwrap_or(stored.end());
+        self.visible_end = checkpoint.visible_end;
+        self.replay_from = checkpoint.replay_from;
+        self.log_bytes = stored.partition.log().estimate_len(first..stored.end());
+        self.prefers_memory = !self.prefers_memory;
+        self.retry_window.add(now(), checkpoint.replay_from);
     }
 
     async fn spill(&self, mover: &Mover) -> Result<(), Refusal> {
@@ -116,25 +119,21 @@ impl Checkpoints {
             .visible
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
-        let is_due = millrace_runtime::elapsed(self.trimmed) >= TRIM_INTERVAL;
-        if is_due {
-            self.trimmed = millrace_runtime::now();
+        let expired = self.retry_window.expire(now());
+        if let Some(start) = expired {
+            mover.waiting.move_start(start);
         }
-        let trim = |partition: &Rc<Partition>, to| {
-            let log = partition.log();
-            let freed = log.estimate_len(log.log_start()..to);
-            if is_due || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
-                partition.move_start(to);
-            }
-        };
-        trim(&mover.waiting, checkpoint.replay_from);
-        trim(
-            &mover.stored.partition,
+        let (log, start) = (
+            mover.stored.partition.log(),
             checkpoint.first_page().unwrap_or(offset),
         );
+        let freed = log.estimate_len(log.log_start()..start);
+        if expired.is_some() || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
+            mover.stored.partition.move_start(start);
+        }
     }
 
-    /// Waits until a checkpoint is due. Has no timer while nothing changes.
+    /// Waits until a checkpoint is due. Has no timer once nothing is left to delete.
     async fn due(&self, mover: &Mover) {
         let due_at = mover.delivered_bytes.get() + INTERVAL_BYTES;
         let is_urgent = || self.wants_spill(mover) || mover.delivered_bytes.get() >= due_at;
@@ -146,7 +145,20 @@ impl Checkpoints {
             until(mover, has_changed).await;
             sleep(INTERVAL).await;
         };
-        or(until(mover, is_urgent), interval).await;
+        // The timer misses a clock that is advanced, but the mover then takes a step.
+        let deadline = self.retry_window.deadline();
+        let has_expired = || deadline.is_some_and(|at| at <= now());
+        let expiry = async {
+            match deadline {
+                Some(at) => sleep(at.saturating_duration_since(now())).await,
+                None => pending().await,
+            }
+        };
+        or(
+            until(mover, || is_urgent() || has_expired()),
+            or(interval, expiry),
+        )
+        .await;
     }
 
     fn wants_spill(&self, mover: &Mover) -> bool {
@@ -155,6 +167,11 @@ impl Checkpoints {
             .borrow()
             .wants_spill(&mover.limits(), self.log_bytes)
     }
+}
+
+/// Returns a time that ignores jumps of the wall clock, but that `millrace dev` can advance.
+fn now() -> Instant {
+    millrace_runtime::now() + clock::ahead()
 }
 
 async fn until(mover: &Mover, is_done: impl Fn() -> bool) {

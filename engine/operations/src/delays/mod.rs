@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `mover` | loads a schedule and delivers its due records |
 //! | `checkpoints` | writes runs and checkpoints, and frees space |
+//! | `retry_window` | delays the deletion of produced batches |
 //! | `reading` | reads the three logs |
 //! | `output` | appends to the visible log and the schedule log |
 //! | `memory` | divides the shard's memory among its movers |
@@ -14,6 +15,7 @@ mod memory;
 mod mover;
 mod output;
 mod reading;
+mod retry_window;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -92,7 +92,7 @@ impl Mover {
         visible
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
-        let checkpoints = Checkpoints::after(&checkpoint, &stored);
+        let checkpoints = Checkpoints::new(&checkpoint, &stored, waiting.log_start());
         let mover = Self {
             schedule: RefCell::new(Schedule::new(checkpoint)),
             delivered_end: Cell::new(visible.end()),

@@ -34,7 +34,7 @@ pub(super) async fn input(
     let runs = log
         .read(range.start, max_bytes, waiting.readable_end())
         .await;
-    let runs = runs.map_err(storage_error)?;
+    let runs = runs.map_err(read_error(waiting))?;
     let frames = frames(waiting, &runs)?;
     let last = frames
         .last()
@@ -45,7 +45,7 @@ pub(super) async fn input(
         .any(|it| it.batch().header().attributes.is_transactional())
     {
         let found = log.aborted_transactions(range.start..last.next_offset().min(range.end));
-        aborted = found.await.map_err(storage_error)?;
+        aborted = found.await.map_err(read_error(waiting))?;
     }
     let mut scratch = Decompressor::new();
     for frame in &frames {
@@ -73,7 +73,7 @@ pub(super) async fn input(
 pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Page>, Refusal> {
     let runs = match stored.log().read(offset, 1, Offset(u64::MAX)).await {
         Err(ReadError::OutOfRange { start, .. }) if offset < start => return Ok(None),
-        runs => runs.map_err(storage_error)?,
+        runs => runs.map_err(read_error(stored))?,
     };
     let frames = frames(stored, &runs)?;
     let frame = frames
@@ -116,14 +116,14 @@ async fn find_last<T: Send + 'static, E: ToString>(
     let (log, mut scratch, mut stint) = (partition.log(), Decompressor::new(), Stint::default());
     let mut end = log.readable_end();
     while end > floor
-        && let Some(block) = log.block_before(end).await.map_err(storage_error)?
+        && let Some(block) = log.block_before(end).await.map_err(read_error(partition))?
     {
         let (mut next, mut runs) = (block.base.max(floor), Vec::new());
         while next < end {
             runs.extend(
                 log.read(next, ON_SHARD_BYTES, end)
                     .await
-                    .map_err(storage_error)?,
+                    .map_err(read_error(partition))?,
             );
             let read_to = runs.last().map(|run| run.next).filter(|to| *to > next);
             next = read_to.ok_or_else(|| storage_error("the log changed during a search"))?;
@@ -137,6 +137,11 @@ async fn find_last<T: Send + 'static, E: ToString>(
         end = block.base;
     }
     Ok(None)
+}
+
+/// Reports a failed read to its partition, which repairs corruption or gives up the leadership.
+fn read_error(partition: &Partition) -> impl Fn(ReadError) -> Refusal {
+    |error| Refusal::new(partition.read_failed(&error), error.to_string())
 }
 
 fn frames<'a>(
