@@ -49,9 +49,7 @@ pub use millrace_queues::{
 };
 use queue::Queue;
 pub(crate) use requests::apply_acknowledgements;
-pub use requests::{
-    StartPosition, StateChange, Statistics, all_statistics, change_state, statistics,
-};
+pub use requests::{StartPosition, StateChange, Statistics, change_state, statistics};
 use session::Consumers;
 pub use session::ShareSession;
 
@@ -140,9 +138,7 @@ impl Service for Queues {
         Box::pin(async move {
             let all = requests::statistics_of_shard(shard).await;
             let set = |gauge, of: fn(&Statistics) -> u64| {
-                shard
-                    .metrics()
-                    .set(gauge, all.iter().map(|it| of(&it.2)).sum());
+                shard.metrics().set(gauge, all.iter().map(of).sum());
             };
             set(Gauge::SharePartitions, |_| 1);
             set(Gauge::ShareRecordsWaiting, |it| it.waiting);

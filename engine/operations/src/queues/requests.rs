@@ -206,30 +206,12 @@ pub async fn statistics(
     .await
 }
 
-/// Returns the group, the partition and the statistics of all loaded share-partitions. They
-/// include changes that are not committed yet.
-///
-/// # Errors
-/// A shard has ended.
-pub async fn all_statistics(
-    shard: &Rc<Shard>,
-) -> Result<Vec<(String, LogId, Statistics)>, Refusal> {
-    let mut all = Vec::new();
-    for part in shard
-        .on_all(async |shard: Rc<Shard>| statistics_of_shard(&shard).await)
-        .await
-    {
-        all.extend(part?);
-    }
-    Ok(all)
-}
-
-pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<(String, LogId, Statistics)> {
+/// Returns the statistics of a shard's loaded share-partitions, including uncommitted changes.
+pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<Statistics> {
     let (mut all, mut pace) = (Vec::new(), shard.pace());
     for queue in shard.service::<Queues>().all_loaded() {
         for group in queue.groups() {
-            let found = describe(shard, &queue, &group);
-            all.extend(found.map(|it| (group.name.to_string(), queue.partition().id(), it)));
+            all.extend(describe(shard, &queue, &group));
             pace.step().await;
         }
     }
