@@ -174,9 +174,11 @@ fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Refusal> {
 
 fn check_enabled(shard: &Shard, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
     let settings = shard.metadata().settings_for_producers(log)?;
-    if !settings.dead_letter_group_enable {
+    // Compaction would reject letters without a key and remove letters with the same key.
+    if !settings.dead_letter_group_enable || settings.cleanup_policy.compacts() {
         let name = shard.metadata().name(log.topic);
-        let message = format!("the dead-letter topic `{name}` needs {ENABLE}=true");
+        let message =
+            format!("the dead-letter topic `{name}` needs {ENABLE}=true and cleanup.policy=delete");
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
     Ok(settings)

@@ -66,7 +66,7 @@ impl AcknowledgeError {
 
 impl SharePartition {
     /// Applies all acknowledgements or none. Offsets below the start offset or the log start offset
-    /// are ignored.
+    /// are ignored unless the member holds them.
     ///
     /// # Errors
     /// See [`AcknowledgeError`].
@@ -87,6 +87,9 @@ impl SharePartition {
             if *kind == AcknowledgeType::Renew && !context.settings.allows_renewal {
                 return Err(AcknowledgeError::RenewalDisabled);
             }
+            let deleted = self.ranges.within(offsets.start..offsets.end.min(start));
+            let deleted = deleted.filter(|(_, state)| is_held(state, member));
+            held.extend(deleted.map(|(part, state)| (part, state.clone(), *kind)));
             let mut next = offsets.start.max(start);
             for (part, state) in self.ranges.within(next..offsets.end) {
                 if part.start > next || !is_held(state, member) {

@@ -132,7 +132,8 @@ impl SharePartition {
         for (offsets, count) in self.locked(|it| it.fetch == fetch && it.holder == *holder) {
             let count = count - u16::from(!is_planted(Planted::UnsentCounts));
             self.ranges
-                .set(offsets, Some(RecordState::available(count)));
+                .set(offsets.clone(), Some(RecordState::available(count)));
+            self.expire_deleted(offsets);
         }
     }
 
@@ -146,16 +147,13 @@ impl SharePartition {
         skipped
     }
 
-    /// Finishes the records below the log start offset, unless they need a dead letter.
+    /// Finishes the waiting records below the log start offset. Locks remain, so that a rejection
+    /// still leads to a dead letter.
     pub fn advance_log_start(&mut self, log_start: Offset) {
-        if log_start <= self.log_start {
-            return;
+        if log_start > self.log_start {
+            let previous = std::mem::replace(&mut self.log_start, log_start);
+            self.expire_deleted(previous..log_start);
         }
-        let deleted = std::mem::replace(&mut self.log_start, log_start)..log_start;
-        let expired = self.skip(deleted.clone());
-        self.expired = self.expired.saturating_add(expired);
-        self.activity.expired += expired;
-        self.finish_if(deleted, |phase| matches!(phase, Phase::Acquired(_)));
     }
 
     /// Finishes records whose dead letters are committed.
@@ -225,7 +223,15 @@ impl SharePartition {
         let backoff_end = context.backoff_end(count, offsets.start.0);
         let phase = backoff_end.map_or(Phase::Available, Phase::Backoff);
         self.activity.released += width(&offsets);
-        self.change(offsets, Some(RecordState { count, phase }));
+        self.change(offsets.clone(), Some(RecordState { count, phase }));
+        self.expire_deleted(offsets);
+    }
+
+    /// Finishes the waiting records in the part of `offsets` below the log start offset.
+    fn expire_deleted(&mut self, offsets: Range<Offset>) {
+        let expired = self.skip(offsets.start..offsets.end.min(self.log_start));
+        self.expired = self.expired.saturating_add(expired);
+        self.activity.expired += expired;
     }
 
     fn archive(&mut self, offsets: Range<Offset>, count: u16, cause: Cause, context: &Context) {

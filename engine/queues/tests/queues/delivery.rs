@@ -191,3 +191,22 @@ fn at_the_range_limit_only_redeliveries_are_made() {
     it.state.archived(Offset(2)..Offset(3));
     assert_eq!(it.fetch(2 * end), [(end..end + 2, 1)]);
 }
+
+#[test]
+fn a_record_that_is_deleted_while_held_gets_its_letter_or_counts_as_expired() {
+    let mut it = Fixture::new(10);
+    it.context.settings.has_dead_letters = true;
+    it.fetch(10);
+    it.state.advance_log_start(Offset(6));
+    for _ in 0..2 {
+        it.ack(&[(0..1, Reject), (1..2, Accept), (2..3, Release)])
+            .unwrap();
+    }
+    it.context.monotonic = Timestamp(1000);
+    assert_eq!(it.fetch(10), [(6..10, 2)]);
+    let summary = it.state.summary(Offset(10));
+    assert_eq!(
+        (summary.archiving, summary.dead, summary.expired),
+        (1, 1, 4)
+    );
+}
