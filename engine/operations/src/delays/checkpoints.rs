@@ -29,7 +29,7 @@ const PAGE_BYTES: usize = 24 << 10;
 /// A spill waits for the disk after this many bytes, so that other writes do not queue behind it.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The schedule log is trimmed together with the waiting log, or earlier to free this many bytes.
+/// The schedule log is trimmed with the waiting log, after its last run, or to free this many bytes.
 const TRIM_BYTES: u64 = 16 << 20;
 
 /// The writer of a schedule log, with the state at its last checkpoint.
@@ -128,7 +128,9 @@ impl Checkpoints {
             checkpoint.first_page().unwrap_or(offset),
         );
         let freed = log.estimate_len(log.log_start()..start);
-        if expired.is_some() || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
+        let has_emptied = self.log_bytes > 0 && checkpoint.runs.is_empty();
+        if expired.is_some() || has_emptied || freed >= TRIM_BYTES.min(log.settings().segment_bytes)
+        {
             mover.stored.partition.move_start(start);
         }
     }
