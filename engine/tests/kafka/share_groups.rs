@@ -166,6 +166,16 @@ fn settings_decide_the_start_and_the_heartbeat_interval() {
         assert_eq!(visit(kafka, policy, 1), 7_000);
         assert_eq!(progress(kafka, policy), [expected], "{policy}");
     }
+    kafka.topic("dlq.compacted");
+    for setting in [
+        "cleanup.policy=compact",
+        "errors.deadletterqueue.group.enable=true",
+    ] {
+        assert_eq!(
+            set(kafka, (TOPIC, "dlq.compacted"), setting),
+            ErrorCode::None
+        );
+    }
     kafka.topic("dlq.disabled");
     assert_eq!(
         set(
@@ -186,6 +196,7 @@ fn settings_decide_the_start_and_the_heartbeat_interval() {
         "errors.deadletterqueue.topic.name=dlq.a b",
         "errors.deadletterqueue.topic.name=dlq.missing",
         "errors.deadletterqueue.topic.name=dlq.disabled",
+        "errors.deadletterqueue.topic.name=dlq.compacted",
     ] {
         assert_eq!(
             set(kafka, (GROUP, "g"), setting),

@@ -69,6 +69,9 @@ fn check_dead_letter_topic(
     }
     caller.may(Operation::Write, Resource::topic(name))?;
     match shard.metadata().cluster().topic_named(name) {
+        Some(topic) if topic_settings_of(shard, topic).cleanup_policy.compacts() => {
+            refuse("the topic must not be compacted, because compaction removes dead letters")
+        }
         Some(topic) if topic_settings_of(shard, topic).dead_letter_group_enable => Ok(()),
         Some(_) => refuse("set errors.deadletterqueue.group.enable=true on the topic first"),
         None if settings.dead_letter_auto_create => {
