@@ -6,6 +6,8 @@ use millrace_client::{
     Client, CommitOffset, CommittedOffset, ErrorCode, Offset, OffsetSpec, ProducerRecord,
     QueueConsumer, QueueCounts, QueueOptions, QueueRecord,
 };
+use millrace_model::{BatchBuilder, BatchSpec, Compression, Timestamp};
+use millrace_testkit::client::{Kafka, base_time};
 use tokio::time::{sleep, timeout};
 
 use crate::rig::{Rig, consume_all, log_of, produce, producer, texts};
@@ -230,6 +232,40 @@ async fn only_a_copy_brings_back_a_deleted_record() {
         (back.key, back.value, back.headers),
         (record.key, record.value, record.headers)
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_fits_only_compressed_is_copied_and_sent_back() {
+    let (rig, client) = start(0).await;
+    let copy = [("errors.deadletterqueue.copy.record.enable", Some("true"))];
+    client.alter_queue("workers", &copy).await.unwrap();
+    let values = [
+        "before".to_owned(),
+        "j".repeat(1_500_000),
+        "after".to_owned(),
+    ];
+    let mut builder = BatchBuilder::new();
+    for value in &values {
+        builder
+            .append(None, Some(value.as_bytes()), [], Timestamp(base_time()))
+            .unwrap();
+    }
+    let spec = BatchSpec {
+        compression: Compression::Lz4,
+        ..BatchSpec::default()
+    };
+    Kafka::connect(rig.broker().kafka().unwrap()).produce(
+        "jobs",
+        0,
+        builder.build(&spec).unwrap().into(),
+    );
+    reject(&client, 3).await;
+    client
+        .delete_records(log_of(&client, "jobs", 0).await, None)
+        .await
+        .unwrap();
+    assert_eq!(client.redrive("workers", false).await.unwrap().sent, 3);
+    assert_eq!(texts(&consume_all(&client, "jobs").await), values);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -277,7 +277,11 @@ fn dead_letters_wait_for_their_topic_and_copy_what_they_can() {
         &mut kafka,
         "dlq.t",
         &[],
-        &[ACCEPTS_LETTERS, ("max.message.bytes", "2000")],
+        &[
+            ACCEPTS_LETTERS,
+            ("max.message.bytes", "2000"),
+            ("compression.type", "uncompressed"),
+        ],
     );
     let letters = letters(&mut kafka, 32);
     let offsets = letters

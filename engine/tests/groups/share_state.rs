@@ -102,6 +102,38 @@ fn records_at_reassigned_offsets_are_delivered() {
 }
 
 #[test]
+fn a_group_whose_initialization_was_lost_restarts_at_the_first_record() {
+    let mut rig = Rig::start();
+    let (mut kafka, mut a) = connect(&rig, "kept");
+    create_group(&mut kafka, "kept", &[]);
+    produce(&mut kafka, 0..5);
+    a.take();
+    a.ack(0..2, ACCEPT).unwrap();
+    let topic = kafka.topic("t").topic_id;
+    let log = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
+    let stale = rig.data_dir().with_file_name("stale");
+    rig.stop();
+    let copied = Command::new("cp").arg("-r").args([&log, &stale]).status();
+    assert!(copied.unwrap().success());
+
+    rig.start_again();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    create_group(&mut kafka, "g", &[]);
+    a.take();
+    a.ack(0..3, ACCEPT).unwrap();
+    rig.stop();
+    std::fs::remove_dir_all(&log).unwrap();
+    std::fs::rename(&stale, &log).unwrap();
+
+    rig.start_again();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    assert_eq!(a.take(), [(0..5, 1)]);
+    a.ack(0..4, ACCEPT).unwrap();
+    assert_eq!(progress(&mut kafka), (4, 1));
+    assert_eq!(connect(&rig, "kept").1.take()[0].0, 2..5);
+}
+
+#[test]
 fn the_dead_letter_topic_is_created_if_the_broker_allows_it() {
     let file = tempfile::NamedTempFile::with_suffix(".properties").unwrap();
     std::fs::write(

@@ -27,6 +27,9 @@ pub enum ShareOperation {
     Reset(Vec<(LogId, StartOffset)>),
     /// Deletes the state of an empty group for these topics. Returns like `Reset`.
     DeleteTopics(Vec<TopicId>),
+    /// Reports partitions whose leader has no state. Returns [`crate::Response::ShareChanges`] for
+    /// those that should have state. The leader applies them only if it still has none.
+    Restore(Vec<LogId>),
     /// Lists the changes to send to the leaders. Returns [`crate::Response::ShareChanges`].
     PendingChanges,
     /// Reports that the leaders have committed these changes. Returns [`crate::Response::Done`].

@@ -43,6 +43,9 @@ impl ShareGroup {
                 self.committed(context, &changes);
                 return Ok(Some(Response::Done));
             }
+            ShareOperation::Restore(logs) => {
+                return Ok(Some(Response::ShareChanges(self.restore(context, logs))));
+            }
             ShareOperation::Reset(starts) => self.reset(context, &starts)?,
             ShareOperation::DeleteTopics(topics) => {
                 let topics = BTreeSet::from_iter(topics);
@@ -188,6 +191,24 @@ impl ShareGroup {
             self.start_at(context, log, start);
         }
         Ok(starts.iter().map(|(log, _)| *log).collect())
+    }
+
+    fn restore(
+        &mut self,
+        context: &mut ShareContext<'_>,
+        mut logs: Vec<LogId>,
+    ) -> Vec<PendingChange> {
+        logs.retain(|log| self.initialized.contains(log));
+        if !logs.is_empty() {
+            // The write makes the state epoch durable, so a later reset or deletion has a higher one.
+            self.write(context, ShareRecord::Group(self.value));
+        }
+        let change = |log| PendingChange {
+            log,
+            state_epoch: context.state_epoch,
+            change: StateChange::Initialize(StartOffset::Earliest),
+        };
+        logs.into_iter().map(change).collect()
     }
 
     fn start_at(&mut self, context: &mut ShareContext<'_>, log: LogId, start: StartOffset) {

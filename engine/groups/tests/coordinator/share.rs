@@ -322,3 +322,24 @@ fn state_epochs_never_go_back_and_no_state_outlives_its_group() {
         }
     }
 }
+
+#[test]
+fn only_initialized_partitions_are_restored_and_a_deletion_fences_that() {
+    let mut world = World::new();
+    world.operate(reset(5));
+    let first = world.pending()[0];
+    let restore = || ShareOperation::Restore(vec![first.log]);
+    let nothing = Some(Response::ShareChanges(Vec::new()));
+    assert_eq!(world.operate(restore()), nothing);
+    world.commit();
+    let Some(Response::ShareChanges(restored)) = world.operate(restore()) else {
+        panic!("no changes")
+    };
+    assert!(restored[0].state_epoch > first.state_epoch);
+    assert_eq!(world.pending(), []);
+    world.delete();
+    assert!(world.pending()[0].state_epoch > restored[0].state_epoch);
+    assert_eq!(world.operate(restore()), nothing);
+    world.commit();
+    assert_eq!(code(world.operate(restore())), ErrorCode::GroupIdNotFound);
+}

@@ -17,13 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Instant;
 
-use millrace_model::batch::{BuildError, Header};
+use millrace_model::batch::BuildError;
 use millrace_model::{
-    BatchBuilder, BatchSpec, ErrorCode, LogId, PartitionId, ProducerEpoch, ProducerId,
-    ProducerStamp, Sequence, ShardId, Timestamp,
+    BatchBuilder, BatchSpec, Compression, CompressionType, ErrorCode, LogId, PartitionId,
+    ProducerEpoch, ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
 };
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_runtime::blocking;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
@@ -38,6 +39,7 @@ use super::dead_letters::{
 use super::{AT_A_TIME, ClusterQueries, ClusterQuery};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
 use crate::operations::{Caller, produce, queue_admin, records};
+use crate::queues::BatchLimit;
 
 /// Maximum bytes of records per step. In base64, they must fit in a message between brokers.
 const MAX_STEP_LEN: usize = 2 << 20;
@@ -178,7 +180,7 @@ impl Drop for RedriveRun {
 
 #[derive(Default)]
 struct Step {
-    batches: BTreeMap<LogId, BatchBuilder>,
+    batches: BTreeMap<LogId, (BatchBuilder, Compression)>,
     /// The original positions. A failover can write a record's letter twice.
     sources: BTreeSet<(LogId, u64)>,
     len: usize,
@@ -360,11 +362,18 @@ impl RedriveRun {
         let original = OriginalRecord {
             log,
             max_batch_len,
+            compression: Compression::None,
             record,
         };
-        Ok(Step::default()
-            .has_room(&original)
-            .then_some(original)
+        if Step::default().has_room(&original) {
+            return Ok(Ok(original));
+        }
+        let allowed = shard
+            .metadata()
+            .settings_for_producers(log)?
+            .compression_type;
+        Ok(blocking(move || original.compressed(allowed))
+            .await
             .ok_or(TOO_LARGE))
     }
 
@@ -390,7 +399,7 @@ impl RedriveRun {
     async fn append(
         &self,
         log: LogId,
-        mut batch: BatchBuilder,
+        (mut batch, compression): (BatchBuilder, Compression),
         id: ProducerId,
     ) -> Result<(), Refusal> {
         let producer = Some(ProducerStamp {
@@ -398,12 +407,16 @@ impl RedriveRun {
             epoch: ProducerEpoch(0),
             base_sequence: Sequence(0),
         });
-        let batch = batch
-            .build(&BatchSpec {
-                producer,
-                ..BatchSpec::default()
-            })
-            .map_err(too_large)?;
+        let spec = BatchSpec {
+            producer,
+            compression,
+            level: None,
+        };
+        let batch = match compression {
+            Compression::None => batch.build(&spec),
+            _ => blocking(move || batch.build(&spec)).await,
+        };
+        let batch = batch.map_err(too_large)?;
         let (shard, caller) = (&self.cluster.shard, as_broker(&self.cluster.shard));
         let appended = match self.cluster.leader(log)? {
             None => produce::produce_batch(shard, &caller, log, batch.into())
@@ -437,35 +450,61 @@ impl RedriveRun {
 struct OriginalRecord {
     log: LogId,
     max_batch_len: usize,
+    compression: Compression,
     record: StoredRecord,
+}
+
+impl OriginalRecord {
+    /// Selects a codec with which the record fits its topic.
+    fn compressed(mut self, compression: CompressionType) -> Option<Self> {
+        let limit = BatchLimit {
+            max_len: self.max_batch_len,
+            compression,
+        };
+        let record = &self.record;
+        self.compression = limit
+            .compress(
+                record.key(),
+                record.value(),
+                &record.headers(),
+                Timestamp(0),
+            )?
+            .0;
+        Some(self)
+    }
 }
 
 impl Step {
     fn has_room(&self, original: &OriginalRecord) -> bool {
         let len = original.record.len_bound();
-        let batch_len = self
-            .batches
-            .get(&original.log)
-            .map_or(millrace_model::batch::BATCH_HEADER_LEN, BatchBuilder::len);
+        let batch_len = self.batches.get(&original.log).map_or(
+            millrace_model::batch::BATCH_HEADER_LEN,
+            |(batch, compression)| match compression {
+                Compression::None => batch.len(),
+                // The compressed size is known only for its one record.
+                _ => original.max_batch_len,
+            },
+        );
         self.len + len <= MAX_STEP_LEN && batch_len + len <= original.max_batch_len
     }
 
     fn add(
         &mut self,
-        OriginalRecord { log, record, .. }: &OriginalRecord,
+        OriginalRecord {
+            log,
+            record,
+            compression,
+            ..
+        }: &OriginalRecord,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        fn bytes(bytes: &Option<Base64>) -> Option<&[u8]> {
-            bytes.as_ref().map(|it| it.0.as_slice())
-        }
         if self.sources.insert((*log, record.offset)) {
-            let headers = record.headers.iter().map(|(key, value)| Header {
-                key: &key.0,
-                value: bytes(value),
-            });
-            let batch = self.batches.entry(*log).or_default();
+            let (batch, _) = self
+                .batches
+                .entry(*log)
+                .or_insert_with(|| (BatchBuilder::new(), *compression));
             batch
-                .append(bytes(&record.key), bytes(&record.value), headers, now)
+                .append(record.key(), record.value(), record.headers(), now)
                 .map_err(too_large)?;
             self.len += record.len_bound();
         }

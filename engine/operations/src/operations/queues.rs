@@ -10,6 +10,7 @@ use millrace_shard::shard::Shard;
 
 use super::Caller;
 use super::names::{self, Operation};
+use crate::coordinator::groups::share::restore;
 pub use crate::queues::*;
 
 /// Acquires records from the session's partitions. If there are none, waits until there is one or
@@ -26,7 +27,9 @@ pub async fn fetch(
 ) -> Result<Delivery, Refusal> {
     caller.may(Operation::Read, Resource::group(session.group()))?;
     let authorize = |log| admit(shard, caller, log);
-    Ok(collect(shard, session, limits, &authorize, pin!(stop)).await)
+    let delivery = collect(shard, session, limits, &authorize, pin!(stop)).await;
+    restore::start(shard, session.group(), delivery.without_state());
+    Ok(delivery)
 }
 
 /// Acknowledges records, and returns a result for each partition once it is committed. The first

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use millrace_model::batch::{BatchError, RecordBatch};
+use millrace_model::batch::{BatchError, Header, RecordBatch};
 use millrace_model::{Decompressor, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
@@ -49,6 +49,24 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        self.key.as_ref().map(|it| it.0.as_slice())
+    }
+
+    pub(crate) fn value(&self) -> Option<&[u8]> {
+        self.value.as_ref().map(|it| it.0.as_slice())
+    }
+
+    pub(crate) fn headers(&self) -> Vec<Header<'_>> {
+        self.headers
+            .iter()
+            .map(|(key, value)| Header {
+                key: &key.0,
+                value: value.as_ref().map(|it| it.0.as_slice()),
+            })
+            .collect()
+    }
+
     /// Returns an upper bound on the record's size in a batch.
     pub(crate) fn len_bound(&self) -> usize {
         let len = |bytes: &Option<Base64>| bytes.as_ref().map_or(0, |it| it.0.len());

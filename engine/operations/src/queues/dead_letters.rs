@@ -23,7 +23,7 @@ use millrace_wire::{MAX_MESSAGE_LEN, Request, Response};
 use super::batches::Batch;
 use super::letter::{Letters, Omission, Origin};
 use super::queue::Group;
-use super::{Queue, Queues, Retry, within};
+use super::{BatchLimit, Queue, Queues, Retry, within};
 use crate::log_io::{Source, append, read};
 
 /// Maximum letters in a batch.
@@ -96,14 +96,17 @@ async fn write(
         create(shard, topic).await?;
     }
     let target = target(shard, topic, source)?;
-    let max_len = longest_batch(shard, &*check_enabled(shard, target)?).min(MAX_BATCH_LEN);
+    let limit = check_enabled(shard, target).map(|it| BatchLimit {
+        max_len: longest_batch(shard, &it).min(MAX_BATCH_LEN),
+        compression: it.compression_type,
+    })?;
     let _turn = shard.service::<Queues>().letter_writers.0.acquire(1).await;
     let origin = Origin {
         topic: shard.metadata().name(source.topic),
         partition: source.partition,
         group: group.name.clone(),
     };
-    let mut letters = Letters::new(origin, pending, MAX_LETTERS, max_len, clock::timestamp());
+    let mut letters = Letters::new(origin, pending, MAX_LETTERS, limit, clock::timestamp());
     match settings.dead_letter_copy_record {
         true => letters = copy_records(shard, queue, letters).await?,
         false => letters.add_without_records(Offset(u64::MAX), None),

@@ -15,7 +15,7 @@ use millrace_replication::Refusal;
 use millrace_shard::budget::Permit;
 use millrace_shard::shard::Shard;
 
-use super::read::Visit;
+use super::read::{NO_STATE, Visit};
 use super::session::{Consumer, ShareSession, by_owner};
 
 /// Maximum bytes of records in a response, unless its first batch is larger.
@@ -170,6 +170,14 @@ impl Delivery {
     /// Returns whether there are neither records nor errors.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
+    }
+
+    /// Returns the partitions in which the group has no state.
+    pub(crate) fn without_state(&self) -> impl Iterator<Item = LogId> {
+        self.partitions
+            .iter()
+            .filter(|it| it.error == Some(NO_STATE))
+            .map(|it| it.log)
     }
 
     /// Visits ready partitions, and returns the bytes acquired.

@@ -11,6 +11,8 @@ use millrace_model::{
 };
 use millrace_queues::{Cause, DeadRange};
 
+use super::BatchLimit;
+
 const PREFIX: &[u8] = b"__dlq.errors.";
 
 /// Upper bounds on the bytes that encode a record and a header, besides their contents.
@@ -38,7 +40,9 @@ pub(super) struct Letters {
     /// The offset, delivery count and cause of the records to add. Emptied when the batch is full.
     pending: VecDeque<(Offset, u16, Cause)>,
     builder: BatchBuilder,
-    max_len: usize,
+    /// The whole batch, if its only letter needed compression.
+    compressed: Option<Vec<u8>>,
+    limit: BatchLimit,
     now: Timestamp,
     end: Offset,
 }
@@ -48,7 +52,7 @@ impl Letters {
         origin: Origin,
         ranges: &[DeadRange],
         max_count: usize,
-        max_len: usize,
+        limit: BatchLimit,
         now: Timestamp,
     ) -> Self {
         let pending = ranges.iter().flat_map(|range| {
@@ -59,7 +63,8 @@ impl Letters {
             origin,
             pending: pending.take(max_count).collect(),
             builder: BatchBuilder::new(),
-            max_len,
+            compressed: None,
+            limit,
             now,
             end: Offset::ZERO,
         }
@@ -82,6 +87,9 @@ impl Letters {
     }
 
     pub(super) fn build(mut self) -> Vec<u8> {
+        if let Some(batch) = self.compressed {
+            return batch;
+        }
         let batch = self.builder.build(&BatchSpec::default());
         batch.expect("the first letter is always added")
     }
@@ -91,7 +99,7 @@ impl Letters {
     }
 
     pub(super) fn count(&self) -> u32 {
-        self.builder.record_count()
+        self.builder.record_count() + u32::from(self.compressed.is_some())
     }
 
     /// Returns the offset after the last record that has a letter.
@@ -111,8 +119,8 @@ impl Letters {
         Ok(())
     }
 
-    /// Adds the next letter. If it exceeds the limit by itself, its value is omitted, and then also
-    /// the record's key and headers.
+    /// Adds the next letter. If it exceeds the limit by itself, it is compressed. If that is not
+    /// enough, its value is omitted, and then also the record's key and headers.
     fn add(&mut self, record: Option<&Record<'_>>, omission: Option<Omission>) {
         let context = self.context(omission);
         let context = context.iter().map(|(key, value)| Header {
@@ -133,14 +141,18 @@ impl Letters {
             .iter()
             .map(|it| HEADER_OVERHEAD + it.key.len() + len_of(it.value));
         let len = RECORD_OVERHEAD + len_of(key) + len_of(value) + header_lens.sum::<usize>();
-        if record.is_some() && BATCH_HEADER_LEN + len > self.max_len {
+        if !self.builder.is_empty() && self.builder.len() + len > self.limit.max_len {
+            return self.pending.clear();
+        }
+        if record.is_some() && BATCH_HEADER_LEN + len > self.limit.max_len {
+            if let Some((_, batch)) = self.limit.compress(key, value, &headers, self.now) {
+                (self.compressed, self.end) = (Some(batch), self.pending[0].0.plus(1));
+                return self.pending.clear();
+            }
             return self.add(
                 record.filter(|_| omission.is_none()),
                 Some(Omission::TooLarge),
             );
-        }
-        if !self.builder.is_empty() && self.builder.len() + len > self.max_len {
-            return self.pending.clear();
         }
         let appended = self
             .builder

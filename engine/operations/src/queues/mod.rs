@@ -10,10 +10,12 @@
 //! | `queue` | the loaded state of one partition, with its timer and waiting consumers |
 //! | `share_log` | replays and writes the companion log |
 //! | `dead_letters`, `letter` | send and build dead letters |
+//! | `batch_limit` | compresses a record that would not fit its topic |
 //!
 //! Every led partition with a share log is loaded without waiting for a request, because it may
 //! have dead letters to write. Callers are authorized in [`crate::operations::queues`].
 
+mod batch_limit;
 mod batches;
 mod dead_letters;
 mod fetch;
@@ -25,7 +27,7 @@ mod session;
 mod share_log;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -41,6 +43,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Work;
 use millrace_shard::shard::services::{Service, ServiceFuture};
 
+pub(crate) use batch_limit::BatchLimit;
 pub use dead_letters::append_dead_letters;
 pub(crate) use fetch::collect;
 pub use fetch::{Delivery, FetchLimits, PartitionRecords};
@@ -61,6 +64,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Queues {
     slots: RefCell<BTreeMap<LogId, Rc<Slot>>>,
+    /// The attempts to restore lost state, by group and first partition.
+    pub(crate) restoring: RefCell<BTreeSet<(String, LogId)>>,
     letter_writers: dead_letters::Writers,
     deferred: RefCell<Vec<Work>>,
     work_deferred: Notice,

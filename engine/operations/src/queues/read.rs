@@ -18,6 +18,9 @@ use super::queue::Group;
 use super::session::Consumer;
 use super::{FetchLimits, PartitionRecords, Queue, Queues};
 
+/// Kafka reports a share-partition that was never initialized with this code.
+pub(super) const NO_STATE: ErrorCode = ErrorCode::UnknownServerError;
+
 /// Maximum bytes of one read.
 const READ_LEN: usize = 512 << 10;
 
@@ -69,8 +72,6 @@ impl Visit {
         log: LogId,
         stint: &mut Stint,
     ) -> Result<Option<PartitionRecords>, ErrorCode> {
-        // Kafka reports a share-partition that was never initialized with this code.
-        const NO_STATE: ErrorCode = ErrorCode::UnknownServerError;
         let slot = shard.service::<Queues>().slot(shard, log);
         let slot = slot.map_err(|it| it.code)?.ok_or(NO_STATE)?;
         let Some(queue) = slot.queue().transpose().map_err(|it| it.code)? else {

@@ -24,6 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub enum StateChange {
     /// Replaces any state with one that starts at this position.
     Initialize(StartPosition),
+    /// Starts at the first record if the group has no state, and otherwise changes nothing.
+    Restore,
     Delete,
 }
 
@@ -139,6 +141,8 @@ async fn change_one(
         StateChange::Initialize(position) => {
             Some(resolve(&shard, queue.partition(), &group, position).await?)
         }
+        StateChange::Restore if queue.group(&group).is_some() => return Ok(()),
+        StateChange::Restore => Some(queue.partition().log_start()),
         StateChange::Delete => None,
     };
     queue.check_leads()?;
@@ -147,6 +151,13 @@ async fn change_one(
         .log
         .change(|state| state.reset(&group, epoch, start, log_end));
     queue.state_changed(&group);
+    if change == StateChange::Restore && changed.is_ok() {
+        millrace_log::warn!(
+            partition = queue.partition().name(),
+            ?group,
+            "share state was lost; the group restarts at the first record"
+        );
+    }
     // The higher epoch that fences this change must be committed too.
     queue.log.committed(queue.log.barrier()).await?;
     changed.map_err(|error| Refusal::new(ErrorCode::FencedStateEpoch, error.to_string()))

@@ -1,6 +1,7 @@
 //! Connects the coordinator of share groups to the cluster.
 
 pub(crate) mod peer;
+pub(crate) mod restore;
 mod sender;
 
 use std::rc::{Rc, Weak};

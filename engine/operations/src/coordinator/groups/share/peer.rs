@@ -25,7 +25,7 @@ use crate::queues::{self, StartPosition, StateChange, StateEpoch, Statistics};
 const PATH: &str = "/share-groups ";
 
 /// Maximum partitions in one message to a leader.
-const MAX_PARTITIONS: usize = 500;
+pub(super) const MAX_PARTITIONS: usize = 500;
 
 /// Maximum concurrent messages of one group or request.
 pub(crate) const MAX_MESSAGES: usize = 64;
@@ -49,12 +49,16 @@ pub(crate) enum PeerRequest {
     Reset(Vec<(PeerLog, PeerStart)>),
     /// To the coordinator.
     DeleteTopics(Vec<[u8; 16]>),
+    /// To the coordinator.
+    Restore(Vec<PeerLog>),
 }
 
 /// A response, of which each request uses one field at most.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PeerResponse {
     pub(crate) partitions: Vec<PeerLog>,
+    /// The partitions to restore, with their state epochs.
+    pub(super) restorable: Vec<(PeerLog, u64)>,
     /// A leader's result for each partition, with a code and message if it failed.
     results: Vec<Result<Option<Statistics>, (i16, String)>>,
 }
@@ -235,6 +239,9 @@ async fn serve(
                 queues::statistics(shard, group, logs).await.into_iter(),
             ));
         }
+        PeerRequest::Restore(logs) => {
+            ShareOperation::Restore(logs.into_iter().map(LogId::from).collect())
+        }
         PeerRequest::ListPartitions => ShareOperation::ListPartitions,
         PeerRequest::Reset(starts) => ShareOperation::Reset(
             starts
@@ -257,7 +264,14 @@ async fn serve(
         )),
         groups::Response::SharePartitions(logs) => Ok(PeerResponse {
             partitions: logs.into_iter().map(PeerLog::from).collect(),
-            results: Vec::new(),
+            ..PeerResponse::default()
+        }),
+        groups::Response::ShareChanges(changes) => Ok(PeerResponse {
+            restorable: changes
+                .iter()
+                .map(|it| (it.log.into(), it.state_epoch))
+                .collect(),
+            ..PeerResponse::default()
         }),
         _ => Ok(PeerResponse::default()),
     }
@@ -268,8 +282,8 @@ fn leader_response(
 ) -> PeerResponse {
     let results = results.map(|result| result.map_err(|it| (it.code as i16, it.message)));
     PeerResponse {
-        partitions: Vec::new(),
         results: results.collect(),
+        ..PeerResponse::default()
     }
 }
 
