@@ -7,9 +7,9 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_runtime::sleep;
 use millrace_model::{Companion, Companions, LogId, Offset};
 use millrace_replication::partition::{Expansion, Input, LeaderInput};
+use millrace_runtime::sleep;
 
 use super::Partition;
 use crate::planted::{Planted, is_planted};
@@ -55,7 +55,8 @@ impl Partition {
 
     /// Returns whether this log was added to an existing partition and is still empty.
     pub(super) fn is_new_companion(&self) -> bool {
-        self.id.companion_kind() == Some(Companion::ShareState) && self.log.accepted_end() == Offset::ZERO
+        self.id.companion_kind() == Some(Companion::ShareState)
+            && self.log.accepted_end() == Offset::ZERO
     }
 
     /// Waits until all in-sync followers have subscribed. A follower that is still opening a
@@ -66,7 +67,9 @@ impl Partition {
                 self.log.changed().await;
             }
         };
-        let ended = async { self.ended().await; };
+        let ended = async {
+            self.ended().await;
+        };
         or(subscribed, or(ended, sleep(FOLLOWERS_OPENING))).await;
     }
 

@@ -189,7 +189,9 @@ impl Partition {
             }
         };
         or(begun, sleep(BEGINNING)).await;
-if self.is_new_companion() { Box::pin(self.followers_subscribed()).await; }
+        if self.is_new_companion() {
+            Box::pin(self.followers_subscribed()).await;
+        }
     }
 
     /// Returns an error unless this broker is the leader.
@@ -441,7 +443,7 @@ if self.is_new_companion() { Box::pin(self.followers_subscribed()).await; }
         if role.busy.replace(true) {
             return;
         }
-let was_waiting = self.is_new_companion() && self.awaits_subscription();
+        let was_waiting = self.is_new_companion() && self.awaits_subscription();
         let mut effects = std::mem::take(&mut *role.effects.borrow_mut());
         loop {
             let next = role.inputs.borrow_mut().pop_front();
@@ -459,16 +461,18 @@ let was_waiting = self.is_new_companion() && self.awaits_subscription();
         self.schedule_wake();
         if self.shares_in_sync() {
             self.expand_shared_in_sync();
-if was_waiting && !self.awaits_subscription() { self.log.notify(); }
+            if was_waiting && !self.awaits_subscription() {
+                self.log.notify();
+            }
         }
     }
 
-/// Returns whether this broker leads and an in-sync follower has not subscribed yet.
-pub(super) fn awaits_subscription(&self) -> bool {
-let replica = self.role.replica.borrow();
-let leader = replica.as_ref().and_then(Replica::as_leader);
-leader.is_some_and(|it| it.followers_in_sync().count() + 1 < it.in_sync().len())
-}
+    /// Returns whether this broker leads and an in-sync follower has not subscribed yet.
+    pub(super) fn awaits_subscription(&self) -> bool {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.is_some_and(|it| it.followers_in_sync().count() + 1 < it.in_sync().len())
+    }
 
     /// Returns the followers that have caught up in this log, if it can propose them immediately.
     pub(super) fn expansion(&self) -> Option<Expansion> {
