@@ -1,7 +1,7 @@
 //! DescribeLogDirs and AlterReplicaLogDirs, for the broker's single data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ pub(crate) async fn alter_replica_log_dirs(
     let (data_dir, is_cordoned) = (data_dir(shard), is_cordoned(shard));
     let (mut response, mut pace) = (AlterReplicaLogDirsResponse::default(), shard.pace());
     for dir in request.dirs {
-        let is_data_dir = PathBuf::from(dir.path) == data_dir;
+        let is_data_dir = Path::new(&dir.path) == data_dir;
         for topic in &dir.topics {
             pace.steps(1 + topic.partitions.len()).await;
             let known = names::find(shard, TopicRef::Name(&topic.name)).ok();

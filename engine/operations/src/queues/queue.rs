@@ -275,7 +275,6 @@ impl Queue {
                 self.follow_up(shard, &group);
                 pace.step().await;
             }
-            drop(pace);
             self.alarm.rung().await;
         }
     }
