@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
+use millrace_testkit::ports::free_port;
 
 use crate::client::{Kafka, batch, metadata};
 use crate::metrics::metric;
@@ -102,12 +103,11 @@ fn an_empty_host_and_port_zero_are_filled_in() {
 
 #[test]
 fn an_ipv4_and_an_ipv6_listener_share_a_port() {
-    let Ok(free) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) else {
+    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
         println!("skipped: this machine has no IPv6");
         return;
-    };
-    let port = free.local_addr().unwrap().port();
-    drop(free);
+    }
+    let port = free_port();
     let on = |name, address: SocketAddr| KafkaListener {
         bind: vec![address],
         ..advertised(name, name, 1)

@@ -4,10 +4,11 @@
 mod delays;
 mod share_failover;
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener};
 
 use millrace_kafka::{MetadataRequest, MetadataResponsePartition};
 use millrace_testkit::client::{Kafka, batch, from, metadata, only, produce_request, records};
+use millrace_testkit::ports::free_port;
 use tempfile::TempDir;
 
 use crate::process::{Process, eventually};
@@ -27,21 +28,11 @@ struct Node {
 }
 
 fn nodes() -> [Node; 3] {
-    // The sockets stay open until all ports are chosen.
-    let mut reserved = Vec::new();
-    let mut port = || loop {
-        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = tcp.local_addr().unwrap();
-        if let Ok(udp) = UdpSocket::bind(address) {
-            reserved.push((tcp, udp));
-            break address.port();
-        }
-    };
     [1, 2, 3].map(|id| Node {
         id,
-        inside: port(),
-        outside: port(),
-        controller: port(),
+        inside: free_port(),
+        outside: free_port(),
+        controller: free_port(),
         directory: tempfile::tempdir().unwrap(),
     })
 }

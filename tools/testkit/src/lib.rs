@@ -11,6 +11,7 @@ pub mod certificates;
 pub mod client;
 pub mod delays;
 pub mod group_client;
+pub mod ports;
 pub mod queue_worker;
 pub mod script;
 pub mod share_group;

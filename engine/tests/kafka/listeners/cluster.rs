@@ -2,8 +2,6 @@
 //!
 //! Brokers 1 and 2 have the listeners `INSIDE` and `OUTSIDE`. Broker 3 has only `INSIDE`.
 
-use std::net::{Ipv4Addr, UdpSocket};
-
 use millrace_engine::config::{Config, KafkaListener, Rack, ReplicaSelector, Voter, Voters};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::{
@@ -13,6 +11,7 @@ use millrace_kafka::{
     FindCoordinatorRequest, MetadataRequest, Response,
 };
 use millrace_model::{BrokerId, ClusterId, ErrorCode};
+use millrace_testkit::ports::free_port;
 
 use super::{Address, advertised, brokers, connect, eventually};
 use crate::client::{
@@ -31,14 +30,12 @@ fn named(name: &str, broker: i32) -> KafkaListener {
 
 /// Returns voters on free ports.
 fn voters(count: u32) -> Vec<Voter> {
-    let free = |_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let sockets: Vec<_> = (0..count).map(free).collect();
-    let voter = |(broker, socket): (u32, &UdpSocket)| Voter {
+    let voter = |broker| Voter {
         broker: BrokerId(broker),
         host: "127.0.0.1".to_owned(),
-        port: socket.local_addr().unwrap().port(),
+        port: free_port(),
     };
-    (1..).zip(&sockets).map(voter).collect()
+    (1..=count).map(voter).collect()
 }
 
 fn make_member(config: &mut Config, voters: &[Voter], own: &Voter) {

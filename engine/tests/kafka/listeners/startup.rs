@@ -62,8 +62,7 @@ impl Drop for Process {
 }
 
 fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap()
+    ([127, 0, 0, 1], millrace_testkit::ports::free_port()).into()
 }
 
 fn status(http: SocketAddr, path: &str) -> String {

@@ -1,0 +1,24 @@
+//! Chooses ports that a test must know before a broker binds them.
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// Returns a different port at each call, which is free for TCP and UDP on all IPv4 addresses.
+///
+/// The port is below Linux's ephemeral range, so no other test's connection can take it before the
+/// broker binds it, or while the broker restarts.
+pub fn free_port() -> u16 {
+    const FIRST: u32 = 10_000;
+    const COUNT: u32 = 22_000;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    // Concurrent test programs start far apart.
+    let start = std::process::id() % COUNT * 1_009;
+    (0..COUNT)
+        .map(|_| FIRST + (start + TRIED.fetch_add(1, Ordering::Relaxed)) % COUNT)
+        .map(|port| u16::try_from(port).unwrap())
+        .find(|&port| {
+            let address = (Ipv4Addr::UNSPECIFIED, port);
+            TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+        })
+        .expect("a free port")
+}
