@@ -326,6 +326,19 @@ impl Leader {
         })
     }
 
+    /// Returns the committed in-sync followers that have not subscribed in this epoch.
+    pub fn unsubscribed(&self) -> impl Iterator<Item = BrokerId> {
+        let in_sync = self.in_sync.committed().iter().copied();
+        in_sync.filter(|id| self.members.get(id).is_some_and(|it| !it.has_fetched()))
+    }
+
+    /// Returns whether a follower has subscribed in this epoch and then lost its session.
+    #[must_use]
+    pub fn has_lost(&self, follower: BrokerId) -> bool {
+        let member = self.members.get(&follower);
+        member.is_some_and(|it| it.has_fetched() && !it.is_connected())
+    }
+
     /// Returns the lowest end offset among the followers that have subscribed in this epoch,
     /// whether in sync or not. Compaction must keep tombstones and transaction markers from there
     /// on.

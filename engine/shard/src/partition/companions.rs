@@ -17,6 +17,9 @@ use crate::planted::{Planted, is_planted};
 /// Maximum time for which the first write to a new companion waits for followers to open it.
 const FOLLOWERS_OPENING: Duration = Duration::from_secs(15);
 
+/// How often that wait checks whether a follower has disconnected from the partition's own log.
+const DISCONNECT_CHECK: Duration = Duration::from_millis(500);
+
 /// The open logs of a shard that share their in-sync set with other logs.
 #[derive(Default)]
 pub(crate) struct SharingLogs(RefCell<BTreeMap<LogId, Weak<Partition>>>);
@@ -61,10 +64,15 @@ impl Partition {
 
     /// Waits until all in-sync followers have subscribed. A follower that is still opening a
     /// topic's new companions would count as disconnected once it lacks a record, and leave the ISR.
+    /// A follower that has disconnected from the partition's own log is not awaited.
     pub(super) async fn followers_subscribed(&self) {
+        let is_lost = |follower| {
+            let parent = self.context.sharing_logs.find(self.id.parent());
+            parent.is_some_and(|it| it.has_lost_follower(follower))
+        };
         let subscribed = async {
-            while self.awaits_subscription() {
-                self.log.changed().await;
+            while !self.unsubscribed_followers().into_iter().all(is_lost) {
+                or(self.log.changed(), sleep(DISCONNECT_CHECK)).await;
             }
         };
         let ended = async {

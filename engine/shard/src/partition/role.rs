@@ -469,9 +469,21 @@ impl Partition {
 
     /// Returns whether this broker leads and an in-sync follower has not subscribed yet.
     pub(super) fn awaits_subscription(&self) -> bool {
+        !self.unsubscribed_followers().is_empty()
+    }
+
+    /// Returns the in-sync followers that have not subscribed yet, if this broker is the leader.
+    pub(super) fn unsubscribed_followers(&self) -> Vec<BrokerId> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
-        leader.is_some_and(|it| it.followers_in_sync().count() + 1 < it.in_sync().len())
+        leader.map_or_else(Vec::new, |leader| leader.unsubscribed().collect())
+    }
+
+    /// Returns whether this broker leads and the follower has lost its session.
+    pub(super) fn has_lost_follower(&self, follower: BrokerId) -> bool {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.is_some_and(|it| it.has_lost(follower))
     }
 
     /// Returns the followers that have caught up in this log, if it can propose them immediately.
