@@ -5,6 +5,7 @@
 //! | `state` | all groups of one partition: state epochs, replay, writes and checkpoints |
 //! | `share_partition` | one group: acquisition, acknowledgement, lock expiry and backoff |
 //! | `ranges` | the unfinished records, as indexed ranges |
+//! | `holes` | counts the offsets of a backlog that have nothing to deliver |
 //! | `entry` | the stored format |
 //! | `divergence` | finds the offsets that a new leader may have assigned to other records |
 //!
@@ -14,6 +15,7 @@
 
 mod divergence;
 mod entry;
+mod holes;
 pub mod planted;
 mod ranges;
 mod settings;
@@ -22,6 +24,7 @@ mod state;
 
 pub use divergence::LogView;
 pub use entry::{Entry, EntryError, Progress, StateEpoch, StoredState};
+pub use holes::HoleCounts;
 pub use ranges::{Cause, Holder};
 pub use settings::{Context, Settings};
 pub use share_partition::{

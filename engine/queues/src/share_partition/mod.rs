@@ -191,6 +191,11 @@ impl SharePartition {
         self.ranges.index().backoffs.first().map(|first| first.0)
     }
 
+    /// Returns the offset from which nothing was acquired or finished.
+    pub fn first_unread(&self) -> Offset {
+        self.ranges.end()
+    }
+
     /// Counts the records of a log that is readable up to `end`.
     pub fn summary(&self, end: Offset) -> Summary {
         let totals = self.ranges.totals();

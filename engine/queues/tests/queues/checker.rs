@@ -7,6 +7,8 @@
 //! - (d) Within a leader epoch, delivery counts rise by one.
 //! - (e) The confirmed start offset never decreases, except through a reset or a lost log.
 //! - A released record is not delivered before its backoff has ended.
+//!
+//! Delayed delivery is checked in `millrace-delays`, and together with these rules in `millrace-sim`.
 
 use std::collections::BTreeMap;
 

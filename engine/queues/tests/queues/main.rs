@@ -5,4 +5,5 @@
 mod checker;
 mod delivery;
 mod format;
+mod holes;
 mod simulator;
