@@ -16,7 +16,8 @@ use super::settings::{self, Subject};
 use super::share_groups::{self, ShareOffset, StartOffset};
 use super::{Caller, Intent, topics};
 
-/// Counts a group's records in the partitions that the caller may describe.
+/// Counts a group's records in the partitions that the caller may describe. A partition whose
+/// state is missing or unavailable has an error.
 ///
 /// # Errors
 /// The caller may not describe the group, or its coordinator is unavailable.
@@ -26,11 +27,18 @@ pub async fn describe(
     group: &str,
 ) -> Result<Vec<QueuePartition>, Refusal> {
     let offsets = share_groups::offsets(shard, caller, group, None).await?;
-    Ok(shard.pace().filter_map(offsets, partition).await)
+    Ok(shard.pace().map(offsets, partition).await)
 }
 
-fn partition(offset: ShareOffset) -> Option<QueuePartition> {
-    let statistics = offset.statistics.transpose()?.map_err(wire_error);
+fn partition(offset: ShareOffset) -> QueuePartition {
+    let no_state = || {
+        let message = "the group's state is being initialized, or was lost; after a loss, the next fetch restarts at the first record";
+        Refusal::new(ErrorCode::OffsetNotAvailable, message)
+    };
+    let statistics = offset
+        .statistics
+        .and_then(|it| it.ok_or_else(no_state))
+        .map_err(wire_error);
     let counts = statistics.as_ref().map(|it| QueueCounts {
         waiting: it.waiting,
         in_flight: it.in_flight,
@@ -39,7 +47,7 @@ fn partition(offset: ShareOffset) -> Option<QueuePartition> {
         pending_dead_letters: it.pending_dead_letters,
         expired: it.expired,
     });
-    Some(QueuePartition {
+    QueuePartition {
         topic: offset.topic,
         partition: offset.partition,
         counts: counts.unwrap_or_default(),
@@ -47,7 +55,7 @@ fn partition(offset: ShareOffset) -> Option<QueuePartition> {
             start: Offset(it.start),
             end: Offset(it.end),
         }),
-    })
+    }
 }
 
 /// Returns the settings resource of a group.

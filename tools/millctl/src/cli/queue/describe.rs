@@ -18,7 +18,7 @@ const COUNT_HEADINGS: [&str; 5] = ["WAITING", "IN FLIGHT", "RETRIED", "DEAD", "E
 struct Summary {
     group: String,
     state: String,
-    /// `None` if a leader did not respond.
+    /// `None` if the state of a partition is unavailable.
     records: Option<Counts>,
 }
 
@@ -39,6 +39,7 @@ struct Row {
     start: Option<u64>,
     end: Option<u64>,
     records: Option<Counts>,
+    error: Option<String>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -111,6 +112,7 @@ pub(super) async fn one(client: &Client, name: &str, output: &Output) -> Result<
         .await
         .map_err(|error| failure(&error))?;
     let row = |it: QueuePartition| {
+        let error = it.offsets.as_ref().err().map(|it| it.message.clone());
         let offsets = it.offsets.ok();
         Row {
             topic: it.topic,
@@ -118,6 +120,7 @@ pub(super) async fn one(client: &Client, name: &str, output: &Output) -> Result<
             start: offsets.map(|it| it.start.0),
             end: offsets.map(|it| it.end.0),
             records: offsets.map(|_| it.counts.into()),
+            error,
         }
     };
     let description = Description {
