@@ -245,10 +245,10 @@ impl Coordinator {
         let in_group = |members: &Self| members.groups.contains_key(&name);
         match request {
             Request::ShareHeartbeat(_) | Request::Share { .. } => {
-                self.share_request(now, ticket, client, request, effects)
+                self.share_request(now, &name, ticket, client, request, effects)
             }
             _ if self.share.groups.contains_key(&name) => {
-                self.share_request(now, ticket, client, request, effects)
+                self.share_request(now, &name, ticket, client, request, effects)
             }
             Request::Join(join) => self.join(now, ticket, client, join, effects),
             Request::StreamsHeartbeat(heartbeat) => {

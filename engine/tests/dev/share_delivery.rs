@@ -1,8 +1,10 @@
 //! Tests the delivery rules of share groups. The clock is advanced to end locks and backoffs.
 
+use millrace_kafka::Response;
 use millrace_model::{BatchBuilder, BatchSpec, Compression, ErrorCode, Header, Timestamp};
 use millrace_testkit::client::{Kafka, base_time, batch, keyed, records};
 use millrace_testkit::queue_worker::*;
+use millrace_testkit::share_group::join;
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::Dev;
@@ -184,10 +186,13 @@ fn compacted_offsets_are_never_acquired() {
     for _ in 0..20 {
         kafka.produce("t", 0, batch.clone());
     }
+    // This count becomes outdated.
+    assert_eq!(progress(&mut kafka).0, 0);
     until(|| {
         dev.pass(700_000);
         (records(&kafka.fetch("t", 0, 0)).len() == 2).then_some(())
     });
+    until(|| (progress(&mut kafka) == (0, 2)).then_some(()));
     let (mut a, left) = (
         worker(&dev, "a"),
         [(950_007..950_008, 1), (999_999..1_000_000, 1)],
@@ -220,6 +225,48 @@ fn read_committed_skips_markers_and_aborted_records_and_waits_for_open_transacti
     assert_eq!(a.take(), [(6..7, 1)]);
     a.ack(6..7, ACCEPT).unwrap();
     assert_eq!(progress(&mut kafka), (8, 0));
+}
+
+#[test]
+fn lag_excludes_markers_and_aborted_records_that_no_fetch_has_reached() {
+    let (dev, mut kafka) = start(&[], &[("share.isolation.level", "read_committed")]);
+    let value = "x".repeat(200_000);
+    for outcome in [true, false, true, false] {
+        let mut producer = Producer::begin(&mut kafka, "p", Flow::Tv1);
+        assert_eq!(
+            producer.produce(&mut kafka, "t", &[&value, &value]),
+            ErrorCode::None
+        );
+        assert_eq!(producer.end(&mut kafka, outcome), ErrorCode::None);
+    }
+    let mut a = worker(&dev, "a");
+    a.max_records = 1;
+    for (lag, offset) in [(4, 0), (3, 1), (2, 6), (1, 7)] {
+        until(|| (progress(&mut kafka).1 == lag).then_some(()));
+        assert_eq!(a.take(), [(offset..offset + 1, 1)]);
+        a.ack(offset..offset + 1, ACCEPT).unwrap();
+    }
+    until(|| (progress(&mut kafka) == (8, 0)).then_some(()));
+    configure(
+        &mut kafka,
+        "g",
+        &[("share.isolation.level", "read_uncommitted")],
+    );
+    until(|| (progress(&mut kafka) == (8, 2)).then_some(()));
+}
+
+#[test]
+fn a_new_group_starts_exactly_at_its_first_join() {
+    let dev = Dev::start(&[]);
+    let mut kafka = Kafka::connect(dev.address("kafka"));
+    create_topic(&mut kafka, "t", &[], &[("write.caching", "true")]);
+    produce(&mut kafka, 0..3);
+    until(|| match kafka.ask(1, join("g", "t")) {
+        Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
+        other => panic!("{other:?}"),
+    });
+    produce(&mut kafka, 3..5);
+    assert_eq!(worker(&dev, "a").take(), [(3..5, 1)]);
 }
 
 #[test]

@@ -2,9 +2,13 @@
 
 use std::process::Command;
 
+use millrace_client::{Client, ConnectOptions, QueuePartition, Trust};
+use millrace_kafka::Response;
 use millrace_model::ErrorCode;
+use millrace_net::tls::ServerIdentity;
 use millrace_testkit::client::Kafka;
 use millrace_testkit::queue_worker::*;
+use millrace_testkit::share_group::join;
 
 use crate::rig::Rig;
 use crate::write_failure::limit_files;
@@ -12,6 +16,14 @@ use crate::write_failure::limit_files;
 fn connect(rig: &Rig, group: &str) -> (Kafka, Worker) {
     let address = rig.kafka_address();
     (Kafka::connect(address), Worker::new(address, group, "a"))
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn describe(rig: &Rig) -> Vec<QueuePartition> {
+    let identity = ServerIdentity::in_data_dir(&rig.data_dir()).unwrap();
+    let trust = Trust::Fingerprint(identity.fingerprint().0);
+    let client = Client::connect(ConnectOptions::new(rig.quic_address(), trust)).await;
+    client.unwrap().describe_queue("g").await.unwrap()
 }
 
 #[test]
@@ -127,10 +139,36 @@ fn a_group_whose_initialization_was_lost_restarts_at_the_first_record() {
 
     rig.start_again();
     let (mut kafka, mut a) = connect(&rig, "g");
+    assert_eq!(progress(&mut kafka), (-1, -1));
+    let error = describe(&rig).remove(0).offsets.unwrap_err();
+    assert!(error.message.contains("was lost"), "{error:?}");
     assert_eq!(a.take(), [(0..5, 1)]);
     a.ack(0..4, ACCEPT).unwrap();
     assert_eq!(progress(&mut kafka), (4, 1));
     assert_eq!(connect(&rig, "kept").1.take()[0].0, 2..5);
+}
+
+#[test]
+fn a_late_initialization_starts_at_the_time_of_the_join() {
+    let mut rig = Rig::start();
+    let (mut kafka, _) = connect(&rig, "g");
+    (0..9).for_each(|it| produce(&mut kafka, 3 * it..3 * it + 3));
+    let topic = kafka.topic("t").topic_id;
+    // This file prevents the creation of the share log.
+    let obstacle = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
+    std::fs::write(&obstacle, "").unwrap();
+    until(|| match kafka.ask(1, join("g", "t")) {
+        Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
+        other => panic!("{other:?}"),
+    });
+    (9..20).for_each(|it| produce(&mut kafka, 3 * it..3 * it + 3));
+    assert!(describe(&rig)[0].offsets.is_err());
+    rig.kill();
+    std::fs::remove_file(&obstacle).unwrap();
+    rig.start_again();
+    let (mut kafka, mut a) = connect(&rig, "g");
+    assert_eq!(a.take()[0].0.start, 27);
+    assert_eq!(progress(&mut kafka), (27, 33));
 }
 
 #[test]

@@ -77,18 +77,18 @@ impl Coordinator {
     pub(super) fn share_request(
         &mut self,
         now: Timestamp,
+        name: &str,
         ticket: Ticket,
         client: Client,
         request: Request,
         effects: &mut Vec<Effect>,
     ) {
-        let name = request.group().to_owned();
-        if let Err(failure) = self.find_or_create_share_group(&name, &request) {
+        if let Err(failure) = self.find_or_create_share_group(name, &request) {
             return self
                 .answers
-                .answer(&name, ticket, Response::Failed(failure), effects);
+                .answer(name, ticket, Response::Failed(failure), effects);
         }
-        self.share_step(now, &name, effects, |group, context| {
+        self.share_step(now, name, effects, |group, context| {
             let refuse = |code| Err(failure(code, "the id belongs to a share group"));
             let result = match request {
                 Request::ShareHeartbeat(heartbeat) => {
@@ -99,7 +99,7 @@ impl Coordinator {
                 Request::Describe {
                     only: None | Some(GroupType::Share),
                     ..
-                } => Ok(Some(Response::Described(group.describe(context, &name)))),
+                } => Ok(Some(Response::Described(group.describe(context, name)))),
                 Request::Join(_) => refuse(ErrorCode::InconsistentGroupProtocol),
                 Request::Sync(_) | Request::Heartbeat(_) | Request::Leave(_) => {
                     refuse(ErrorCode::UnknownMemberId)

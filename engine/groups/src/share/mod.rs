@@ -40,6 +40,10 @@ pub const MAX_SHARE_MEMBER_ID_LEN: usize = 36;
 /// How long a reset or deletion waits for the leaders. It continues after the request has failed.
 pub const STATE_CHANGE_TIMEOUT_MS: i64 = 15_000;
 
+/// How long the response to a first subscription waits for the leaders to resolve `latest`. A
+/// leader that takes longer relies on its clock, which may be this far behind the coordinator's.
+pub const JOIN_WAIT_MS: i64 = 500;
+
 pub(crate) fn failure(code: ErrorCode, message: impl Into<String>) -> Failure {
     Failure {
         code,

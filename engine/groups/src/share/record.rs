@@ -155,6 +155,7 @@ impl PartitionValue {
             StateChange::Initialize(StartOffset::Latest) => (3, None),
             StateChange::Initialize(StartOffset::Timestamp(time)) => (4, Some(time.0)),
             StateChange::Initialize(StartOffset::Offset(at)) => (5, Some(at.0.cast_signed())),
+            StateChange::Initialize(StartOffset::EndAt(time)) => (6, Some(time.0)),
         };
         writer.i8(status);
         if let Some(argument) = argument {
@@ -171,6 +172,7 @@ impl PartitionValue {
             3 => Some(StartOffset::Latest),
             4 => Some(StartOffset::Timestamp(Timestamp(reader.i64()?))),
             5 => Some(StartOffset::Offset(Offset(reader.i64()?.cast_unsigned()))),
+            6 => Some(StartOffset::EndAt(Timestamp(reader.i64()?))),
             _ => return Err(RecordError::Malformed),
         };
         let change = start.map_or(StateChange::Delete, StateChange::Initialize);
@@ -273,6 +275,11 @@ mod tests {
                 start(StartOffset::Offset(Offset(6))),
                 key,
                 b"\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x09\0",
+            ),
+            (
+                start(StartOffset::EndAt(Timestamp(7))),
+                key,
+                b"\0\0\x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0",
             ),
         ]
     }

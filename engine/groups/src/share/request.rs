@@ -30,6 +30,9 @@ pub enum ShareOperation {
     /// Reports partitions whose leader has no state. Returns [`crate::Response::ShareChanges`] for
     /// those that should have state. The leader applies them only if it still has none.
     Restore(Vec<LogId>),
+    /// Returns [`crate::Response::Done`] once the leaders have resolved `latest` for the
+    /// subscriptions of the last [`super::JOIN_WAIT_MS`].
+    AwaitStartOffsets,
     /// Lists the changes to send to the leaders. Returns [`crate::Response::ShareChanges`].
     PendingChanges,
     /// Reports that the leaders have committed these changes. Returns [`crate::Response::Done`].
@@ -47,6 +50,8 @@ pub enum StartOffset {
     Timestamp(Timestamp),
     /// This offset.
     Offset(Offset),
+    /// The end that the log had at this time, according to the append times of its batches.
+    EndAt(Timestamp),
 }
 
 /// A change to a group's state on a partition's leader.

@@ -7,8 +7,8 @@ use millrace_model::{ErrorCode, LogId, PartitionId, Timestamp, TopicId};
 
 use super::record::{GroupValue, PartitionValue};
 use super::{
-    OffsetReset, PendingChange, STATE_CHANGE_TIMEOUT_MS, ShareContext, ShareGroup, ShareOperation,
-    ShareRecord, StartOffset, StateChange, failure,
+    JOIN_WAIT_MS, OffsetReset, PendingChange, STATE_CHANGE_TIMEOUT_MS, ShareContext, ShareGroup,
+    ShareOperation, ShareRecord, StartOffset, StateChange, failure,
 };
 use crate::deadlines::after;
 use crate::{Failure, GroupState, Response, Ticket, TopicImage};
@@ -46,6 +46,7 @@ impl ShareGroup {
             ShareOperation::Restore(logs) => {
                 return Ok(Some(Response::ShareChanges(self.restore(context, logs))));
             }
+            ShareOperation::AwaitStartOffsets => self.recently_subscribed(context.now),
             ShareOperation::Reset(starts) => self.reset(context, &starts)?,
             ShareOperation::DeleteTopics(topics) => {
                 let topics = BTreeSet::from_iter(topics);
@@ -157,7 +158,7 @@ impl ShareGroup {
             };
             let start = match context.settings.auto_offset_reset {
                 _ if self.has_state(log) => continue,
-                OffsetReset::Latest if partition < existing => StartOffset::Latest,
+                OffsetReset::Latest if partition < existing => StartOffset::EndAt(context.now),
                 OffsetReset::ByDuration(ms) if partition < existing => {
                     StartOffset::Timestamp(Timestamp(context.now.0.saturating_sub(ms).max(0)))
                 }
@@ -271,6 +272,14 @@ impl ShareGroup {
             logs,
             deadline,
         });
+    }
+
+    fn recently_subscribed(&self, now: Timestamp) -> Vec<LogId> {
+        let recent = self.pending.values().filter(|it| match it.change {
+            StateChange::Initialize(StartOffset::EndAt(time)) => now < after(time, JOIN_WAIT_MS),
+            _ => false,
+        });
+        recent.map(|it| it.log).collect()
     }
 
     fn check_empty(&self) -> Result<(), Failure> {

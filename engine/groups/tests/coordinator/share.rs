@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use millrace_groups::share::StartOffset::{Earliest, Latest};
+use millrace_groups::share::StartOffset::{Earliest, EndAt};
 use millrace_groups::share::StateChange::{Delete, Initialize};
 use millrace_groups::share::{
-    PendingChange, STATE_CHANGE_TIMEOUT_MS, ShareHeartbeat, ShareOperation, StartOffset,
-    StateChange,
+    JOIN_WAIT_MS, PendingChange, STATE_CHANGE_TIMEOUT_MS, ShareHeartbeat, ShareOperation,
+    StartOffset, StateChange,
 };
 use millrace_groups::{
     Client, Coordinator, Effect, GroupSettings, Input, LogBatch, Record, Request, Response, Ticket,
@@ -213,7 +213,7 @@ fn partitions_are_assigned_once_initialized_and_again_after_a_lost_response() {
     assert_eq!(world.coordinator.groups(), 0);
     assert_eq!(world.beat("a", 0), Ok((1, 100, Some(vec![]))));
     assert_eq!(world.beat("a", 1), Ok((1, 100, None)));
-    assert_eq!(world.commit(), [Initialize(Latest); 2]);
+    assert_eq!(world.commit(), [Initialize(EndAt(Timestamp(0))); 2]);
     for _ in 0..2 {
         assert_eq!(world.beat("a", 1), Ok((2, 5_000, Some(vec![0, 1]))));
     }
@@ -231,10 +231,26 @@ fn partitions_are_assigned_once_initialized_and_again_after_a_lost_response() {
 }
 
 #[test]
+fn only_a_recent_subscription_waits_for_its_start_offsets() {
+    let mut world = World::new();
+    world.advance(7);
+    assert!(world.beat("a", 0).is_ok());
+    assert_eq!(world.operate(ShareOperation::AwaitStartOffsets), None);
+    world.advance(JOIN_WAIT_MS);
+    assert_eq!(
+        world.operate(ShareOperation::AwaitStartOffsets),
+        Some(Response::Done)
+    );
+    assert_eq!(world.responses, []);
+    assert_eq!(world.commit(), [Initialize(EndAt(Timestamp(7))); 2]);
+    assert!(matches!(world.responses[..], [(_, Response::Done)]));
+}
+
+#[test]
 fn added_partitions_and_recreated_topics_start_at_their_beginning() {
     let mut world = World::new();
     assert!(world.beat("a", 0).is_ok() && world.beat("a", -1).is_ok());
-    assert_eq!(world.commit(), [Initialize(Latest); 2]);
+    assert_eq!(world.commit(), [Initialize(EndAt(Timestamp(0))); 2]);
     world.set_topic(1, 3);
     world.checkpoint();
     world.fail_over();
@@ -267,7 +283,10 @@ fn a_reset_outlives_its_request_and_its_coordinator() {
     assert_eq!(world.commit(), [Initialize(StartOffset::Offset(Offset(7)))]);
     assert!(matches!(world.responses[..], [(_, Response::Done)]));
     assert!(world.beat("a", 0).is_ok());
-    assert_eq!(world.commit(), [Initialize(Latest)]);
+    assert_eq!(
+        world.commit(),
+        [Initialize(EndAt(Timestamp(STATE_CHANGE_TIMEOUT_MS)))]
+    );
     assert_eq!(code(world.operate(reset(1))), ErrorCode::NonEmptyGroup);
     assert_eq!(code(world.delete()), ErrorCode::NonEmptyGroup);
     assert!(world.beat("a", -1).is_ok());

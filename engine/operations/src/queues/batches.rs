@@ -88,6 +88,8 @@ pub(super) struct Portion {
     /// each acquired offset, so these are never acquired.
     pub(super) holes: Vec<Range<Offset>>,
     pub(super) end: Offset,
+    /// The bytes that were read.
+    pub(super) len: usize,
 }
 
 impl Portion {
@@ -125,6 +127,7 @@ impl Portion {
             batches,
             holes,
             end,
+            len: runs.iter().map(|run| run.range.len()).sum(),
         })
     }
 

@@ -7,6 +7,8 @@
 //! | `read` | acquires and reads the records of one partition |
 //! | `batches` | finds the deliverable records of a read, and builds the response's bytes |
 //! | `requests` | acknowledgements, state changes and statistics |
+//! | `start_offset` | finds the offset at which a group starts |
+//! | `lag` | scans a backlog for offsets that have nothing to deliver |
 //! | `queue` | the loaded state of one partition, with its timer and waiting consumers |
 //! | `share_log` | replays and writes the companion log |
 //! | `dead_letters`, `letter` | send and build dead letters |
@@ -19,12 +21,14 @@ mod batch_limit;
 mod batches;
 mod dead_letters;
 mod fetch;
+mod lag;
 mod letter;
 mod queue;
 mod read;
 mod requests;
 mod session;
 mod share_log;
+mod start_offset;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +44,6 @@ use millrace_shard::metrics::Gauge;
 use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::mesh::Work;
 use millrace_shard::shard::services::{Service, ServiceFuture};
 
 pub(crate) use batch_limit::BatchLimit;
@@ -52,7 +55,7 @@ pub use millrace_queues::{
 };
 use queue::Queue;
 pub(crate) use requests::apply_acknowledgements;
-pub use requests::{StartPosition, StateChange, Statistics, change_state, statistics};
+pub use requests::{StateChange, Statistics, change_state, statistics};
 use session::Consumers;
 pub use session::ShareSession;
 
@@ -60,13 +63,17 @@ pub use session::ShareSession;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
+type Work = Box<dyn FnOnce(&Rc<Shard>)>;
+
 /// The partitions with a share log that a shard leads.
 #[derive(Default)]
 pub struct Queues {
     slots: RefCell<BTreeMap<LogId, Rc<Slot>>>,
+    slot_added: Notice,
     /// The attempts to restore lost state, by group and first partition.
     pub(crate) restoring: RefCell<BTreeSet<(String, LogId)>>,
     letter_writers: dead_letters::Writers,
+    lag_readers: lag::Readers,
     deferred: RefCell<Vec<Work>>,
     work_deferred: Notice,
 }
@@ -135,6 +142,12 @@ impl Service for Queues {
             .for_each(|queue| queue.reconfigure());
     }
 
+    fn compacted(&self, log: LogId) {
+        for group in self.loaded(log).iter().flat_map(|queue| queue.groups()) {
+            group.backlog.counts.borrow_mut().compacted();
+        }
+    }
+
     fn clock_turned(&self) {
         self.all_loaded().iter().for_each(|queue| queue.review());
     }
@@ -180,6 +193,7 @@ impl Queues {
             retired: Signal::default(),
         });
         self.slots.borrow_mut().insert(log, Rc::clone(&slot));
+        self.slot_added.notify();
         let (task, served) = (Rc::clone(shard), Rc::clone(&slot));
         shard.spawn(async move { or(served.retired.wait(), served.serve(&task, log)).await });
         Ok(Some(slot))

@@ -20,6 +20,7 @@ use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
 
+use super::lag::Backlog;
 use super::session::{Consumer, Consumers};
 use super::share_log::ShareLog;
 use super::{dead_letters, not_leader};
@@ -41,6 +42,7 @@ pub(super) struct Group {
     pub(super) name: Arc<str>,
     pub(super) epoch: StateEpoch,
     pub(super) consumers: RefCell<Consumers>,
+    pub(super) backlog: Backlog,
     settings: RefCell<Option<Rc<ShareSettings>>>,
     is_replaced: Cell<bool>,
     is_writing_letters: Cell<bool>,
@@ -94,6 +96,11 @@ impl Queue {
             .for_each(|it| it.retire(self.partition.id()));
     }
 
+    /// Resolves after [`Self::end`].
+    pub(super) async fn ended(&self) {
+        self.ended.wait().await;
+    }
+
     /// Follows an initialization, a reset or a deletion in the state machine.
     pub(super) fn state_changed(&self, name: &Arc<str>) {
         let (epoch, mut groups) = (self.log.state().epoch(name), self.groups.borrow_mut());
@@ -108,6 +115,7 @@ impl Queue {
                 name: Arc::clone(name),
                 epoch,
                 consumers: RefCell::default(),
+                backlog: Backlog::default(),
                 settings: RefCell::default(),
                 is_replaced: Cell::new(false),
                 is_writing_letters: Cell::new(false),
@@ -268,6 +276,9 @@ impl Queue {
             let end = self.partition.log().accepted_end();
             if end < self.log_end.replace(end) {
                 self.log.change(|state| state.truncate(end));
+                for group in self.groups() {
+                    group.backlog.counts.borrow_mut().clear();
+                }
             }
             let mut pace = shard.pace();
             for group in self.groups() {
@@ -284,7 +295,7 @@ impl Queue {
         if first.flatten().is_some() && !group.is_writing_letters.replace(true) {
             let (task, queue, group) = (Rc::clone(shard), Rc::clone(self), Rc::clone(group));
             shard.spawn_catch_up_detached(async move {
-                let ended = or(queue.ended.wait(), task.draining().wait());
+                let ended = or(queue.ended(), task.draining().wait());
                 let written = async {
                     dead_letters::write_all(&task, &queue, &group).await;
                     group.is_writing_letters.set(false);

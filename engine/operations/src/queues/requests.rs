@@ -4,39 +4,36 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
+use futures_lite::future::or;
+use millrace_groups::share::StartOffset;
+use millrace_model::{ErrorCode, LogId};
 use millrace_queues::{Acknowledgement, StateEpoch};
 use millrace_replication::Refusal;
+use millrace_runtime::sleep;
 use millrace_shard::join;
-use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::partition::end_unknown;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::queue::Group;
 use super::session::{Consumer, by_owner};
-use super::{Queue, Queues, ShareSession, not_leader, within};
+use super::start_offset::resolve;
+use super::{Queue, Queues, ShareSession, lag, not_leader, within};
 
 /// How long a request waits for its partitions to load and commit.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a state change waits for the metadata that gives its topic share logs.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 /// A coordinator's change to a share-partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateChange {
     /// Replaces any state with one that starts at this position.
-    Initialize(StartPosition),
+    Initialize(StartOffset),
     /// Starts at the first record if the group has no state, and otherwise changes nothing.
     Restore,
     Delete,
-}
-
-/// Where a share-partition starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartPosition {
-    Earliest,
-    Latest,
-    /// The first record with this timestamp or a later one, or else the end.
-    Since(Timestamp),
-    At(Offset),
 }
 
 /// The state of a share-partition.
@@ -135,7 +132,15 @@ async fn change_one(
     epoch: StateEpoch,
     change: StateChange,
 ) -> Result<(), Refusal> {
-    let slot = shard.service::<Queues>().slot(&shard, log)?;
+    let queues = shard.service::<Queues>();
+    // The coordinator often has that metadata first, and would retry only after its slowest leader.
+    let added = async {
+        while matches!(queues.slot(&shard, log), Ok(None)) {
+            queues.slot_added.notified().await;
+        }
+    };
+    or(added, sleep(METADATA_WAIT)).await;
+    let slot = queues.slot(&shard, log)?;
     let queue = slot.ok_or_else(not_leader)?.once_loaded().await?;
     let start = match change {
         StateChange::Initialize(position) => {
@@ -163,33 +168,6 @@ async fn change_one(
     changed.map_err(|error| Refusal::new(ErrorCode::FencedStateEpoch, error.to_string()))
 }
 
-async fn resolve(
-    shard: &Shard,
-    partition: &Partition,
-    group: &str,
-    position: StartPosition,
-) -> Result<Offset, Refusal> {
-    let log = partition.log();
-    let end = || -> Result<Offset, Refusal> {
-        let end = partition.visible_end().ok_or_else(end_unknown)?;
-        Ok(match shard.share_settings(group).read_committed {
-            true => log.last_stable_offset(end),
-            false => end,
-        })
-    };
-    let start = match position {
-        StartPosition::Earliest => Offset::ZERO,
-        StartPosition::Latest => end()?,
-        StartPosition::At(offset) => offset,
-        StartPosition::Since(timestamp) => {
-            let (end, found) = (end()?, log.find_timestamp(timestamp).await);
-            let found = found.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
-            found.map_or(end, |(offset, _)| offset.min(end))
-        }
-    };
-    Ok(start.max(log.log_start()))
-}
-
 /// Returns a group's committed statistics for each partition, or `None` where it has no state.
 pub async fn statistics(
     shard: &Rc<Shard>,
@@ -205,6 +183,10 @@ pub async fn statistics(
                 return Ok(None);
             };
             let queue = slot.once_loaded().await?;
+            if let Some(group) = queue.group(&group) {
+                lag::scan_briefly(&shard, &queue, &group).await;
+                queue.check_leads()?;
+            }
             queue.partition().visible_end().ok_or_else(end_unknown)?;
             let found = queue
                 .group(&group)
@@ -223,6 +205,7 @@ pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<Statistics> {
     for queue in shard.service::<Queues>().all_loaded() {
         for group in queue.groups() {
             all.extend(describe(shard, &queue, &group));
+            lag::start_scan(shard, &queue, &group);
             pace.step().await;
         }
     }
@@ -232,11 +215,17 @@ pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<Statistics> {
 fn describe(shard: &Shard, queue: &Queue, group: &Group) -> Option<Statistics> {
     // With write.caching, the readable end can be behind the acknowledged records.
     let committed = queue.partition().high_watermark();
-    let end = match group.settings(shard).read_committed {
+    let read_committed = group.settings(shard).read_committed;
+    let end = match read_committed {
         true => queue.partition().log().last_stable_offset(committed),
         false => committed,
     };
-    let summary = queue.apply(shard, group, |state, _| state.summary(end))?;
+    let summary = queue.apply(shard, group, |state, _| {
+        let mut summary = state.summary(end);
+        let holes = group.backlog.holes(read_committed);
+        summary.waiting -= holes.within(&(state.first_unread()..end));
+        summary
+    })?;
     queue.follow_up(shard, group);
     Some(Statistics {
         state_epoch: group.epoch.0,

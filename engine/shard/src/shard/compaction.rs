@@ -116,7 +116,11 @@ enum Pass {
 async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     let (metrics, begun) = (&shard.metrics, millrace_runtime::now());
     let compacting = partition.log().compact(clock::timestamp(), memory);
-    let done = match gently(compacting).await {
+    let result = gently(compacting).await;
+    for service in shard.services.iter() {
+        service.compacted(partition.id());
+    }
+    let done = match result {
         Ok(done) => done,
         Err(error) => {
             metrics.count(Counter::CompactionFailures);

@@ -1,4 +1,4 @@
-//! Sends a request about a transaction to another broker, through a third one if the direct link is down.
+//! Sends a request about a transaction or share group to another broker, through a third one if the direct link is down.
 //!
 //! A transaction coordinator has to reach the leader of every partition in the transaction, and the leaders have to reach it. Without
 //! a relay, a link that is cut between two healthy brokers would stall their transactions for as long as the fault lasts.
@@ -96,13 +96,36 @@ impl Shard {
     /// # Errors
     /// The same as [`Peers::ask`].
     pub async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
-        let (peers, broker, shard) = (self.other_brokers()?, relayed.broker, relayed.shard);
+        let peers = self.reach(relayed.broker, relayed.shard).await?;
+        let request = Request::Transaction(Box::new(relayed.request));
+        peers.ask(relayed.broker, relayed.shard, &request).await
+    }
+
+    /// Returns a reachable third broker if the direct link to `broker` is down.
+    pub async fn relay_for(&self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
+        let peers = self.peers()?;
+        if is_reached(peers, broker, shard).await || is_planted(Planted::NoRelay) {
+            return None;
+        }
+        for (relay, relay_shard) in self.relays(broker) {
+            if is_reached(peers, relay, relay_shard).await {
+                return Some((relay, relay_shard));
+            }
+        }
+        None
+    }
+
+    /// Connects to the target of a relayed request.
+    ///
+    /// # Errors
+    /// `BROKER_NOT_AVAILABLE` if that takes longer than a relay may hold a request.
+    pub async fn reach(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Refusal> {
+        let peers = self.other_brokers()?;
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
             let message = format!("broker {} cannot reach broker {broker}", self.broker());
             return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
         }
-        let request = Request::Transaction(Box::new(relayed.request));
-        peers.ask(broker, shard, &request).await
+        Ok(peers)
     }
 
     fn other_brokers(&self) -> Result<&Peers, Refusal> {

@@ -30,6 +30,11 @@ pub trait Service: Any {
         let _ = (shard, log, epoch);
     }
 
+    /// Called after a compaction pass that may have removed records from a log.
+    fn compacted(&self, log: LogId) {
+        let _ = log;
+    }
+
     /// Called after the configuration has been reloaded.
     fn configured(&self, shard: &Rc<Shard>) {
         let _ = shard;

@@ -194,7 +194,7 @@ impl History {
         let (settings, padding, long_records) = match climate {
             Some(climate) => (climate.settings(), climate::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
-            None if load == Load::Queues => (of_three("8MiB") + queues::SETTINGS, 0, 0),
+            None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
             // Some histories combine little memory with large records.
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),

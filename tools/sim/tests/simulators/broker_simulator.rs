@@ -62,6 +62,12 @@ fn a_replica_with_a_failed_companion_leaves_the_isr_and_does_not_lead() {
 }
 
 #[test]
+fn a_cut_link_does_not_stall_new_share_groups() {
+    let summary = brokers::run_history(Load::Queues, 63).unwrap();
+    assert_eq!(summary.faults.count(Fault::Cut), 3);
+}
+
+#[test]
 fn queues_and_delays_survive_faults() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     match brokers::run_many(Load::Queues, 1, HISTORIES, jobs, || {}) {

@@ -101,6 +101,8 @@ noticed! { Queues:
     a_joining_follower_that_only_one_log_waits_for: engine JoinCountedInOneLog from 4;
     #[ignore = "needs several histories"]
     an_acknowledgement_that_is_confirmed_before_its_commit: queues ConfirmBeforeCommit from 2;
+    #[ignore = "only one history in 64 keeps a link cut"]
+    share_groups_that_wait_for_a_cut_link: engine NoRelay from 63;
 }
 
 noticed! { Transactions:

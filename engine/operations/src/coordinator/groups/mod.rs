@@ -471,11 +471,20 @@ async fn answer_here(
     // confirmed. Other requests accept the local state.
     let has_to_be_current =
         matches!(&request, Request::FetchOffsets(fetch) if fetch.require_stable);
+    let subscribing = match &request {
+        Request::ShareHeartbeat(it) if it.subscribed_topics.is_some() => Some(it.group.clone()),
+        _ => None,
+    };
     let may_deliver_image = images(shard).has_queued();
     let mut answer = ask(shard, &coordinator, client, request);
     if may_deliver_image {
         // A request that names many groups would otherwise deliver to all coordinators at once.
         topics_image::let_others_run().await;
+    }
+    if let Some(group) = subscribing {
+        let response = answer.await;
+        Box::pin(share::await_start_offsets(shard, &coordinator, group)).await;
+        return response;
     }
     if let Some(hurried) = hurried {
         let told = async { Some((&mut answer).await) };

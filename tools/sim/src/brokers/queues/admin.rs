@@ -118,10 +118,10 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
         sleep_ms(random() % if is_quiet() { 1 } else { 3_000 }).await;
         match random() % 3 {
             0 => {
-                retry(async || delete(&queue, &group).await).await;
+                retry(async || delete(&queue.setting.client, &group).await).await;
                 return Some((group, -1));
             }
-            1 => delete(&queue, &group)
+            1 => delete(&queue.setting.client, &group)
                 .await
                 .filter(|code| *code == ErrorCode::None)
                 .map(drop)?,
@@ -143,16 +143,12 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
 }
 
 async fn ask(
-    queue: &Queue,
+    client: &Client,
     group: &str,
     version: i16,
     request: impl Into<Request>,
 ) -> Option<Response> {
-    let mut link = queue
-        .setting
-        .client
-        .coordinator(CoordinatorType::Group, group)
-        .await?;
+    let mut link = client.coordinator(CoordinatorType::Group, group).await?;
     let response = link.ask(version, request).await;
     tracing::debug!(group, to = %link.to(), ?response, "asked a coordinator");
     response
@@ -171,7 +167,8 @@ async fn describe(
         topics: Some(vec![topic]),
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    let Response::DescribeShareGroupOffsets(mut response) = ask(queue, group, 1, request).await?
+    let Response::DescribeShareGroupOffsets(mut response) =
+        ask(&queue.setting.client, group, 1, request).await?
     else {
         return None;
     };
@@ -192,7 +189,9 @@ async fn alter(queue: &Queue, group: &str, start_offset: i64) -> Option<()> {
         group_id: group.to_owned(),
         topics,
     };
-    let Response::AlterShareGroupOffsets(response) = ask(queue, group, 0, request).await? else {
+    let Response::AlterShareGroupOffsets(response) =
+        ask(&queue.setting.client, group, 0, request).await?
+    else {
         return None;
     };
     let code = response.responses.first()?.partitions.first()?.error_code;
@@ -200,11 +199,11 @@ async fn alter(queue: &Queue, group: &str, start_offset: i64) -> Option<()> {
 }
 
 /// Returns the response's code if the group no longer exists.
-async fn delete(queue: &Queue, group: &str) -> Option<ErrorCode> {
+pub(super) async fn delete(client: &Client, group: &str) -> Option<ErrorCode> {
     let request = DeleteGroupsRequest {
         groups_names: vec![group.to_owned()],
     };
-    let Response::DeleteGroups(response) = ask(queue, group, 2, request).await? else {
+    let Response::DeleteGroups(response) = ask(client, group, 2, request).await? else {
         return None;
     };
     let code = ErrorCode::from_i16(response.results.first()?.error_code);

@@ -5,6 +5,7 @@
 //! observations. All wall clocks are equal here, so that observations can be ordered by time.
 
 mod admin;
+mod cut_link;
 mod deliveries;
 mod failed_companion;
 mod records;
@@ -27,15 +28,12 @@ use super::operator::Operator;
 use super::passing;
 use super::setting::{ClientContext, TOPIC};
 use crate::trace::{Violation, ensure};
+use cut_link::cuts_links;
 use deliveries::Deliveries;
 pub(super) use failed_companion::fails_a_companion;
 use schedule::Schedule;
 
 pub(super) const PARTITIONS: i32 = 2;
-
-/// Broker settings with timeouts that expire within a history.
-pub(super) const SETTINGS: &str =
-    "replica.lag.time.max.ms = \"1200\"\ngroup.share.min.record.lock.duration.ms = 1000\n";
 
 const GROUP: &str = "workers";
 
@@ -88,6 +86,15 @@ impl Queue {
     }
 }
 
+/// Returns broker settings with timeouts that expire within a history. Cut links must be handled
+/// without waiting for a follower's maximum lag.
+pub(super) fn settings(seed: u64) -> String {
+    let lag_ms = if cuts_links(seed) { 30_000 } else { 1_200 };
+    format!(
+        "replica.lag.time.max.ms = \"{lag_ms}\"\ngroup.share.min.record.lock.duration.ms = 1000\n"
+    )
+}
+
 fn now_ms() -> u64 {
     u64::try_from(wall().as_millis()).unwrap_or(u64::MAX)
 }
@@ -114,6 +121,9 @@ impl History {
         random: &mut fastrand::Rng,
     ) -> Result<Summary, Violation> {
         let queues = self.create_queues(random.u8(..4) > 0 || fails_a_companion(seed))?;
+        if cuts_links(seed) {
+            return self.cut_links();
+        }
         let mut working = Vec::new();
         for queue in &queues {
             working.push(self.timed_client(records::produce(Rc::clone(queue))));
@@ -143,8 +153,12 @@ impl History {
             queue.note(queue.deliveries.borrow().audit());
         }
         self.delete_queues(&mut nemesis, end)?;
+        Ok(self.queue_summary(&queues))
+    }
+
+    fn queue_summary(&self, queues: &[Rc<Queue>]) -> Summary {
         let records = queues.iter().map(|it| it.schedule.borrow().end()).sum();
-        Ok(Summary {
+        Summary {
             hash: self.world.trace(),
             time: self.world.age(),
             acknowledged: records,
@@ -155,7 +169,7 @@ impl History {
                 .sum(),
             transactions: 0,
             faults: self.setting.faults.borrow().clone(),
-        })
+        }
     }
 
     /// Starts a client whose wall clock equals the brokers'.

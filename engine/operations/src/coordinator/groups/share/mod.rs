@@ -5,11 +5,14 @@ pub(crate) mod restore;
 mod sender;
 
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
-use millrace_groups::share::{PendingChange, Placement, ShareOperation};
+use futures_lite::future::or;
+use millrace_groups::share::{JOIN_WAIT_MS, PendingChange, Placement, ShareOperation};
 use millrace_groups::{Client, Failure, Request, Response};
 use millrace_model::{ErrorCode, ShardCount};
 use millrace_replication::cluster::QUEUES;
+use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
 use super::{GroupMachine, ask, failed};
@@ -28,6 +31,25 @@ pub(super) fn send_changes(
         Rc::clone(shard),
         ShareChanges { coordinator, group },
     ));
+}
+
+/// Waits up to [`JOIN_WAIT_MS`] for the leaders to resolve `latest` for a new subscription, so that
+/// the group receives every record that is produced after the response.
+pub(super) async fn await_start_offsets(
+    shard: &Shard,
+    coordinator: &Rc<Coordinator<GroupMachine>>,
+    group: String,
+) {
+    let operation = ShareOperation::AwaitStartOffsets;
+    let resolved = async {
+        let request = Request::Share { group, operation };
+        ask(shard, coordinator, Client::default(), request).await;
+    };
+    or(
+        resolved,
+        sleep(Duration::from_millis(JOIN_WAIT_MS.unsigned_abs())),
+    )
+    .await;
 }
 
 /// Access to the pending state changes of one share group.

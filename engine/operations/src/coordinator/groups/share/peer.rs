@@ -1,5 +1,7 @@
 //! The messages between brokers about share groups: JSON after a path prefix, like the queries of
 //! the console. Only brokers may send them, and the sender has authorized its client.
+//!
+//! If the direct link is down, a third broker relays the message. Each attempt takes one route.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,13 +15,13 @@ use millrace_model::{
 };
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
-use millrace_shard::peers::strange;
+use millrace_shard::peers::{Peers, strange};
 use millrace_shard::shard::Shard;
 use millrace_wire::{Request, Response};
 use serde::{Deserialize, Serialize};
 
 use crate::coordinator::groups::Groups;
-use crate::queues::{self, StartPosition, StateChange, StateEpoch, Statistics};
+use crate::queues::{self, StateChange, StateEpoch, Statistics};
 
 /// The prefix that distinguishes these messages from other `Observe` paths.
 const PATH: &str = "/share-groups ";
@@ -51,6 +53,8 @@ pub(crate) enum PeerRequest {
     DeleteTopics(Vec<[u8; 16]>),
     /// To the coordinator.
     Restore(Vec<PeerLog>),
+    /// To any broker, which sends the request directly to the broker with this ID.
+    Relay(u32, Box<Self>),
 }
 
 /// A response, of which each request uses one field at most.
@@ -72,6 +76,7 @@ pub(crate) enum PeerStart {
     Latest,
     Timestamp(i64),
     Offset(u64),
+    EndAt(i64),
 }
 
 impl From<StartOffset> for PeerStart {
@@ -81,6 +86,7 @@ impl From<StartOffset> for PeerStart {
             StartOffset::Latest => Self::Latest,
             StartOffset::Timestamp(time) => Self::Timestamp(time.0),
             StartOffset::Offset(offset) => Self::Offset(offset.0),
+            StartOffset::EndAt(time) => Self::EndAt(time.0),
         }
     }
 }
@@ -92,6 +98,7 @@ impl From<PeerStart> for StartOffset {
             PeerStart::Latest => Self::Latest,
             PeerStart::Timestamp(ms) => Self::Timestamp(Timestamp(ms)),
             PeerStart::Offset(offset) => Self::Offset(Offset(offset)),
+            PeerStart::EndAt(ms) => Self::EndAt(Timestamp(ms)),
         }
     }
 }
@@ -199,18 +206,27 @@ async fn ask(
     let Some(peers) = shard.peers().filter(|_| broker != shard.broker()) else {
         return serve(shard, group, request).await;
     };
+    let (to, request) = match shard.relay_for(broker, ShardId(0)).await {
+        Some(relay) => (relay, PeerRequest::Relay(broker.0, Box::new(request))),
+        None => ((broker, ShardId(0)), request),
+    };
+    send(peers, to, group, &request, timeout).await
+}
+
+async fn send(
+    peers: &Peers,
+    (broker, shard): (BrokerId, ShardId),
+    group: &str,
+    request: &PeerRequest,
+    timeout: Duration,
+) -> Result<PeerResponse, Refusal> {
     let path = format!("{PATH}{}", json(&(group, request)));
     let late = async {
         sleep(timeout).await;
         let message = format!("broker {broker} is not responding");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
-    match or(
-        peers.ask(broker, ShardId(0), &Request::Observe { path }),
-        late,
-    )
-    .await?
-    {
+    match or(peers.ask(broker, shard, &Request::Observe { path }), late).await? {
         Response::Text(text) => {
             serde_json::from_str(&text).map_err(|error| strange(broker, &error.to_string()))
         }
@@ -224,6 +240,18 @@ async fn serve(
     request: PeerRequest,
 ) -> Result<PeerResponse, Refusal> {
     let operation = match request {
+        PeerRequest::Relay(broker, request) => {
+            let broker = BrokerId(broker);
+            let peers = shard.reach(broker, ShardId(0)).await?;
+            return send(
+                peers,
+                (broker, ShardId(0)),
+                group,
+                &request,
+                COORDINATOR_TIMEOUT,
+            )
+            .await;
+        }
         PeerRequest::ChangeState(changes) => {
             let changes = changes
                 .into_iter()
@@ -288,13 +316,7 @@ fn leader_response(
 }
 
 fn state_change(start: Option<PeerStart>) -> StateChange {
-    StateChange::Initialize(match start.map(StartOffset::from) {
-        None => return StateChange::Delete,
-        Some(StartOffset::Earliest) => StartPosition::Earliest,
-        Some(StartOffset::Latest) => StartPosition::Latest,
-        Some(StartOffset::Timestamp(time)) => StartPosition::Since(time),
-        Some(StartOffset::Offset(offset)) => StartPosition::At(offset),
-    })
+    start.map_or(StateChange::Delete, |it| StateChange::Initialize(it.into()))
 }
 
 fn json(message: &impl Serialize) -> String {
