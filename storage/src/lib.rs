@@ -53,8 +53,8 @@ pub use lost_file::Lost;
 pub use millrace_model::EpochStart;
 pub use position::Position;
 pub use producers::{
-    ActiveProducer, Guard, MarkerError, ProducerBatch, REMEMBERED_BATCHES, SequenceError,
-    Verification, is_after,
+    ActiveProducer, Guard, MarkerError, ProducerBatch, ProducerSnapshot, REMEMBERED_BATCHES,
+    SequenceError, Verification, is_after,
 };
 pub use replica_run::{ReplicaError, ReplicaRun};
 pub use retention::Why;

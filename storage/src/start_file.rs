@@ -7,7 +7,8 @@
 use crate::decoder::{DecodeError, Decoder};
 use crate::disk::BLOCK_LEN;
 use crate::footer::{check_seal, epoch_start, put_epochs, seal};
-use crate::producers::{self, Producers};
+use crate::producers::ProducerSnapshot;
+use bytes::Bytes;
 use millrace_model::LeaderEpochs;
 use millrace_model::Offset;
 
@@ -47,18 +48,16 @@ pub(crate) struct DeletedSegmentsState {
     pub(crate) end: Offset,
     pub(crate) epochs: LeaderEpochs,
     /// Producer state, encoded.
-    pub(crate) producers: Vec<u8>,
+    pub(crate) producers: Bytes,
 }
 
-impl DeletedSegmentsState {
-    /// Returns an empty state for a log that starts at `end`.
-    pub(crate) fn empty_until(end: Offset) -> Self {
-        let mut producers = Vec::new();
-        producers::encode(&Producers::default(), &mut producers);
+/// The state of a log that restarts at the snapshot's offset.
+impl From<ProducerSnapshot> for DeletedSegmentsState {
+    fn from(snapshot: ProducerSnapshot) -> Self {
         Self {
-            end,
+            end: snapshot.offset,
             epochs: LeaderEpochs::default(),
-            producers,
+            producers: snapshot.bytes,
         }
     }
 }
@@ -85,7 +84,7 @@ impl StartFile {
         out.extend(count(deleted.epochs.starts().len()).to_le_bytes());
         out.extend(count(deleted.producers.len()).to_le_bytes());
         put_epochs(&mut out, &deleted.epochs);
-        out.extend(&deleted.producers);
+        out.extend_from_slice(&deleted.producers);
         let len = count(out.len());
         out[8..12].copy_from_slice(&len.to_le_bytes());
         seal(&mut out, START_MAGIC, seed);
@@ -124,7 +123,7 @@ impl StartFile {
             .collect::<Result<_, _>>()?;
         let epochs = LeaderEpochs::from_starts(starts)
             .ok_or(DecodeError::Content("the epochs are out of order"))?;
-        let producers = from.bytes(producers)?.to_vec();
+        let producers = Bytes::copy_from_slice(from.bytes(producers)?);
         let deleted = end.map(|end| DeletedSegmentsState {
             end,
             epochs,
@@ -152,7 +151,7 @@ mod tests {
         let deleted = DeletedSegmentsState {
             end: Offset(9),
             epochs,
-            producers: vec![0, 0, 0, 0],
+            producers: vec![0, 0, 0, 0].into(),
         };
         StartFile {
             log_start: Offset(5),

@@ -7,7 +7,7 @@ use millrace_model::{Offset, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::{ChangeError, Latch, Log, Lost, read_only};
 use std::path::{Path, PathBuf};
-use support::{ID, Machine, expected, small};
+use support::{ID, Machine, expected, frame, now, small, stamp};
 
 type MemoryLog = Log<MemoryDisk>;
 
@@ -342,4 +342,23 @@ fn random_damage_costs_the_batches_that_it_hits() {
         assert_eq!(report.damaged_at, None, "seed {seed}");
         check(&machine, &log, &lost, end + 30);
     }
+}
+
+#[test]
+fn cutting_the_only_segment_keeps_the_producers_of_deleted_ones() {
+    let mut machine = Machine::new(7, small());
+    let (log, _) = machine.open();
+    log.append(now(), &[frame(0, Some(stamp(0, 0)))]).unwrap();
+    machine.fill(&log, 99);
+    let (producers, last) = (log.producers(), segments(&machine).pop().unwrap().0);
+    let start = Offset(first_offset(&last));
+    machine
+        .run(async move { log.set_log_start(start).await })
+        .unwrap();
+    let at = place(&machine, &last, b"MRF1", 1);
+    machine.disk.flip(&last, at + 100, 3).unwrap();
+    let (log, _) = machine.restart();
+    machine.run(async move { log.cut_damage().await }).unwrap();
+    let (log, _) = machine.restart();
+    assert_eq!((log.accepted_end(), log.producers()), (start, producers));
 }

@@ -128,6 +128,14 @@ pub enum LeaderSaid {
     OutOfRange(Offset),
     /// The subscription was rejected or ended, with this [`ErrorCode`] number.
     Refused(i16),
+    /// Like `OutOfRange`, followed by the producer state at that offset in its on-disk format.
+    /// Requires feature level 7.
+    Snapshot {
+        /// The length of the state, at most [`MAX_RUN_LEN`].
+        len: u32,
+        /// The offset at which the follower restarts its log.
+        offset: Offset,
+    },
 }
 
 /// The offsets of a leader's log.
@@ -148,11 +156,11 @@ impl LeaderSaid {
         Self::Refused(code as i16)
     }
 
-    /// Returns the length of the frames that follow this record.
+    /// Returns the number of bytes that follow this record.
     #[must_use]
     pub fn run_len(&self) -> usize {
         match self {
-            Self::Frames { len, .. } => *len as usize,
+            Self::Frames { len, .. } | Self::Snapshot { len, .. } => *len as usize,
             Self::Watermark(_)
             | Self::Diverging { .. }
             | Self::OutOfRange(_)

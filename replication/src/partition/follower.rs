@@ -28,6 +28,8 @@ pub enum FollowerInput {
     },
     /// The stream of this session is lost.
     StreamLost(SessionId),
+    /// The stream of this session is receiving a long message, so the response may take longer.
+    StreamBusy(SessionId),
     /// The requested append failed. The log's end offsets are reported next.
     AppendFailed(ErrorCode),
     /// A truncation or reset is durable, and these are the new end offsets.
@@ -123,6 +125,11 @@ impl Follower {
             FollowerInput::StreamLost(session) => {
                 if session == self.session && self.is_subscribed() {
                     self.pause(now);
+                }
+            }
+            FollowerInput::StreamBusy(session) => {
+                if session == self.session && matches!(self.state, State::Subscribing { .. }) {
+                    self.state = State::Subscribing { since: now };
                 }
             }
             FollowerInput::AppendFailed(_) => {
@@ -451,9 +458,7 @@ impl From<BrokerEpoch> for SessionId {
 mod tests {
     use super::*;
 
-    #[test]
-    #[should_panic(expected = "must subscribe")]
-    fn check_detects_a_broken_state() {
+    fn subscribing() -> Follower {
         let start = FollowerStart {
             leader: BrokerId(1),
             epoch: LeaderEpoch(1),
@@ -461,7 +466,22 @@ mod tests {
             high_watermark: Offset::ZERO,
         };
         let (log, settings) = (LogView::default(), ReplicaSettings::default());
-        let mut follower = Follower::new(start, log, settings, Timestamp(0), &mut Vec::new());
+        Follower::new(start, log, settings, Timestamp(0), &mut Vec::new())
+    }
+
+    #[test]
+    fn a_busy_stream_extends_a_subscription() {
+        let mut follower = subscribing();
+        let later = follower.next_deadline().map(|at| Timestamp(at.0 + 500));
+        let busy = FollowerInput::StreamBusy(follower.session());
+        follower.handle(Timestamp(500), busy, &mut Vec::new());
+        assert_eq!(follower.next_deadline(), later);
+    }
+
+    #[test]
+    #[should_panic(expected = "must subscribe")]
+    fn check_detects_a_broken_state() {
+        let mut follower = subscribing();
         follower.check();
         follower.state = State::Settling;
         follower.check();

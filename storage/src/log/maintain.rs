@@ -403,7 +403,7 @@ impl<D: Disk> Log<D> {
             }) => DeletedSegmentsState {
                 end,
                 epochs,
-                producers,
+                producers: producers.into(),
             },
             Err(error) => {
                 let log = self.name();
@@ -416,7 +416,7 @@ impl<D: Disk> Log<D> {
                 DeletedSegmentsState {
                     end,
                     epochs,
-                    producers,
+                    producers: producers.into(),
                 }
             }
         })

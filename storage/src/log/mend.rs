@@ -10,7 +10,8 @@ use super::recover::RepairPlan;
 use crate::disk::Disk;
 use crate::layout::segment_base;
 use crate::lost_file::Lost;
-use crate::start_file::{DeletedSegmentsState, StartFile};
+use crate::producers::ProducerSnapshot;
+use crate::start_file::StartFile;
 use crate::{ChangeError, Latch};
 use millrace_model::Offset;
 
@@ -103,6 +104,12 @@ impl<D: Disk> Log<D> {
         let Some(to) = self.first_damaged() else {
             return Ok(());
         };
+        // If no segment remains, only the log-start file can keep the earlier producers.
+        let producers = match to > self.log_start() {
+            true => None,
+            false => self.producers_before(to).await.ok().flatten(),
+        };
+        let snapshot = ProducerSnapshot::of(to, &producers.unwrap_or_default());
         self.begin_mending(|end| to.min(end)).await?;
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = {
@@ -118,7 +125,7 @@ impl<D: Disk> Log<D> {
                 false => StartFile {
                     log_start: to,
                     truncate_to: Some(Offset::ZERO),
-                    deleted: Some(DeletedSegmentsState::empty_until(to)),
+                    deleted: Some(snapshot.into()),
                     life: self.next_life(),
                 },
             }

@@ -5,7 +5,7 @@ use super::state::State;
 use super::{FrameRun, Log};
 use crate::disk::Disk;
 use crate::replica_run::{ReplicaError, ReplicaRun};
-use crate::{ChangeError, ReadError};
+use crate::{ChangeError, ProducerSnapshot, ReadError};
 use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
 
 /// A log's start and end offsets.
@@ -75,6 +75,20 @@ impl<D: Disk> Log<D> {
             streamable: state.streamable_end(),
             accepted: state.appender.accepted().offset,
         }
+    }
+
+    /// Returns the producer state at the end of the deleted segments, for [`Log::restore`] on a
+    /// follower. Its offset is [`LogEnds::stored`], or higher while segments are being deleted.
+    /// Returns `None` if no segment was deleted, or if a full disk prevented recording the state.
+    #[must_use]
+    pub fn start_snapshot(&self) -> Option<ProducerSnapshot> {
+        let state = self.shared.state.borrow();
+        let deleted = state.deleted.as_ref()?;
+        let is_current = (state.stored_start()..=state.log_start).contains(&deleted.end);
+        is_current.then(|| ProducerSnapshot {
+            offset: deleted.end,
+            bytes: deleted.producers.clone(),
+        })
     }
 
     /// Sets whether followers may fetch frames that are being written, before they are durable

@@ -191,7 +191,10 @@ impl<D: Disk> Log<D> {
 
     /// Rebuilds the producer state at the start of a segment from the last valid footer before it
     /// and the frames in between.
-    async fn producers_before(&self, base: Offset) -> Result<Option<Producers>, DiskError> {
+    pub(super) async fn producers_before(
+        &self,
+        base: Offset,
+    ) -> Result<Option<Producers>, DiskError> {
         let (mut at, mut between) = (base, Vec::new());
         let mut producers = loop {
             let Some(segment) = self.segment_before(at) else {

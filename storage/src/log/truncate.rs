@@ -9,7 +9,8 @@ use super::recover::{RepairPlan, recover};
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
-use crate::start_file::{DeletedSegmentsState, StartFile};
+use crate::producers::{ProducerSnapshot, Producers};
+use crate::start_file::StartFile;
 use crate::{ChangeError, Latch, ReadError};
 use millrace_model::Offset;
 
@@ -53,13 +54,24 @@ impl<D: Disk> Log<D> {
     }
 
     /// Durably removes all records and restarts the log at `to`, which may be below its start or
-    /// above its end.
+    /// above its end. The log then has no producer state.
     ///
     /// # Errors
     /// [`ChangeError`] if `to` is too large, the log is read-only, or the disk failed, which
     /// latches the log. Nothing has changed if the log is not latched, or is latched only by a full
     /// disk.
     pub async fn reset(&self, to: Offset) -> Result<(), ChangeError> {
+        self.restore(ProducerSnapshot::of(to, &Producers::default()))
+            .await
+    }
+
+    /// Like [`Log::reset`], with the offset and producer state of a snapshot. Both become durable
+    /// atomically.
+    ///
+    /// # Errors
+    /// Same as [`Log::reset`].
+    pub async fn restore(&self, snapshot: ProducerSnapshot) -> Result<(), ChangeError> {
+        let to = snapshot.offset;
         let _alone = (
             self.without_compaction().await,
             self.shared.device.enter().await,
@@ -80,7 +92,7 @@ impl<D: Disk> Log<D> {
         let start_file = StartFile {
             log_start: to,
             truncate_to: Some(Offset::ZERO),
-            deleted: Some(DeletedSegmentsState::empty_until(to)),
+            deleted: Some(snapshot.into()),
             life: self.next_life(),
         };
         self.intend(&start_file).await.inspect_err(|_| {

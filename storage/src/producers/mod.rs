@@ -10,6 +10,7 @@
 //! | `unstable` | the transactions that bound the last stable offset |
 //! | `refusals` | errors for rejected batches and markers |
 //! | `snapshot` | the serialized form |
+//! | `transfer` | a snapshot for another replica |
 //!
 //! This module does no I/O. Changes that are not yet durable can be rolled back exactly, because
 //! each keeps the previous state until [`Producers::confirm_below`].
@@ -27,6 +28,7 @@ mod snapshot;
 mod tests;
 #[cfg(test)]
 mod transaction_tests;
+mod transfer;
 mod unstable;
 
 pub(crate) use budget::{ProducerBudget, ProducerShare};
@@ -34,6 +36,7 @@ pub use guards::{Guard, Verification};
 pub(crate) use producer::BatchMetadata;
 pub use refusals::{MarkerError, SequenceError};
 pub(crate) use snapshot::{decode, encode};
+pub use transfer::ProducerSnapshot;
 
 use crate::aborted::AbortedTransaction;
 use crate::planted::{Planted, is_planted};

@@ -2,13 +2,13 @@
 
 use super::model::{self, Kind};
 use super::world::World;
-use crate::support::small;
+use crate::support::{Machine, small};
 use millrace_model::TransactionFlow;
 use millrace_model::{
     CleanupPolicy, CoordinatorEpoch, ErrorCode, Offset, ProducerEpoch, ProducerId, ProducerStamp,
     Sequence, TopicSettings, TransactionMarker, TransactionResult,
 };
-use millrace_storage::Verification;
+use millrace_storage::{ProducerSnapshot, Verification};
 
 fn world(segment_bytes: u64) -> World {
     let settings = TopicSettings {
@@ -292,4 +292,43 @@ fn a_log_without_transactions_is_as_it_always_was() {
         let has = |magic: &[u8]| content.windows(4).any(|bytes| bytes == magic);
         assert!(!has(b"MRX2") && !has(b"MRP2"), "{}", path.display());
     }
+}
+
+#[test]
+fn a_restored_log_gets_its_offset_and_open_transactions_atomically() {
+    let mut world = world(2 << 10);
+    world.produce_in_transaction(2, &[1]);
+    for key in 0..60 {
+        world.produce(&[key]);
+    }
+    world.write_and_commit();
+    world.delete_records(50);
+    let snapshot = world.log.start_snapshot().unwrap();
+    let (offset, bytes) = (snapshot.offset(), snapshot.bytes().clone());
+    assert_eq!(offset, world.log.ends().stored);
+    assert!(ProducerSnapshot::check(Offset::ZERO, bytes.clone()).is_err());
+    let mut restored = 0;
+    for point in 0..30 {
+        let machine = Machine::new(point, small());
+        let (log, _) = machine.open();
+        let snapshot = ProducerSnapshot::check(offset, bytes.clone()).unwrap();
+        machine.disk.crash_after(point);
+        machine
+            .tasks
+            .spawn(async move { log.restore(snapshot).await });
+        machine.tasks.run_until_stalled();
+        machine.tasks.kill_all();
+        let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
+        let machine = Machine::on(disk, point, small(), 2);
+        let (log, _) = machine.open();
+        if log.accepted_end() == Offset::ZERO {
+            assert_eq!(log.producers(), []);
+            continue;
+        }
+        restored += 1;
+        assert_eq!(log.producers(), world.log.producers());
+        machine.fill(&log, 2);
+        assert_eq!(log.last_stable_offset(log.accepted_end()), offset);
+    }
+    assert!((1..30).contains(&restored), "{restored}");
 }

@@ -22,7 +22,7 @@ use millrace_replication::partition::{
 };
 use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
-use millrace_storage::{ChangeError, Latch, ReplicaRun};
+use millrace_storage::{ChangeError, Latch, ProducerSnapshot, ReplicaRun};
 
 use super::{Partition, not_admitted};
 use crate::budget::Permit;
@@ -65,6 +65,8 @@ pub(super) struct RoleState {
     named: Cell<bool>,
     /// As a follower: the frames that belong to the current input, and their memory permit.
     incoming: RefCell<Option<(ReplicaRun, Permit)>>,
+    /// As a follower: the producer state that belongs to the current input.
+    snapshot: Cell<Option<Box<ProducerSnapshot>>>,
     /// As a leader: the latest subscription of each follower, and the stream that serves it.
     followers: RefCell<HashMap<BrokerId, (SessionId, Rc<FollowerStream>)>>,
     /// Time of the state machine's next scheduled tick.
@@ -90,6 +92,7 @@ impl RoleState {
             complete: RefCell::default(),
             named: Cell::new(false),
             incoming: RefCell::default(),
+            snapshot: Cell::default(),
             followers: RefCell::default(),
             tick_at: Cell::new(None),
         }
@@ -395,6 +398,16 @@ impl Partition {
         self.role.incoming.borrow_mut().take();
     }
 
+    /// Handles the leader's request to restart the log from a snapshot.
+    pub(crate) fn restore(&self, session: SessionId, snapshot: ProducerSnapshot) {
+        let log_start = snapshot.offset();
+        self.role.snapshot.set(Some(Box::new(snapshot)));
+        let message = LeaderMessage::OutOfRange { log_start };
+        self.hear(Input::Follower(FollowerInput::Message { session, message }));
+        // Drop the snapshot if the state machine did not reset the log.
+        self.role.snapshot.set(None);
+    }
+
     /// Restarts the state machine if it had failed.
     pub(super) fn repaired(&self) {
         if self.role.failed.replace(false) {
@@ -665,16 +678,18 @@ impl Partition {
             return;
         };
         self.role.is_cutting.set(true);
-        let cutting = async move { partition.cut_until_done(cut).await };
+        let snapshot = self.role.snapshot.take();
+        let cutting = async move { partition.cut_until_done(cut, snapshot.as_deref()).await };
         let cutting = named(Work::WriteLog.on(self.id), cutting);
         spawn(Class::Foreground, cutting).detach();
     }
 
-    async fn cut_until_done(&self, mut cut: Cut) {
+    async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&ProducerSnapshot>) {
         loop {
-            let done = match cut {
-                Cut::Truncate(to) => self.log.truncate(to).await,
-                Cut::Reset(to) => self.log.reset(to).await,
+            let done = match (cut, snapshot) {
+                (Cut::Truncate(to), _) => self.log.truncate(to).await,
+                (Cut::Reset(to), None) => self.log.reset(to).await,
+                (Cut::Reset(_), Some(snapshot)) => self.log.restore(snapshot.clone()).await,
             };
             match (done, cut) {
                 (Ok(()), _) => break,

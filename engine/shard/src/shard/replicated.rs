@@ -96,6 +96,11 @@ impl Shard {
                     None => log.to_string().into(),
                 }
             }),
+            feature_level: Box::new(move || {
+                shard
+                    .upgrade()
+                    .map_or(0, |it| it.metadata.cluster().feature_level())
+            }),
             data_dir: self.config().data_dir.clone(),
             full_files: self.controller.full_files().clone(),
             propose: Box::new(move |command| {

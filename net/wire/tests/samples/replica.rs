@@ -116,5 +116,12 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
             "leader.refused",
             leader(LeaderSaid::refused(ErrorCode::FencedLeaderEpoch)),
         ),
+        (
+            "leader.snapshot",
+            leader(LeaderSaid::Snapshot {
+                len: 4,
+                offset: Offset(0x16),
+            }),
+        ),
     ]
 }

@@ -62,6 +62,8 @@ pub struct ReplicaContextParts {
     pub propose: Propose,
     /// Returns a partition's display name.
     pub name_of: Box<dyn Fn(LogId) -> Rc<str>>,
+    /// Returns the cluster's feature level.
+    pub(crate) feature_level: Box<dyn Fn() -> u16>,
     /// The data directory.
     pub data_dir: PathBuf,
     /// Counts the logs that are out of disk space.
@@ -84,6 +86,7 @@ pub struct ReplicaContext {
     pub refused_sequences: RefusedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) produced: AskProduced,
+    pub(super) feature_level: Box<dyn Fn() -> u16>,
     wake_for: Box<dyn Fn(LogId, Timestamp)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     data_dir: PathBuf,
@@ -117,6 +120,7 @@ impl ReplicaContext {
             refused_sequences: RefusedSequences::default(),
             throttle: parts.throttle,
             produced: parts.produced,
+            feature_level: parts.feature_level,
             wake_for: parts.wake_for,
             name_of: parts.name_of,
             data_dir: parts.data_dir,

@@ -3,9 +3,9 @@
 
 use std::rc::Rc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures_lite::future::or;
-use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN};
+use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN, Offset};
 use millrace_net::Stint;
 use millrace_replication::partition::{FollowerInput, Input, LeaderMessage, SessionId};
 use millrace_storage::ReplicaRun;
@@ -16,6 +16,7 @@ use millrace_wire::{
 
 use super::context::ReplicaContext;
 use super::pull::{Link, Puller};
+use super::snapshots;
 use super::stream::{Incoming, Outgoing, StreamEnded, chunk_soon, put_record};
 use super::translate::{leader_message, watermark};
 use crate::budget::Permit;
@@ -172,6 +173,12 @@ impl<I: Incoming> Reader<'_, I> {
         if let LeaderSaid::Frames { len, mark } = said {
             return self.frames(log, session, len as usize, mark).await;
         }
+        if let LeaderSaid::Snapshot { len, offset } = said {
+            let puller = self.puller;
+            let extending = async { match snapshots::extend_subscriptions(puller).await {} };
+            let reading = self.snapshot(log, session, len as usize, offset);
+            return Box::pin(or(reading, extending)).await;
+        }
         let message = leader_message(said);
         if let (Some(message), Some((partition, session))) =
             (message, self.puller.in_session(log, session))
@@ -182,14 +189,8 @@ impl<I: Incoming> Reader<'_, I> {
         Ok(())
     }
 
-    /// Reserves memory for `len` bytes of frames, reads them and passes them to the partition.
-    async fn frames(
-        &mut self,
-        log: LogId,
-        session: u64,
-        len: usize,
-        mark: ReplicaMark,
-    ) -> Result<(), Why> {
+    /// Reserves memory for the `len` bytes that follow a record, and reads them.
+    async fn run(&mut self, len: usize) -> Result<(Vec<Bytes>, Permit), Why> {
         let budget = &self.context.budget;
         if len > budget.limit().max(MAX_FRAME_LEN) {
             return Err("the leader's frames are longer than any valid run");
@@ -204,6 +205,41 @@ impl<I: Incoming> Reader<'_, I> {
             let chunk = chunk_soon(self.incoming).await;
             self.records.push(chunk.map_err(|_| ENDED)?);
         };
+        Ok((chunks, memory))
+    }
+
+    /// Reads `len` bytes of producer state, and restarts the partition's log with it.
+    async fn snapshot(
+        &mut self,
+        log: LogId,
+        session: u64,
+        len: usize,
+        offset: Offset,
+    ) -> Result<(), Why> {
+        let (chunks, memory) = self.run(len).await?;
+        let snapshot = snapshots::check(offset, chunks).await;
+        let Some((partition, session)) = self.puller.in_session(log, session) else {
+            return Ok(());
+        };
+        match snapshot {
+            Ok(snapshot) => partition.restore(session, snapshot),
+            Err(error) => {
+                millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected producer state from the leader");
+                refuse(&partition, session, memory);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads `len` bytes of frames and passes them to the partition.
+    async fn frames(
+        &mut self,
+        log: LogId,
+        session: u64,
+        len: usize,
+        mark: ReplicaMark,
+    ) -> Result<(), Why> {
+        let (chunks, memory) = self.run(len).await?;
         // The session may have ended meanwhile.
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
@@ -219,7 +255,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 }
 
-/// Ends a session in which the leader sent invalid frames. The replica retries after a backoff.
+/// Ends a session in which the leader sent invalid data. The replica retries after a backoff.
 fn refuse(partition: &Partition, session: SessionId, memory: Permit) {
     drop(memory);
     let message = LeaderMessage::Refused(ErrorCode::CorruptMessage);

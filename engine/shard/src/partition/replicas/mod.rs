@@ -7,6 +7,7 @@
 //! | `sending` | selects and reads the frames to send next |
 //! | `pull` | this shard's streams to the leaders that it follows |
 //! | `following` | the follower's end of one such stream |
+//! | `snapshots` | producer state for a follower that restarts its log |
 //! | `image` | converts the metadata to inputs for a replica |
 //! | `latest_messages` | outgoing messages, only the latest per partition |
 //! | `proposals` | sends proposed in-sync sets to the controller |
@@ -36,6 +37,7 @@ mod pull;
 mod resignations;
 mod sending;
 mod serve;
+mod snapshots;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,9 @@
 //! opened on demand and reopened after a loss.
 
 use millrace_runtime::collections::HashMap;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
+use std::time::Instant;
 
 use millrace_model::{BrokerId, LogId, ShardId};
 use millrace_net::task_watch::{Work, named};
@@ -59,6 +60,8 @@ pub(super) struct Puller {
     pub(super) shard: ShardId,
     pub(super) latest_messages: LatestMessages<FollowerRecord>,
     pub(super) followed: RefCell<HashMap<LogId, Followed>>,
+    /// When the subscriptions were last extended.
+    pub(super) extended: Cell<Instant>,
 }
 
 /// A following partition and its current session.
@@ -103,6 +106,7 @@ impl Pullers {
                 shard,
                 latest_messages: LatestMessages::default(),
                 followed: RefCell::default(),
+                extended: Cell::new(millrace_runtime::now()),
             });
             (self.start)(Rc::clone(&puller));
             puller
@@ -152,6 +156,15 @@ impl Puller {
         let current = followed.session.number == session;
         let partition = followed.partition.upgrade().filter(|_| current)?;
         Some((partition, followed.session))
+    }
+
+    /// Restarts the timeout of each subscription that awaits its response.
+    pub(super) fn extend_subscriptions(&self) {
+        let open = |it: &Followed| Some((it.partition.upgrade()?, it.session));
+        let followed: Vec<_> = self.followed.borrow().values().filter_map(open).collect();
+        for (partition, session) in followed {
+            partition.hear(Input::Follower(FollowerInput::StreamBusy(session)));
+        }
     }
 
     /// Notifies all following partitions that the stream was lost or could not be opened.

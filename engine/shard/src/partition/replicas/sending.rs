@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::or;
-use millrace_model::{BrokerId, LogId, Offset, ThrottledReplicas};
+use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ThrottledReplicas};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
     Input, LeaderInput, LeaderMessage, PullClass, SessionId, Watermark,
@@ -29,6 +29,7 @@ use millrace_wire::{LeaderRecord, LeaderSaid};
 
 use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
+use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamEnded, put_record};
 use super::throttle::{Permission, Throttled};
 use super::translate::{leader_said, wire_mark};
@@ -181,7 +182,7 @@ impl FollowerStream {
             }
             held_since = None;
             self.is_urgent.set(false);
-            self.put_messages(&mut records);
+            self.put_messages(&mut records, &mut chunks);
             let mut len = 0;
             while len < RUN_LEN
                 && let Some(read) = self.next_read()
@@ -321,13 +322,33 @@ impl FollowerStream {
         }
     }
 
-    fn put_messages(&self, records: &mut BytesMut) {
+    fn put_messages(self: &Rc<Self>, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
         for _ in 0..MESSAGES_A_WRITE {
             let Some((log, (session, said))) = self.said.take() else {
                 return;
             };
+            let (said, snapshot) = match said {
+                LeaderSaid::OutOfRange(_) => self.out_of_range(log, session),
+                said => (said, None),
+            };
             let session = session.number;
             put_record(&LeaderRecord { log, session, said }, records);
+            if let Some(snapshot) = snapshot {
+                chunks.extend([records.split().freeze(), snapshot]);
+            }
+        }
+    }
+
+    #[cold]
+    fn out_of_range(
+        self: &Rc<Self>,
+        log: LogId,
+        session: SessionId,
+    ) -> (LeaderSaid, Option<Bytes>) {
+        let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
+        match partition.filter(|it| it.serves(self.follower, self, session)) {
+            Some(partition) => restart_message(&partition),
+            None => (LeaderSaid::refused(ErrorCode::NotLeaderOrFollower), None),
         }
     }
 

@@ -92,11 +92,11 @@ pub fn leader_said(message: &LeaderMessage) -> Option<LeaderSaid> {
     })
 }
 
-/// Converts a wire message to a leader's message. Returns `None` for frames.
+/// Converts a wire message to a leader's message. Returns `None` if bytes follow it.
 #[must_use]
 pub fn leader_message(said: LeaderSaid) -> Option<LeaderMessage> {
     Some(match said {
-        LeaderSaid::Frames { .. } => return None,
+        LeaderSaid::Frames { .. } | LeaderSaid::Snapshot { .. } => return None,
         LeaderSaid::Watermark(mark) => LeaderMessage::Watermark(watermark(mark)),
         LeaderSaid::Diverging { epoch, end } => LeaderMessage::Diverging { epoch, end },
         LeaderSaid::OutOfRange(log_start) => LeaderMessage::OutOfRange { log_start },

@@ -204,6 +204,20 @@ fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
             Vec::new(),
         ),
         (LeaderSaid::OutOfRange(most), Vec::new()),
+        (
+            LeaderSaid::Snapshot {
+                len: 4,
+                offset: most,
+            },
+            vec![0; 4],
+        ),
+        (
+            LeaderSaid::Snapshot {
+                len: 4,
+                offset: Offset(50),
+            },
+            vec![9; 4],
+        ),
     ]
 }
 

@@ -2,7 +2,11 @@
 
 use std::rc::Rc;
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicSettings};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerStamp, Sequence, Timestamp,
+    TopicSettings,
+};
+use millrace_replication::cluster::QUEUES;
 use millrace_replication::partition::Acks;
 
 use super::world::{BUDGET, Outcomes, World, run, until};
@@ -321,5 +325,41 @@ fn who_lacks_much_is_sent_it_all_while_producers_are_asked_after() {
         same(&world, &[1, 2], 600).await;
         // The leader samples the producer load before and after it pauses the catch-up.
         assert!(world.asked.get() >= 2, "{}", world.asked.get());
+    });
+}
+
+#[test]
+fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_older() {
+    const PRODUCERS: usize = 7000;
+    run(|| async {
+        let world = World::new(3, 1).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        world.lose(2);
+        world.lose(3);
+        let outcomes = Rc::<Outcomes>::default();
+        for place in 0..PRODUCERS as u64 {
+            let stamp = Some(ProducerStamp {
+                id: ProducerId(place.cast_signed()),
+                epoch: ProducerEpoch(0),
+                base_sequence: Sequence(0),
+            });
+            leader
+                .produce_of((&outcomes, place), Acks::All, (None, ""), stamp)
+                .unwrap();
+            if place % 500 == 499 {
+                until("it is acknowledged", || outcomes.of(place).is_some()).await;
+            }
+        }
+        leader.partition.delete_before(None).await.unwrap();
+        let producers = |n| world.broker(n).partition.log().producers();
+        for (n, level) in [(2, QUEUES - 1), (3, QUEUES)] {
+            world.level.set(level);
+            world.find_again(n);
+            until("it has caught up", || world.broker(n).end() == leader.end()).await;
+        }
+        assert!(producers(2).len() < PRODUCERS / 2);
+        assert_eq!(producers(3).len(), PRODUCERS);
+        assert!(producers(3) == producers(1));
     });
 }

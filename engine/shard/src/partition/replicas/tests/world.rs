@@ -134,6 +134,8 @@ pub(super) struct World {
     pub(super) losing: Cell<u32>,
     /// The number of times that a leader sampled the producer load.
     pub(super) asked: Cell<u32>,
+    /// The feature level that the replicas see.
+    pub(super) level: Rc<Cell<u16>>,
     /// If set, receives the opened streams instead of the brokers.
     pub(super) liar: RefCell<Option<flume::Sender<Chunks>>>,
 }
@@ -161,6 +163,7 @@ impl World {
             streams: RefCell::default(),
             losing: Cell::default(),
             asked: Cell::default(),
+            level: Rc::new(Cell::new(FEATURE_LEVELS.most)),
             liar: RefCell::default(),
         });
         let level = FEATURE_LEVELS.most;
@@ -254,6 +257,10 @@ impl World {
             budget: MemoryBudget::new(BUDGET, 100),
             wake_for: Box::new(|_, _| {}),
             name_of: Box::new(|log| log.to_string().into()),
+            feature_level: Box::new({
+                let level = Rc::clone(&self.level);
+                move || level.get()
+            }),
             data_dir: std::env::temp_dir(),
             propose: Box::new(move |command| {
                 let world = world.upgrade();
@@ -649,7 +656,7 @@ impl Broker {
         self.produce_of(fate, Acks::All, (None, "in order"), Some(stamp))
     }
 
-    fn produce_of(
+    pub(super) fn produce_of(
         &self,
         (fates, place): (&Rc<Outcomes>, u64),
         acks: Acks,
