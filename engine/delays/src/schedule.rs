@@ -107,6 +107,11 @@ impl Schedule {
     /// Adds the page of a run from [`Schedule::wanted_pages`]. `None` skips a lost page.
     pub fn add_page(&mut self, run: Run, page: Option<Page>, limits: &Limits) {
         self.runs.load(run, page, &self.cursor);
+        self.evict_pages(limits);
+    }
+
+    /// Drops the pages that exceed the limit. They are read again when they are needed.
+    pub fn evict_pages(&mut self, limits: &Limits) {
         self.runs.evict(limits.memory.pages);
     }
 

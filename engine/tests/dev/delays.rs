@@ -1,6 +1,9 @@
 //! Tests delayed delivery with a manual clock.
 
-use millrace_kafka::{DescribeProducersRequest, DescribeProducersTopicRequest, Response};
+use millrace_kafka::{
+    CreatePartitionsRequest, CreatePartitionsTopic, DescribeProducersRequest,
+    DescribeProducersTopicRequest, Response,
+};
 use millrace_model::{BatchSpec, ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_testkit::client::{Kafka, PRODUCE, only, produce_request};
 use millrace_testkit::delays::{TOPIC, YEAR_MS, builder, create, delayed, visible, wait_until};
@@ -142,20 +145,54 @@ fn a_backlog_beyond_memory_is_delivered_in_order_and_a_far_record_pins_no_space(
     kafka.produce(TOPIC, 0, delayed([("plain", 0)]));
     assert_eq!(visible(&mut kafka, 0, 1), ["plain"]);
     assert_eq!(metric(&dev, "delayed_records"), COUNT + 1);
-    assert!(metric(&dev, "delayed_memory_bytes") < 21 << 20);
+    assert!(metric(&dev, "delayed_memory_bytes") < 6 << 20);
     dev.pass(COUNT);
     assert!(
         visible(&mut kafka, 1, delays.len())
             .into_iter()
             .eq((1..=COUNT).map(value))
     );
-    // The waiting log still has every batch, because a producer may resend it.
-    assert!(metric(&dev, "log_bytes") > 2 * COUNT * 4000);
     dev.pass(8 * DAY_MS);
     wait_until("free space", || {
-        dev.pass(30_000);
+        dev.pass(1);
         metric(&dev, "log_bytes") < 6 << 20
     });
     dev.pass(YEAR_MS - 8 * DAY_MS);
     assert_eq!(visible(&mut kafka, COUNT + 1, 1), ["far"]);
+}
+
+#[test]
+fn an_idle_partition_returns_the_memory_that_others_need() {
+    let (dev, mut kafka) = start(&[]);
+    let topics = vec![CreatePartitionsTopic {
+        name: TOPIC.to_owned(),
+        count: 4,
+        assignments: None,
+    }];
+    kafka.ask(
+        3,
+        CreatePartitionsRequest {
+            topics,
+            timeout_ms: 60_000,
+            validate_only: false,
+        },
+    );
+    // The first partition fills most of the 4 MiB for records, and the others stay within their shares.
+    let batch = delayed([("v".repeat(100_000), 5)]);
+    for (partition, count) in [(0, 40), (1, 8), (2, 8), (3, 8)] {
+        for _ in 0..count {
+            kafka.produce(TOPIC, partition, batch.clone());
+        }
+        kafka.produce(TOPIC, partition, delayed([("plain", 0)]));
+        wait_until("the plain record", || {
+            kafka.fetch(TOPIC, partition, 0).high_watermark == 1
+        });
+    }
+    wait_until("the spill", || {
+        metric(&dev, "delayed_memory_bytes") < 3 << 20
+    });
+    dev.pass(5);
+    wait_until("all records", || {
+        metric(&dev, "delayed_records_delivered_total") == 68
+    });
 }

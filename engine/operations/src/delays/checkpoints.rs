@@ -4,18 +4,18 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::{or, pending};
+use futures_lite::future::or;
 use millrace_delays::{Checkpoint, Page, SortedSpill};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Offset};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::clock;
+use millrace_shard::partition::Partition;
 use millrace_shard::shard::pace::discard;
 
 use super::mover::Mover;
 use super::output::OutputLog;
-use super::retry_window::RetryWindow;
 use super::{reading, storage_error};
 
 /// A checkpoint follows a change after this long, or after this many delivered bytes. Both bound
@@ -29,7 +29,9 @@ const PAGE_BYTES: usize = 24 << 10;
 /// A spill waits for the disk after this many bytes, so that other writes do not queue behind it.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The schedule log is trimmed with the waiting log, after its last run, or to free this many bytes.
+/// Advancing a log start offset costs a write on every replica, so it is done only after this
+/// long, to free this many bytes, or after the last run.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const TRIM_BYTES: u64 = 16 << 20;
 
 /// The writer of a schedule log, with the state at its last checkpoint.
@@ -40,17 +42,17 @@ pub(super) struct Checkpoints {
     log_bytes: u64,
     /// Alternates, so that spilling memory and moving old runs cannot starve each other.
     prefers_memory: bool,
-    retry_window: RetryWindow,
+    trimmed: Instant,
 }
 
 impl Checkpoints {
-    pub(super) fn new(checkpoint: &Checkpoint, stored: &OutputLog, waiting_start: Offset) -> Self {
+    pub(super) fn new(checkpoint: &Checkpoint, stored: &OutputLog) -> Self {
         let mut checkpoints = Self {
             visible_end: Offset::ZERO,
             replay_from: Offset::ZERO,
             log_bytes: 0,
             prefers_memory: false,
-            retry_window: RetryWindow::new(waiting_start),
+            trimmed: millrace_runtime::now(),
         };
         checkpoints.committed(checkpoint, stored);
         checkpoints
@@ -86,7 +88,6 @@ impl Checkpoints {
         self.replay_from = checkpoint.replay_from;
         self.log_bytes = stored.partition.log().estimate_len(first..stored.end());
         self.prefers_memory = !self.prefers_memory;
-        self.retry_window.add(now(), checkpoint.replay_from);
     }
 
     async fn spill(&self, mover: &Mover) -> Result<(), Refusal> {
@@ -108,6 +109,7 @@ impl Checkpoints {
         let first_page = mover.stored.end();
         write_pages(&mover.stored, &spill).await?;
         mover.schedule.borrow_mut().finish_spill(&spill, first_page);
+        mover.memory.set_used(mover.schedule.borrow().memory());
         mover.wake.notify();
         discard(spill.record_count(), spill);
         Ok(())
@@ -119,23 +121,31 @@ impl Checkpoints {
             .visible
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
-        let expired = self.retry_window.expire(now());
-        if let Some(start) = expired {
-            mover.waiting.move_start(start);
+        let has_emptied = self.log_bytes > 0 && checkpoint.runs.is_empty();
+        let is_due = has_emptied || millrace_runtime::elapsed(self.trimmed) >= TRIM_INTERVAL;
+        if is_due {
+            self.trimmed = millrace_runtime::now();
         }
-        let (log, start) = (
-            mover.stored.partition.log(),
+        let trim = |partition: &Partition, to| {
+            let log = partition.log();
+            let freed = log.estimate_len(log.log_start()..to);
+            if is_due || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
+                partition.move_start(to);
+            }
+        };
+        // One committed record remains, so that replicas can compare its epoch. A replica that
+        // diverges at its log start offset would reset its log and lose its producer state.
+        trim(
+            &mover.waiting,
+            Offset(checkpoint.replay_from.0.saturating_sub(1)),
+        );
+        trim(
+            &mover.stored.partition,
             checkpoint.first_page().unwrap_or(offset),
         );
-        let freed = log.estimate_len(log.log_start()..start);
-        let has_emptied = self.log_bytes > 0 && checkpoint.runs.is_empty();
-        if expired.is_some() || has_emptied || freed >= TRIM_BYTES.min(log.settings().segment_bytes)
-        {
-            mover.stored.partition.move_start(start);
-        }
     }
 
-    /// Waits until a checkpoint is due. Has no timer once nothing is left to delete.
+    /// Waits until a checkpoint is due. Has no timer while nothing changes.
     async fn due(&self, mover: &Mover) {
         let due_at = mover.delivered_bytes.get() + INTERVAL_BYTES;
         let is_urgent = || self.wants_spill(mover) || mover.delivered_bytes.get() >= due_at;
@@ -147,20 +157,7 @@ impl Checkpoints {
             until(mover, has_changed).await;
             sleep(INTERVAL).await;
         };
-        // The timer misses a clock that is advanced, but the mover then takes a step.
-        let deadline = self.retry_window.deadline();
-        let has_expired = || deadline.is_some_and(|at| at <= now());
-        let expiry = async {
-            match deadline {
-                Some(at) => sleep(at.saturating_duration_since(now())).await,
-                None => pending().await,
-            }
-        };
-        or(
-            until(mover, || is_urgent() || has_expired()),
-            or(interval, expiry),
-        )
-        .await;
+        or(until(mover, is_urgent), interval).await;
     }
 
     fn wants_spill(&self, mover: &Mover) -> bool {
@@ -169,11 +166,6 @@ impl Checkpoints {
             .borrow()
             .wants_spill(&mover.limits(), self.log_bytes)
     }
-}
-
-/// Returns a time that ignores jumps of the wall clock, but that `millrace dev` can advance.
-fn now() -> Instant {
-    millrace_runtime::now() + clock::ahead()
 }
 
 async fn until(mover: &Mover, is_done: impl Fn() -> bool) {

@@ -5,7 +5,6 @@
 //! | --- | --- |
 //! | `mover` | loads a schedule and delivers its due records |
 //! | `checkpoints` | writes runs and checkpoints, and frees space |
-//! | `retry_window` | delays the deletion of produced batches |
 //! | `reading` | reads the three logs |
 //! | `output` | appends to the visible log and the schedule log |
 //! | `memory` | divides the shard's memory among its movers |
@@ -15,7 +14,6 @@ mod memory;
 mod mover;
 mod output;
 mod reading;
-mod retry_window;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -97,6 +95,13 @@ impl Movers {
         shard.pace().map(movers, |mover| mover.statistics()).await
     }
 
+    /// Takes memory back from the movers that exceed their share, including idle ones.
+    fn reclaim_memory(&self) {
+        if self.memory.take_reclaim() {
+            self.loaded().iter().for_each(|mover| mover.shrink());
+        }
+    }
+
     fn loaded(&self) -> Vec<Rc<Mover>> {
         let terms = self.terms.borrow();
         let movers = terms.values().filter_map(|it| it.mover.borrow().upgrade());
@@ -145,11 +150,14 @@ impl Term {
     }
 
     async fn run(&self, shard: &Rc<Shard>, log: LogId) -> Result<Infallible, Refusal> {
-        let memory = shard.service::<Movers>().memory.join();
+        let memory = shard
+            .service::<Movers>()
+            .memory
+            .join(shard.budget().limit());
         let (mover, checkpoints) = Mover::load(shard, log, self.epoch, memory).await?;
         let mover = Rc::new(mover);
         self.mover.replace(Rc::downgrade(&mover));
-        or(mover.run(shard.metrics()), checkpoints.run(&mover)).await
+        or(mover.run(shard), checkpoints.run(&mover)).await
     }
 }
 

@@ -21,12 +21,16 @@ use millrace_shard::shard::Shard;
 use millrace_shard::{clock, join};
 
 use super::checkpoints::Checkpoints;
-use super::memory::{MemoryShare, RUN_BYTES};
+use super::memory::MemoryShare;
 use super::output::{OutputLog, check_epoch};
-use super::{Statistics, reading, storage_error};
+use super::{Movers, Statistics, reading, storage_error};
 
 /// Maximum bytes that one step reads or delivers, unless a single batch or record is larger.
 const STEP_BYTES: usize = 256 << 10;
+
+/// A mover with at most this many unread records, in at most one step, reads without a permit. A
+/// bulk load on another partition then does not delay it.
+const FEW_RECORDS: u64 = 256;
 
 /// Maximum size of a batch that is compressed on the shard instead of another thread.
 const COMPRESSED_ON_SHARD: usize = 16 << 10;
@@ -92,7 +96,7 @@ impl Mover {
         visible
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
-        let checkpoints = Checkpoints::new(&checkpoint, &stored, waiting.log_start());
+        let checkpoints = Checkpoints::new(&checkpoint, &stored);
         let mover = Self {
             schedule: RefCell::new(Schedule::new(checkpoint)),
             delivered_end: Cell::new(visible.end()),
@@ -109,7 +113,8 @@ impl Mover {
     }
 
     /// Delivers records until a log fails or the leadership ends.
-    pub(super) async fn run(&self, metrics: &ShardMetrics) -> Result<Infallible, Refusal> {
+    pub(super) async fn run(&self, shard: &Shard) -> Result<Infallible, Refusal> {
+        let (movers, metrics) = (shard.service::<Movers>(), shard.metrics());
         let (mut in_flight, mut stint) = (VecDeque::new(), Stint::default());
         loop {
             let changed = or(self.waiting.changed(), self.wake.notified());
@@ -117,6 +122,7 @@ impl Mover {
             let has_delivered = self.deliver(&mut in_flight, metrics).await?;
             let has_input = self.read_input().await?;
             self.report();
+            movers.reclaim_memory();
             match has_pages || has_delivered || has_input {
                 true => stint.go_on().await,
                 false => stint.awaiting(or(changed, self.deadline())).await,
@@ -124,10 +130,20 @@ impl Mover {
         }
     }
 
+    /// Drops the pages beyond this mover's limit, and requests a spill if one is needed.
+    pub(super) fn shrink(&self) {
+        let (limits, mut schedule) = (self.limits(), self.schedule.borrow_mut());
+        schedule.evict_pages(&limits);
+        self.memory.set_used(schedule.memory());
+        if schedule.wants_spill(&limits, 0) {
+            self.stepped.notify();
+        }
+    }
+
     pub(super) fn limits(&self) -> Limits {
         Limits {
             memory: self.memory.limit(),
-            run_bytes: RUN_BYTES,
+            run_bytes: self.memory.run_bytes(),
             slack_bytes: self.stored.partition.log().settings().segment_bytes + ESTIMATE_ERROR,
         }
     }
@@ -174,6 +190,15 @@ impl Mover {
         if end <= from {
             return Ok(false);
         }
+        let is_small = end.0 - from.0 <= FEW_RECORDS
+            && self.waiting.log().estimate_len(from..end) <= STEP_BYTES as u64;
+        let _permit = match is_small {
+            true => None,
+            false => {
+                self.report();
+                Some(self.memory.read_permit().await)
+            }
+        };
         let input = reading::input(&self.waiting, from..end, self.step_bytes()).await?;
         self.schedule.borrow_mut().add(input);
         Ok(true)

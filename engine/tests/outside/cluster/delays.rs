@@ -1,17 +1,22 @@
-//! Tests delayed delivery while leaders are killed.
+//! Tests delayed delivery while leaders are killed and replicas are replaced.
 
 use bytes::Bytes;
-use millrace_kafka::MetadataRequest;
+use millrace_kafka::{
+    AlterPartitionReassignmentsRequest, MetadataRequest, ReassignablePartition, ReassignableTopic,
+};
 use millrace_model::delay_headers::DELIVER_AT;
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
 };
 use millrace_testkit::client::{PRODUCE, metadata, only, produce_request};
-use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, visible};
+use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, delayed, visible};
 use millrace_testkit::transactional_producer::{UNCOMMITTED, read};
 
 use super::{Node, connect, nodes, partition, start_from_properties, voters};
 use crate::process::{Process, eventually};
+
+/// Makes a mover write a run after each MiB of input.
+const SMALL_MEMORY: &str = "shard.memory.bytes=4MiB\n";
 
 struct Cluster {
     brokers: [Process; 3],
@@ -22,10 +27,14 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
+        Self::with("", &[])
+    }
+
+    fn with(properties: &str, settings: &[(&str, &str)]) -> Self {
         let nodes = nodes();
         let mut brokers = nodes
             .each_ref()
-            .map(|it| start_from_properties(it, &voters(&nodes), ""));
+            .map(|it| start_from_properties(it, &voters(&nodes), properties));
         for broker in &mut brokers {
             broker.ready();
         }
@@ -33,7 +42,7 @@ impl Cluster {
             let response = metadata(connect(&nodes[0]).ask(12, MetadataRequest::default()));
             (response.brokers.len() == 3).then_some(())
         });
-        create(&mut connect(&nodes[0]), &[]);
+        create(&mut connect(&nodes[0]), settings);
         let leader = partition(&nodes[0], 3).leader_id as usize - 1;
         Self {
             brokers,
@@ -54,6 +63,52 @@ impl Cluster {
             let leader = partition(&self.nodes[(killed + 1) % 3], 2).leader_id as usize - 1;
             (leader != killed).then_some(leader)
         });
+    }
+
+    /// Moves the partition to these brokers, and waits until exactly they are in sync.
+    fn reassign(&mut self, brokers: &[usize]) {
+        let replicas: Vec<_> = brokers.iter().map(|it| self.nodes[*it].id).collect();
+        let request = AlterPartitionReassignmentsRequest {
+            topics: vec![ReassignableTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![ReassignablePartition {
+                    partition_index: 0,
+                    replicas: Some(replicas.clone()),
+                }],
+            }],
+            ..Default::default()
+        };
+        let node = &self.nodes[brokers[0]];
+        self.leader = eventually("the reassignment", || {
+            connect(node).ask(0, request.clone());
+            let now = connect(node).topic(TOPIC).partitions.pop()?;
+            let is_done = now.replica_nodes == replicas
+                && now.isr_nodes.len() == replicas.len()
+                && replicas.contains(&now.leader_id);
+            is_done.then(|| now.leader_id as usize - 1)
+        });
+    }
+
+    fn kill_follower(&mut self, broker: usize) {
+        self.brokers[broker].signal("KILL");
+        self.brokers[broker].exit_code();
+        partition(self.leader(), 1);
+    }
+
+    fn start_follower(&mut self, broker: usize) {
+        self.brokers[broker] =
+            start_from_properties(&self.nodes[broker], &voters(&self.nodes), SMALL_MEMORY);
+        self.brokers[broker].ready();
+        partition(self.leader(), 2);
+    }
+
+    /// Returns whether the leader has deleted the first segment of its waiting log.
+    fn is_trimmed(&self) -> bool {
+        let logs = std::fs::read_dir(self.leader().directory.path().join("data/logs"));
+        logs.unwrap().flatten().any(|log| {
+            log.file_name().to_string_lossy().ends_with("waiting")
+                && !log.path().join("00000000000000000000.log").exists()
+        })
     }
 
     /// Builds the next compressed batch of an idempotent producer.
@@ -123,4 +178,40 @@ fn a_burst_is_delivered_once_although_its_leader_dies() {
     });
     cluster.kill_leader();
     assert!(cluster.all(values.len()) == values);
+}
+
+#[test]
+fn absent_added_and_wiped_replicas_recognize_a_resent_batch_that_was_deleted() {
+    let settings = [("segment.bytes", "1048576"), ("min.insync.replicas", "1")];
+    let mut cluster = Cluster::with(SMALL_MEMORY, &settings);
+    let [first, absent, added] = [0, 1, 2].map(|n| (cluster.leader + n) % 3);
+    cluster.reassign(&[first, absent]);
+    cluster.kill_follower(absent);
+    let batch = cluster.batch(builder([("far", YEAR_MS), ("now", 0), ("soon", 5000)]));
+    assert_eq!(cluster.produce(&batch), 0);
+    let mut last_ticket = 0;
+    for _ in 0..8 {
+        last_ticket = cluster.produce(&delayed([("x".repeat(600_000), 0)]));
+    }
+    eventually("the deletion", || cluster.is_trimmed().then_some(()));
+
+    cluster.start_follower(absent);
+    cluster.reassign(&[absent]);
+    assert_eq!(cluster.produce(&batch), 0, "the absent replica");
+
+    cluster.reassign(&[absent, added]);
+    cluster.reassign(&[added]);
+    assert_eq!(cluster.produce(&batch), 0, "the added replica");
+
+    cluster.reassign(&[added, first]);
+    cluster.kill_follower(first);
+    std::fs::remove_dir_all(cluster.nodes[first].directory.path().join("data")).unwrap();
+    cluster.start_follower(first);
+    cluster.reassign(&[first]);
+    assert_eq!(cluster.produce(&batch), 0, "the wiped replica");
+
+    assert!(cluster.is_trimmed());
+    let mut values = cluster.all(last_ticket as usize);
+    values.retain(|value| !value.starts_with('x'));
+    assert_eq!(values, ["now", "soon"]);
 }
