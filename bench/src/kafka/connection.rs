@@ -32,7 +32,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The highest versions used. Later versions identify topics by id, batch their subjects or change
 /// the transaction protocol, which older brokers lack.
-const MAX_VERSIONS: [(ApiKey, i16); 8] = [
+const MAX_VERSIONS: [(ApiKey, i16); 9] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
     (ApiKey::DeleteTopics, 5),
@@ -40,6 +40,7 @@ const MAX_VERSIONS: [(ApiKey, i16); 8] = [
     (ApiKey::OffsetCommit, 9),
     (ApiKey::OffsetFetch, 7),
     (ApiKey::LeaveGroup, 2),
+    (ApiKey::AddPartitionsToTxn, 3),
     (ApiKey::EndTxn, 3),
 ];
 

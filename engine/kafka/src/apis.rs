@@ -133,8 +133,7 @@ apis! {
     InitProducerId => producers::init, items(producers::authorize_init);
     OffsetForLeaderEpoch => offsets::for_leader_epoch,
         items(offsets::authorize_for_leader_epoch) in topics;
-    AddPartitionsToTxn => transactions::add_partitions,
-        items(transactions::authorize_add_partitions);
+    AddPartitionsToTxn => transactions::add_partitions, handler;
     AddOffsetsToTxn => transactions::add_offsets, items(transactions::authorize_add_offsets);
     EndTxn => transactions::end, items(transactions::authorize_end);
     WriteTxnMarkers => transactions::write_markers, cluster_each(transactions::deny_write_markers);
@@ -184,6 +183,8 @@ apis! {
     ShareGroupDescribe => groups::share_group_describe, handler;
     ShareFetch => share::fetch, handler;
     ShareAcknowledge => share::acknowledge, handler;
+    AddRaftVoter => admin::add_voter, cluster(error_code, error_message);
+    RemoveRaftVoter => admin::remove_voter, cluster(error_code, error_message);
     StreamsGroupHeartbeat => groups::streams_group_heartbeat, handler;
     StreamsGroupDescribe => groups::streams_group_describe, handler;
     DescribeShareGroupOffsets => groups::describe_share_group_offsets, handler;

@@ -14,7 +14,8 @@ use std::rc::Rc;
 
 use millrace_kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult,
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
     EndTxnRequest, EndTxnResponse, WritableTxnMarker, WritableTxnMarkerPartitionResult,
     WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -30,7 +31,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_transactions::codes::{Api, code_for};
+use millrace_transactions::codes::{Api, NOT_IN_TRANSACTION, code_for};
 use millrace_transactions::{
     AddPartitions, EndTransaction, Outcome, Partitions, Producer, Request, Response,
 };
@@ -38,6 +39,9 @@ use millrace_wire::{MarkerToWrite, ProducerIdentity, TopicPartitions};
 
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
+
+/// The first version of AddPartitionsToTxn with a list of transactions.
+const FIRST_WITH_BATCHES: i16 = 4;
 
 /// The first version of EndTxn that bumps the producer epoch for every transaction.
 const FIRST_WITH_EPOCHS: i16 = 5;
@@ -49,73 +53,114 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
     }
 }
 
-/// Handles AddPartitionsToTxn. Either all partitions are added or none, so the topics are
-/// authorized here instead of being removed by the guard.
+/// Handles AddPartitionsToTxn.
 pub(super) async fn add_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
+    let (mut response, mut pace) = (AddPartitionsToTxnResponse::default(), shard.pace());
+    if context.version < FIRST_WITH_BATCHES {
+        let only = AddPartitionsToTxnTransaction {
+            transactional_id: request.transactional_id,
+            producer_id: request.producer_id,
+            producer_epoch: request.producer_epoch,
+            verify_only: false,
+            topics: request.topics,
+        };
+        response.results_by_topic = add_or_verify(shard, context, only).await;
+    }
+    for transaction in request.transactions {
+        response
+            .results_by_transaction
+            .push(AddPartitionsToTxnResult {
+                transactional_id: transaction.transactional_id.clone(),
+                topic_results: add_or_verify(shard, context, transaction).await,
+            });
+        pace.step().await;
+    }
+    response
+}
+
+/// Serves one transaction. If one partition is denied or unknown, none is attempted.
+async fn add_or_verify(
+    shard: &Rc<Shard>,
+    context: &RequestContext,
+    request: AddPartitionsToTxnTransaction,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let caller = context.caller();
+    let id = Resource::transactional_id(&request.transactional_id);
+    if let Err(refusal) = caller.may(Operation::Write, id) {
+        return topic_results(request.topics, |_, _| refusal.code);
+    }
     let check = |topic: &str, partition: i32| {
         let named = names::find(shard, TopicRef::Name(topic))?;
         let log = named.partition(partition)?;
         shard.metadata().refuse_internal(log)
     };
-    let mut wrong = Vec::new();
-    let mut partitions = Partitions::default();
+    let (mut errors, mut partitions) = (Vec::new(), Partitions::default());
     for topic in &request.topics {
         // Authorize first, so that the error does not reveal whether the topic exists.
-        let resource = Resource::topic(&topic.name);
-        let allowed = context.caller().may(Operation::Write, resource);
+        let allowed = caller.may(Operation::Write, Resource::topic(&topic.name));
         for partition in &topic.partitions {
             let checked = allowed
                 .clone()
                 .and_then(|()| check(&topic.name, *partition));
-            wrong.push(checked.map_or_else(|refusal| refusal.code, |()| ErrorCode::None));
-            if let Ok(partition) = u32::try_from(*partition) {
-                partitions.insert(&topic.name, partition);
+            if checked.is_ok() {
+                partitions.insert(&topic.name, partition.cast_unsigned());
             }
+            errors.push(checked.err().map(|refusal| refusal.code));
         }
     }
-    let codes = match wrong.iter().any(|code| *code != ErrorCode::None) {
-        true => wrong
-            .into_iter()
-            .map(|code| match code {
-                ErrorCode::None => ErrorCode::OperationNotAttempted,
-                code => code,
-            })
-            .collect(),
-        false => {
-            let add = Request::Add(AddPartitions {
-                transactional_id: request.transactional_id,
-                producer: producer(request.producer_id, request.producer_epoch),
-                partitions,
-            });
-            let code = match transactions::ask_here(shard, &context.caller(), add).await {
-                Response::Failed(code) => code_for(Api::AddPartitionsToTxn, context.version, code),
-                _ => ErrorCode::None,
-            };
-            vec![code; wrong.len()]
-        }
+    if errors.iter().any(Option::is_some) {
+        let mut errors = errors.into_iter();
+        return topic_results(request.topics, |_, _| {
+            errors
+                .next()
+                .flatten()
+                .unwrap_or(ErrorCode::OperationNotAttempted)
+        });
+    }
+    let add = AddPartitions {
+        transactional_id: request.transactional_id,
+        producer: producer(request.producer_id, request.producer_epoch),
+        partitions,
     };
-    let mut codes = codes.into_iter();
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter();
-        let results = partitions.zip(&mut codes).map(|(partition_index, code)| {
-            AddPartitionsToTxnPartitionResult {
+    let add = match request.verify_only {
+        true => Request::Verify(add),
+        false => Request::Add(add),
+    };
+    let response = transactions::ask_here(shard, &caller, add).await;
+    topic_results(request.topics, |topic, index| {
+        let code = match &response {
+            Response::Failed(code) => *code,
+            Response::Verified { missing } if missing.contains(topic, index.cast_unsigned()) => {
+                NOT_IN_TRANSACTION
+            }
+            _ => ErrorCode::None,
+        };
+        code_for(Api::AddPartitionsToTxn, context.version, code)
+    })
+}
+
+/// Builds a result for each partition, in the order of the request.
+fn topic_results(
+    topics: Vec<AddPartitionsToTxnTopic>,
+    mut code: impl FnMut(&str, i32) -> ErrorCode,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let results = topics
+        .into_iter()
+        .map(|AddPartitionsToTxnTopic { name, partitions }| {
+            let result = |partition_index| AddPartitionsToTxnPartitionResult {
                 partition_index,
-                partition_error_code: code as i16,
+                partition_error_code: code(&name, partition_index) as i16,
+            };
+            AddPartitionsToTxnTopicResult {
+                results_by_partition: partitions.into_iter().map(result).collect(),
+                name,
             }
         });
-        AddPartitionsToTxnTopicResult {
-            results_by_partition: results.collect(),
-            name: topic.name,
-        }
-    });
-    AddPartitionsToTxnResponse {
-        results_by_topic: topics.collect(),
-        ..Default::default()
-    }
+    results.collect()
 }
 
 /// Handles AddOffsetsToTxn: adds the partition that stores the group's offsets.
@@ -235,31 +280,6 @@ fn to_write(marker: &WritableTxnMarker) -> MarkerToWrite {
         coordinator_epoch: CoordinatorEpoch(marker.coordinator_epoch),
         partitions: partitions.collect(),
     }
-}
-
-/// Authorizes the transactional id of an AddPartitionsToTxn request.
-pub(super) fn authorize_add_partitions(
-    caller: &Caller<'_>,
-    request: &mut AddPartitionsToTxnRequest,
-) -> Verdict {
-    let Err(partition_error_code) = guard::may_write_transaction(caller, &request.transactional_id)
-    else {
-        return guard::allow();
-    };
-    let denied = std::mem::take(&mut request.topics);
-    let results_by_topic = guard::each(denied, |topic| AddPartitionsToTxnTopicResult {
-        results_by_partition: guard::each(topic.partitions, |partition_index| {
-            AddPartitionsToTxnPartitionResult {
-                partition_index,
-                partition_error_code,
-            }
-        }),
-        name: topic.name,
-    });
-    guard::refuse(AddPartitionsToTxnResponse {
-        results_by_topic,
-        ..Default::default()
-    })
 }
 
 /// Authorizes the transactional id and group of an AddOffsetsToTxn request.

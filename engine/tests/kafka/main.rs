@@ -5,6 +5,7 @@ mod admin;
 mod admission;
 mod alone;
 mod both;
+mod broker_requests;
 mod certificate_logins;
 mod cleanup_settings;
 mod compaction;

@@ -318,17 +318,34 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             },
         )],
-        ApiKey::AddPartitionsToTxn => vec![sample(
-            3,
-            AddPartitionsToTxnRequest {
-                transactional_id: g(),
-                topics: vec![AddPartitionsToTxnTopic {
-                    name: t(),
-                    partitions: vec![0],
-                }],
-                ..Default::default()
-            },
-        )],
+        ApiKey::AddPartitionsToTxn => vec![
+            sample(
+                3,
+                AddPartitionsToTxnRequest {
+                    transactional_id: g(),
+                    topics: vec![AddPartitionsToTxnTopic {
+                        name: t(),
+                        partitions: vec![0],
+                    }],
+                    ..Default::default()
+                },
+            ),
+            sample(
+                5,
+                AddPartitionsToTxnRequest {
+                    transactions: vec![AddPartitionsToTxnTransaction {
+                        transactional_id: g(),
+                        verify_only: true,
+                        topics: vec![AddPartitionsToTxnTopic {
+                            name: t(),
+                            partitions: vec![0],
+                        }],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                },
+            ),
+        ],
         ApiKey::AddOffsetsToTxn => vec![sample(
             3,
             AddOffsetsToTxnRequest {
@@ -533,6 +550,8 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 }],
             },
         )],
+        ApiKey::AddRaftVoter => vec![sample(1, AddRaftVoterRequest::default())],
+        ApiKey::RemoveRaftVoter => vec![sample(0, RemoveRaftVoterRequest::default())],
         ApiKey::UnregisterBroker => {
             vec![sample(0, UnregisterBrokerRequest { broker_id: 99 })]
         }

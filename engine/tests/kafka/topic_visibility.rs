@@ -161,6 +161,7 @@ fn one_denied_topic_keeps_all_partitions_out_of_the_transaction() {
             producer_id: producer.pid,
             producer_epoch: producer.epoch,
             topics: topics.collect(),
+            ..Default::default()
         };
         let Response::AddPartitionsToTxn(response) = alice.ask(3, request) else {
             panic!("another response");

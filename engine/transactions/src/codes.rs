@@ -37,6 +37,9 @@ pub const fn code_for(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
         Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn if version < 2 => {
             before_fenced(code)
         }
+        Api::AddPartitionsToTxn if version == 4 && matches!(code, NOT_IN_TRANSACTION) => {
+            ErrorCode::InvalidTxnState
+        }
         _ => code,
     }
 }

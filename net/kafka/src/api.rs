@@ -201,7 +201,7 @@ apis! {
     DeleteRecords = 21, DeleteRecordsRequest, DeleteRecordsResponse, 0..=2, flexible 2;
     InitProducerId = 22, InitProducerIdRequest, InitProducerIdResponse, 0..=5, flexible 2;
     OffsetForLeaderEpoch = 23, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, 2..=4, flexible 4;
-    AddPartitionsToTxn = 24, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, 0..=3, flexible 3;
+    AddPartitionsToTxn = 24, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, 0..=5, flexible 3;
     AddOffsetsToTxn = 25, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, 0..=4, flexible 3;
     EndTxn = 26, EndTxnRequest, EndTxnResponse, 0..=5, flexible 3;
     WriteTxnMarkers = 27, WriteTxnMarkersRequest, WriteTxnMarkersResponse, 1..=2, flexible 1;
@@ -246,6 +246,8 @@ apis! {
     ShareGroupDescribe = 77, ShareGroupDescribeRequest, ShareGroupDescribeResponse, 1..=1, flexible 0;
     ShareFetch = 78, ShareFetchRequest, ShareFetchResponse, 1..=2, flexible 0;
     ShareAcknowledge = 79, ShareAcknowledgeRequest, ShareAcknowledgeResponse, 1..=2, flexible 0;
+    AddRaftVoter = 80, AddRaftVoterRequest, AddRaftVoterResponse, 0..=1, flexible 0;
+    RemoveRaftVoter = 81, RemoveRaftVoterRequest, RemoveRaftVoterResponse, 0..=0, flexible 0;
     StreamsGroupHeartbeat = 88, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, 0..=0, flexible 0;
     StreamsGroupDescribe = 89, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, 0..=0, flexible 0;
     DescribeShareGroupOffsets = 90, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, 0..=1, flexible 0;

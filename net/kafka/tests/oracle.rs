@@ -30,6 +30,7 @@ const LATER: &[&str] = &[
     "share_acquire_mode",
     "is_renew_ack",
     "acquisition_lock_timeout_ms",
+    "ack_when_committed",
     "lag",
     "is_cordoned",
     "enable_2_pc",
@@ -39,14 +40,8 @@ const LATER: &[&str] = &[
     "transaction_version",
 ];
 
-/// The other codec's names for the single transaction of AddPartitionsToTxn up to version 3, and
-/// for the list in later versions.
-const OF_LATER_TRANSACTIONS: [&str; 4] = [
-    "transactions: [], ",
-    "error_code: 0, results_by_transaction: [], ",
-    "v3_and_below_",
-    "_v3_and_below",
-];
+/// The other codec's affixes for the single transaction of AddPartitionsToTxn up to version 3.
+const AFFIXES: [&str; 2] = ["v3_and_below_", "_v3_and_below"];
 
 /// Versions that the other codec lacks. `frames.rs` or the Java client tests their bytes.
 const NEWER: &[(ApiKey, i16)] = &[
@@ -58,6 +53,7 @@ const NEWER: &[(ApiKey, i16)] = &[
     (ApiKey::DescribeLogDirs, 5),
     (ApiKey::StreamsGroupHeartbeat, 0),
     (ApiKey::StreamsGroupDescribe, 0),
+    (ApiKey::AddRaftVoter, 1),
     (ApiKey::ShareFetch, 2),
     (ApiKey::ShareAcknowledge, 2),
     (ApiKey::DescribeShareGroupOffsets, 1),
@@ -112,7 +108,7 @@ fn requests() {
         assert_eq!(
             // Only this codec has the fields of ApiVersions version 5.
             plain(&format!("{request:?}").replace(", cluster_id: None, node_id: -1", "")),
-            plain(&without_later_transactions(&format!("{their:?}"))),
+            plain(&with_our_fields(&format!("{their:?}"))),
             "{api:?} {version}"
         );
         let mut again = BytesMut::new();
@@ -145,7 +141,7 @@ fn responses() {
         );
         assert_eq!(
             plain(&format!("{response:?}")),
-            plain(&without_later_transactions(&format!("{their:?}"))),
+            plain(&with_our_fields(&format!("{their:?}"))),
             "{api:?} {version}"
         );
         let mut again = BytesMut::new();
@@ -223,11 +219,11 @@ fn the_blobs_of_the_consumer_protocol() {
     }
 }
 
-fn without_later_transactions(text: &str) -> String {
+fn with_our_fields(text: &str) -> String {
     // Only the withdrawn version 0 of ShareFetch has this field.
     let text = text.replace("partition_max_bytes: 0, acknowledgement", "acknowledgement");
     let remove = |text: String, part: &&str| text.replace(part, "");
-    OF_LATER_TRANSACTIONS.iter().fold(text, remove)
+    AFFIXES.iter().fold(text, remove)
 }
 
 /// Removes the intended differences from `Debug` output: structure names, UUID dashes, unknown

@@ -272,6 +272,10 @@ codes! {
     InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", true;
     /// The state epoch is older than the share-partition's.
     FencedStateEpoch = 124, "FENCED_STATE_EPOCH", false;
+    /// The broker is already a voter.
+    DuplicateVoter = 126, "DUPLICATE_VOTER", false;
+    /// The broker is not a voter.
+    VoterNotFound = 127, "VOTER_NOT_FOUND", false;
     /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
     /// The client's metadata is stale: start from the bootstrap servers.

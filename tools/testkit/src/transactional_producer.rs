@@ -92,6 +92,7 @@ impl Producer {
                 name: topic.to_owned(),
                 partitions: partitions.to_vec(),
             }],
+            ..Default::default()
         };
         match kafka.ask(3, request) {
             Response::AddPartitionsToTxn(response) => {

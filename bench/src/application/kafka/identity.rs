@@ -93,6 +93,7 @@ impl Transactions {
                 name: self.topic.clone(),
                 partitions,
             }],
+            ..Default::default()
         };
         let added = self.coordinator.call(request, |response| {
             let results = response

@@ -19,6 +19,7 @@ mod reassignments;
 mod topics;
 mod transactions;
 mod users;
+mod voters;
 
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
@@ -44,6 +45,7 @@ pub(super) use transactions::{
     authorize_describe_transactions, describe_transactions, list_transactions,
 };
 pub(super) use users::{alter_users, deny_alter_users, describe_users};
+pub(super) use voters::{add_voter, remove_voter};
 
 /// Converts a result to an error code and message.
 fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {

@@ -107,7 +107,7 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
 
 /// Replaces `NOT_CONTROLLER`, which would make clients look for another controller. That is
 /// unnecessary here, because any broker accepts the request.
-fn retriable(refusal: Refusal) -> Refusal {
+pub(super) fn retriable(refusal: Refusal) -> Refusal {
     match refusal.code {
         ErrorCode::NotController => Refusal::new(ErrorCode::LeaderNotAvailable, refusal.message),
         _ => refusal,
@@ -132,7 +132,11 @@ fn state(member: &MemberReport, now: i64) -> QuorumReplicaState {
 }
 
 /// Lists each member with the QUIC endpoint, which the quorum uses, and the request's listener.
-fn nodes(shard: &Shard, context: &RequestContext, report: &QuorumReport) -> Vec<QuorumNode> {
+pub(super) fn nodes(
+    shard: &Shard,
+    context: &RequestContext,
+    report: &QuorumReport,
+) -> Vec<QuorumNode> {
     let cluster = shard.metadata().cluster();
     let node = |member: &MemberReport| {
         let quic = cluster.broker(member.id);

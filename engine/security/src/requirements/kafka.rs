@@ -104,6 +104,8 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         | ApiKey::AlterPartitionReassignments
         | ApiKey::UpdateFeatures
         | ApiKey::UnregisterBroker
+        | ApiKey::AddRaftVoter
+        | ApiKey::RemoveRaftVoter
         | ApiKey::CreateAcls
         | ApiKey::DeleteAcls
         | ApiKey::AlterUserScramCredentials => ALTERS_CLUSTER,

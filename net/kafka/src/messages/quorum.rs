@@ -1,5 +1,5 @@
-//! Administration of brokers and the metadata quorum: DescribeQuorum, UpdateFeatures and
-//! UnregisterBroker.
+//! Administration of brokers and the metadata quorum: DescribeQuorum, AddRaftVoter,
+//! RemoveRaftVoter, UpdateFeatures and UnregisterBroker.
 
 use millrace_model::TopicId;
 
@@ -63,11 +63,42 @@ messages! {
         listeners: Vec<QuorumListener>,
     }
 
-    /// Part of [`DescribeQuorumResponse`].
+    /// Part of [`DescribeQuorumResponse`] and [`AddRaftVoterRequest`].
     QuorumListener {
         name: String,
         host: String,
         port: u16,
+    }
+
+    /// The AddRaftVoter request.
+    AddRaftVoterRequest {
+        cluster_id: Option<String>,
+        timeout_ms: i32,
+        voter_id: i32,
+        voter_directory_id: TopicId,
+        listeners: Vec<QuorumListener>,
+        ack_when_committed: bool [1..] = true,
+    }
+
+    /// The AddRaftVoter response.
+    AddRaftVoterResponse {
+        throttle_time_ms: i32,
+        error_code: i16,
+        error_message: Option<String> = empty(),
+    }
+
+    /// The RemoveRaftVoter request.
+    RemoveRaftVoterRequest {
+        cluster_id: Option<String>,
+        voter_id: i32,
+        voter_directory_id: TopicId,
+    }
+
+    /// The RemoveRaftVoter response.
+    RemoveRaftVoterResponse {
+        throttle_time_ms: i32,
+        error_code: i16,
+        error_message: Option<String> = empty(),
     }
 
     /// The UpdateFeatures request.

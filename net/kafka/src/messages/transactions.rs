@@ -4,12 +4,21 @@
 use crate::table::{empty, messages};
 
 messages! {
-    /// The AddPartitionsToTxn request that clients send, for one transaction. Later versions are
-    /// for brokers.
+    /// The AddPartitionsToTxn request. Producers send at most version 3, for one transaction.
     AddPartitionsToTxnRequest {
+        transactions: Vec<AddPartitionsToTxnTransaction> [4..],
+        transactional_id: String [0..=3],
+        producer_id: i64 [0..=3],
+        producer_epoch: i16 [0..=3],
+        topics: Vec<AddPartitionsToTxnTopic> [0..=3],
+    }
+
+    /// Part of [`AddPartitionsToTxnRequest`].
+    AddPartitionsToTxnTransaction {
         transactional_id: String,
         producer_id: i64,
         producer_epoch: i16,
+        verify_only: bool,
         topics: Vec<AddPartitionsToTxnTopic>,
     }
 
@@ -22,7 +31,15 @@ messages! {
     /// The AddPartitionsToTxn response.
     AddPartitionsToTxnResponse {
         throttle_time_ms: i32,
-        results_by_topic: Vec<AddPartitionsToTxnTopicResult>,
+        error_code: i16 [4.., else omitted],
+        results_by_transaction: Vec<AddPartitionsToTxnResult> [4..],
+        results_by_topic: Vec<AddPartitionsToTxnTopicResult> [0..=3],
+    }
+
+    /// Part of [`AddPartitionsToTxnResponse`].
+    AddPartitionsToTxnResult {
+        transactional_id: String,
+        topic_results: Vec<AddPartitionsToTxnTopicResult>,
     }
 
     /// Part of [`AddPartitionsToTxnResponse`].

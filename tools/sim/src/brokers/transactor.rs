@@ -390,6 +390,7 @@ impl Transactor {
                 name: TOPIC.to_owned(),
                 partitions: partitions.to_vec(),
             }],
+            ..Default::default()
         };
         done(self.coordinator.ask(ADD_PARTITIONS, request).await)
     }
