@@ -17,6 +17,7 @@ use millrace_net::transport::SendStream;
 use millrace_operations::operations::queues::{
     self, Acknowledgement, AcquireMode, FetchLimits, PartitionRecords, ShareSession,
 };
+use millrace_operations::operations::share_sessions::ShareSessionPermit;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
@@ -67,10 +68,14 @@ pub(super) async fn serve(
     let allowed = state
         .caller()
         .may(Operation::Read, Resource::group(&open.group));
-    if let Err(refusal) = check_ids(&open).and(allowed) {
-        incoming.stop(refusal.code);
-        return refuse(&mut send, refusal).await;
-    }
+    let checked = check_ids(&open).and(allowed);
+    let permit = match checked.and_then(|()| ShareSessionPermit::acquire(&shard, &open.group)) {
+        Ok(permit) => permit,
+        Err(refusal) => {
+            incoming.stop(refusal.code);
+            return refuse(&mut send, refusal).await;
+        }
+    };
     let (outgoing, to_write) = flume::bounded(1);
     let session = Session {
         shard: &shard,
@@ -93,7 +98,7 @@ pub(super) async fn serve(
         or(session.fetch(to_fetch), write(&mut send, to_write)),
     );
     let ending = until_drain(&shard, work).await;
-    drop(session);
+    drop((session, permit));
     match ending {
         Ok(()) | Err(AbortReason::Drain) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {

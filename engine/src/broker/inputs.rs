@@ -7,6 +7,7 @@ use millrace_controller::ControllerIdentity;
 use millrace_kafka_server::ListenerUsage;
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
+use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_shard::audit::Trail;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
@@ -67,6 +68,7 @@ impl SharedShardInputs {
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
         let share_sessions = Arc::default();
+        let share_session_count = ShareSessionCount::default();
         let usages: Vec<Arc<ListenerUsage>> = listeners.iter().map(|_| Arc::default()).collect();
         let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
             |(id, (mesh_endpoint, entrance))| ShardInputs {
@@ -82,6 +84,7 @@ impl SharedShardInputs {
                 certificates: self.certificates.clone(),
                 usages: usages.clone(),
                 share_sessions: Arc::clone(&share_sessions),
+                share_session_count: share_session_count.clone(),
                 peer: self.identity.peer().cloned(),
                 founding: founding.remove(0),
                 throttle: Arc::clone(&throttle),

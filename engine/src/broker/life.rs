@@ -25,6 +25,7 @@ use millrace_operations::coordinator;
 use millrace_operations::delays::Movers;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
+use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{quiesce, sleep};
 use millrace_shard::audit::Trail;
@@ -74,6 +75,7 @@ pub(crate) struct ShardInputs {
     /// The connections of each Kafka listener, shared by all shards.
     pub(crate) usages: Vec<Arc<ListenerUsage>>,
     pub(crate) share_sessions: Arc<ShareSessions>,
+    pub(crate) share_session_count: ShareSessionCount,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
     /// The shard's role in distributing the metadata that shard 0 loads.
@@ -231,6 +233,7 @@ fn compose(
             transactions,
             Box::new(LagHistory::default()),
             Box::new(Redrives::default()),
+            Box::new(inputs.share_session_count),
             Box::new(Movers::default()),
         ]),
     });

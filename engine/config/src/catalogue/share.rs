@@ -34,7 +34,7 @@ pub(super) const BROKER: &[Family] = &[Family {
         int("group.share.max.partition.max.record.locks").is("4000").within(2_000, 10_000).says("Maximum share.partition.max.record.locks that can be configured for a group."),
         int("group.share.max.record.lock.duration.ms").is("60000").within(30_000, 3_600_000).says("Maximum share.record.lock.duration.ms that can be configured for a group."),
         int("group.share.max.session.timeout.ms").is("60000").from(1).says("Maximum share.session.timeout.ms that can be configured for a group."),
-        int("group.share.max.share.sessions").is("2000").from(1).says("Maximum number of share sessions of Kafka clients on this broker. Native sessions are not counted."),
+        int("group.share.max.share.sessions").is("2000").from(1).says("Maximum number of share sessions of Kafka and native clients on this broker."),
         int("group.share.max.size").is("1000").within(1, 1_000).says("Maximum number of members of a share group. Kafka's default is 200."),
         int("group.share.min.delivery.count.limit").is("2").within(2, 5).says("Minimum share.delivery.count.limit that can be configured for a group."),
         int("group.share.min.heartbeat.interval.ms").is("5000").from(1).says("Minimum share.heartbeat.interval.ms that can be configured for a group."),

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::queues::ShareSession;
+use millrace_operations::operations::share_sessions::ShareSessionPermit;
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
@@ -37,7 +38,9 @@ pub(super) struct SessionKey {
 
 /// The open share sessions of a broker, shared by its shards.
 #[derive(Default)]
-pub struct ShareSessions(Mutex<BTreeMap<SessionKey, Arc<Session>>>);
+pub struct ShareSessions(Mutex<Registry>);
+
+type Registry = BTreeMap<SessionKey, (Arc<Session>, ShareSessionPermit)>;
 
 /// The sessions that one connection has opened. They move with it to another shard.
 #[derive(Clone, Default)]
@@ -67,18 +70,17 @@ pub(super) struct FetchTurn<'a>(&'a Session);
 impl ConnectionSessions {
     /// Opens a session without partitions, which replaces the member's previous one.
     pub(super) fn open(&self, shard: &Rc<Shard>, key: SessionKey) -> Result<Arc<Session>, Refusal> {
-        let limit = shard.share_settings(&key.group).max_share_sessions as usize;
         let (mut own, mut all) = (lock(&self.0), registry(shard));
         own.retain(|session| *lock(&session.state) != State::Closed);
         let reused = own.iter().find(|session| session.key == key).cloned();
-        if (all.len() >= limit && !all.contains_key(&key))
-            || (own.len() >= MAX_PER_CONNECTION && reused.is_none())
-        {
-            let message = format!(
-                "a broker allows {limit} share sessions (group.share.max.share.sessions), and {MAX_PER_CONNECTION} per connection"
-            );
+        if own.len() >= MAX_PER_CONNECTION && reused.is_none() {
+            let message = format!("a connection may have {MAX_PER_CONNECTION} share sessions");
             return Err(Refusal::new(ErrorCode::ShareSessionLimitReached, message));
         }
+        let (previous, permit) = match all.remove(&key) {
+            Some((previous, permit)) => (Some(previous), permit),
+            None => (None, ShareSessionPermit::acquire(shard, &key.group)?),
+        };
         let opened = State::Open { next_epoch: 1 };
         let session = reused.unwrap_or_else(|| {
             let session = Arc::new(Session {
@@ -90,7 +92,7 @@ impl ConnectionSessions {
             own.push(Arc::clone(&session));
             session
         });
-        let previous = all.insert(key, Arc::clone(&session));
+        all.insert(key, (Arc::clone(&session), permit));
         if let Some(previous) = &previous {
             *lock(&previous.state) = State::Replaced;
         }
@@ -127,7 +129,7 @@ impl ConnectionSessions {
             .find(|it| it.key == *key && it.is_open())
             .cloned();
         let session = own
-            .or_else(|| registry(shard).get(key).cloned())
+            .or_else(|| registry(shard).get(key).map(|(it, _)| Arc::clone(it)))
             .ok_or_else(not_found)?;
         match &mut *lock(&session.state) {
             State::Replaced | State::Closed => return Err(not_found()),
@@ -196,7 +198,7 @@ impl Drop for FetchTurn<'_> {
 }
 
 /// Locks the broker's sessions. Lock a connection's sessions before this, and a state after it.
-fn registry(shard: &Shard) -> MutexGuard<'_, BTreeMap<SessionKey, Arc<Session>>> {
+fn registry(shard: &Shard) -> MutexGuard<'_, Registry> {
     lock(&shard.service::<KafkaShard>().share_sessions().0)
 }
 

@@ -72,6 +72,7 @@ pub mod rules;
 mod secured;
 pub mod settings;
 pub mod share_groups;
+pub mod share_sessions;
 mod share_settings;
 pub mod stored_records;
 pub mod timeline;

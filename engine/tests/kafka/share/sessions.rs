@@ -1,7 +1,11 @@
 //! Tests how share sessions are opened, replaced and closed.
 
+use std::time::Duration;
+
+use millrace_client::QueueOptions;
 use millrace_kafka::{ShareFetchRequest, ShareForgottenTopic};
 use millrace_model::ErrorCode;
+use tokio::time::timeout;
 
 use super::consumer::*;
 use crate::listeners::eventually;
@@ -88,6 +92,35 @@ fn the_session_limit_applies_to_the_whole_broker() {
     drop(b);
     eventually("a free session", || {
         fetch_error(&mut c, 0) == ErrorCode::None
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn native_and_kafka_sessions_have_one_limit() {
+    let rig = start_with(1, 2, |config| {
+        config
+            .settings_of_kafka
+            .insert("group.share.max.share.sessions", "1".to_owned());
+    });
+    let [mut a, mut b] = ["a", "b"].map(|member| ShareConsumer::new(&rig, member, &[0]));
+    a.take(1);
+    let client = rig.client().await;
+    let options = QueueOptions::new("g").topic("t");
+    let mut native = client.queue_consumer(options).await.unwrap();
+    assert!(
+        timeout(Duration::from_millis(500), native.receive())
+            .await
+            .is_err()
+    );
+    drop(a);
+    timeout(Duration::from_secs(60), native.receive())
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(fetch_error(&mut b, 0), ErrorCode::ShareSessionLimitReached);
+    native.close().await;
+    eventually("a free session", || {
+        fetch_error(&mut b, 0) == ErrorCode::None
     });
 }
 
