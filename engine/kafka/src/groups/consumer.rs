@@ -1,28 +1,18 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups with server-side assignment (KIP-848).
+//! ConsumerGroupHeartbeat: groups with server-side assignment (KIP-848).
 
 use std::rc::Rc;
 
-use millrace_groups::{
-    ConsumerAssignment, ConsumerHeartbeat, DescribedGroup, DescribedMember, Failure, GroupType,
-    OwnedPartitions, Request, Response,
-};
+use millrace_groups::{ConsumerHeartbeat, Failure, OwnedPartitions, Request, Response};
 use millrace_kafka::{
-    ConsumerGroupDescribeAssignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
-    ConsumerGroupDescribeTopicPartitions, ConsumerGroupDescribedGroup,
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions, ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatResponseTopicPartitions, Member,
+    ConsumerGroupHeartbeatResponseTopicPartitions,
 };
-use millrace_model::{ErrorCode, TopicId};
+use millrace_model::ErrorCode;
 use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
-use super::super::distinct::distinct;
-use super::{ask_group, failure, operations};
-
-/// The `member_type` values for the classic and the consumer protocol.
-const CLASSIC_MEMBER: i8 = 0;
-const CONSUMER_MEMBER: i8 = 1;
+use super::{ask_group, failure};
 
 /// The first version in which members generate their own ids.
 const FIRST_WITH_OWN_IDS: i16 = 1;
@@ -109,92 +99,6 @@ fn refused(failure: Failure) -> ConsumerGroupHeartbeatResponse {
         error_code: failure.code as i16,
         error_message: failure.message,
         ..ConsumerGroupHeartbeatResponse::default()
-    }
-}
-
-/// Handles ConsumerGroupDescribe. Classic groups are reported as not found.
-pub(in super::super) async fn consumer_group_describe(
-    shard: &Rc<Shard>,
-    context: &RequestContext,
-    request: ConsumerGroupDescribeRequest,
-) -> ConsumerGroupDescribeResponse {
-    let mut described = Vec::with_capacity(request.group_ids.len());
-    let mut pace = shard.pace();
-    for group in distinct(request.group_ids, String::clone) {
-        let describe = Request::Describe {
-            group: group.clone(),
-            only: Some(GroupType::Consumer),
-        };
-        let mut entry = match ask_group(shard, context, describe).await {
-            Response::Described(group) => described_group(group),
-            other => undescribed(group, failure(other)),
-        };
-        let is_asked_for = request.include_authorized_operations;
-        entry.authorized_operations = operations(context, &entry.group_id, is_asked_for);
-        pace.steps(1 + entry.members.len()).await;
-        described.push(entry);
-    }
-    ConsumerGroupDescribeResponse {
-        groups: described,
-        ..ConsumerGroupDescribeResponse::default()
-    }
-}
-
-fn described_group(group: DescribedGroup) -> ConsumerGroupDescribedGroup {
-    ConsumerGroupDescribedGroup {
-        group_id: group.group,
-        group_state: group.state.name().to_owned(),
-        group_epoch: group.epoch,
-        assignment_epoch: group.assignment_epoch,
-        assignor_name: group.protocol_name,
-        members: group.members.into_iter().map(described_member).collect(),
-        ..ConsumerGroupDescribedGroup::default()
-    }
-}
-
-fn described_member(member: DescribedMember) -> Member {
-    let ConsumerAssignment { current, target } = member.consumer.unwrap_or_default();
-    Member {
-        member_id: member.member,
-        instance_id: member.instance,
-        rack_id: member.rack,
-        member_epoch: member.member_epoch,
-        client_id: member.client.id,
-        client_host: member.client.host,
-        subscribed_topic_names: member.subscribed_topics,
-        subscribed_topic_regex: member.subscribed_regex,
-        assignment: described_assignment(current),
-        target_assignment: described_assignment(target),
-        member_type: match member.is_classic {
-            true => CLASSIC_MEMBER,
-            false => CONSUMER_MEMBER,
-        },
-    }
-}
-
-fn described_assignment(
-    topics: Vec<(TopicId, String, Vec<u32>)>,
-) -> ConsumerGroupDescribeAssignment {
-    let topics = topics.into_iter();
-    let topics =
-        topics.map(
-            |(topic_id, topic_name, partitions)| ConsumerGroupDescribeTopicPartitions {
-                topic_id,
-                topic_name,
-                partitions: numbers(partitions),
-            },
-        );
-    ConsumerGroupDescribeAssignment {
-        topic_partitions: topics.collect(),
-    }
-}
-
-fn undescribed(group: String, failure: Failure) -> ConsumerGroupDescribedGroup {
-    ConsumerGroupDescribedGroup {
-        error_code: failure.code as i16,
-        error_message: failure.message,
-        group_id: group,
-        ..ConsumerGroupDescribedGroup::default()
     }
 }
 

@@ -10,9 +10,11 @@
 //! | `share`, `share_offsets` | the membership and offsets of share groups |
 //! | `listing` | DescribeGroups, ListGroups, DeleteGroups |
 //! | `streams` | StreamsGroupHeartbeat, StreamsGroupDescribe |
-//! | `consumer` | ConsumerGroupHeartbeat, ConsumerGroupDescribe |
+//! | `consumer` | ConsumerGroupHeartbeat |
+//! | `describe` | ConsumerGroupDescribe, ShareGroupDescribe |
 
 mod consumer;
+mod describe;
 mod listing;
 mod membership;
 mod offsets;
@@ -32,13 +34,14 @@ use millrace_shard::shard::{Shard, partition_count};
 use super::context::RequestContext;
 use super::operations;
 
-pub(super) use consumer::{consumer_group_describe, consumer_group_heartbeat};
+pub(super) use consumer::consumer_group_heartbeat;
+pub(super) use describe::{consumer_group_describe, share_group_describe};
 pub(super) use listing::{delete_groups, describe_groups, list_groups};
 pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync_group};
 pub(super) use offsets::{
     authorize_offset_commit, authorize_offset_delete, offset_commit, offset_delete, offset_fetch,
 };
-pub(super) use share::{share_group_describe, share_group_heartbeat};
+pub(super) use share::share_group_heartbeat;
 pub(super) use share_offsets::{
     alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
 };

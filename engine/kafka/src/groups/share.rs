@@ -1,23 +1,18 @@
-//! ShareGroupHeartbeat and ShareGroupDescribe: the membership of share groups (KIP-932).
+//! ShareGroupHeartbeat: the membership of share groups (KIP-932).
 
 use std::rc::Rc;
 
 use millrace_groups::share::ShareHeartbeat;
-use millrace_groups::{
-    DescribedGroup, DescribedMember, GroupType, OwnedPartitions, Request, Response,
-};
+use millrace_groups::{OwnedPartitions, Request, Response};
 use millrace_kafka::{
-    ShareGroupDescribeAssignment, ShareGroupDescribeMember, ShareGroupDescribeRequest,
-    ShareGroupDescribeResponse, ShareGroupDescribeTopicPartitions, ShareGroupDescribedGroup,
     ShareGroupHeartbeatAssignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
     ShareGroupHeartbeatTopicPartitions,
 };
 use millrace_shard::shard::Shard;
 
 use super::consumer::numbers;
-use super::{ask_group, failure, operations};
+use super::{ask_group, failure};
 use crate::context::RequestContext;
-use crate::distinct::distinct;
 
 /// Handles ShareGroupHeartbeat.
 pub(crate) async fn share_group_heartbeat(
@@ -63,72 +58,5 @@ fn assigned(assignment: Vec<OwnedPartitions>) -> ShareGroupHeartbeatAssignment {
     };
     ShareGroupHeartbeatAssignment {
         topic_partitions: assignment.into_iter().map(topic).collect(),
-    }
-}
-
-/// Handles ShareGroupDescribe. Groups of other types are reported as not found.
-pub(crate) async fn share_group_describe(
-    shard: &Rc<Shard>,
-    context: &RequestContext,
-    request: ShareGroupDescribeRequest,
-) -> ShareGroupDescribeResponse {
-    let (mut groups, mut pace) = (Vec::new(), shard.pace());
-    for group_id in distinct(request.group_ids, String::clone) {
-        let describe = Request::Describe {
-            group: group_id.clone(),
-            only: Some(GroupType::Share),
-        };
-        let mut entry = match ask_group(shard, context, describe).await {
-            Response::Described(group) => described_group(group),
-            other => {
-                let failure = failure(other);
-                ShareGroupDescribedGroup {
-                    error_code: failure.code as i16,
-                    error_message: failure.message,
-                    group_id,
-                    ..Default::default()
-                }
-            }
-        };
-        let is_asked_for = request.include_authorized_operations;
-        entry.authorized_operations = operations(context, &entry.group_id, is_asked_for);
-        pace.steps(1 + entry.members.len()).await;
-        groups.push(entry);
-    }
-    ShareGroupDescribeResponse {
-        groups,
-        ..Default::default()
-    }
-}
-
-fn described_group(group: DescribedGroup) -> ShareGroupDescribedGroup {
-    ShareGroupDescribedGroup {
-        group_id: group.group,
-        group_state: group.state.name().to_owned(),
-        group_epoch: group.epoch,
-        assignment_epoch: group.assignment_epoch,
-        assignor_name: group.protocol_name,
-        members: group.members.into_iter().map(described_member).collect(),
-        ..Default::default()
-    }
-}
-
-fn described_member(member: DescribedMember) -> ShareGroupDescribeMember {
-    let topics = member.consumer.unwrap_or_default().current.into_iter();
-    let topic = |(topic_id, topic_name, partitions)| ShareGroupDescribeTopicPartitions {
-        topic_id,
-        topic_name,
-        partitions: numbers(partitions),
-    };
-    ShareGroupDescribeMember {
-        member_id: member.member,
-        rack_id: member.rack,
-        member_epoch: member.member_epoch,
-        client_id: member.client.id,
-        client_host: member.client.host,
-        subscribed_topic_names: member.subscribed_topics,
-        assignment: ShareGroupDescribeAssignment {
-            topic_partitions: topics.map(topic).collect(),
-        },
     }
 }

@@ -2,6 +2,7 @@
 
 use millrace_model::TopicId;
 
+use super::ConsumerGroupDescribeAssignment;
 use crate::table::messages;
 
 messages! {
@@ -69,19 +70,7 @@ messages! {
         client_id: String,
         client_host: String,
         subscribed_topic_names: Vec<String>,
-        assignment: ShareGroupDescribeAssignment,
-    }
-
-    /// Part of [`ShareGroupDescribeResponse`].
-    ShareGroupDescribeAssignment {
-        topic_partitions: Vec<ShareGroupDescribeTopicPartitions>,
-    }
-
-    /// Part of [`ShareGroupDescribeResponse`].
-    ShareGroupDescribeTopicPartitions {
-        topic_id: TopicId,
-        topic_name: String,
-        partitions: Vec<i32>,
+        assignment: ConsumerGroupDescribeAssignment,
     }
 
     /// The DescribeShareGroupOffsets request.
