@@ -4,6 +4,7 @@
 //! answered only when they are committed.
 //! **Invariant:** a delivery counts only if its records are put into a response.
 
+mod min_bytes;
 mod request;
 mod response;
 mod session;
@@ -17,7 +18,7 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::names::Operation;
-use millrace_operations::operations::queues::{self, FetchLimits};
+use millrace_operations::operations::queues::{self, Delivery, FetchLimits};
 use millrace_replication::Refusal;
 use millrace_security::rules::Resource;
 use millrace_shard::notice::Signal;
@@ -25,6 +26,7 @@ use millrace_shard::shard::Shard;
 
 use crate::context::RequestContext;
 use crate::leaders::Leaders;
+use min_bytes::Threshold;
 use request::NamedPartitions;
 pub(crate) use request::forgotten;
 use response::Results;
@@ -105,7 +107,10 @@ impl<'a> Handler<'a> {
             &session,
             named,
             self.within_quota(limits),
-            request.max_wait_ms,
+            Threshold {
+                min_bytes: request.min_bytes.try_into().unwrap_or(0),
+                max_wait_ms: request.max_wait_ms,
+            },
         )
         .await
     }
@@ -166,13 +171,14 @@ impl<'a> Handler<'a> {
         }
     }
 
-    /// Acquires records while the acknowledgements are written. Their result does not wait for records.
+    /// Acquires records while the acknowledgements are written. Their result does not wait for the
+    /// first record.
     async fn commit_and_acquire(
         &self,
         session: &Session,
         named: NamedPartitions,
         limits: FetchLimits,
-        max_wait_ms: i32,
+        threshold: Threshold,
     ) -> Result<Results, Refusal> {
         let Some(_turn) = session.fetch_turn() else {
             return self.commit(session, named).await;
@@ -189,15 +195,18 @@ impl<'a> Handler<'a> {
         let shortened = wait::shortened(shard, context, &session.consumer, limits.mode);
         let stop = or(
             committed.wait(),
-            or(wait::requested(context, max_wait_ms), shortened),
+            or(wait::requested(context, threshold.max_wait_ms), shortened),
         );
-        let acquiring = queues::fetch(shard, &caller, &session.consumer, limits, stop);
-        let (results, delivery) = zip(committing, acquiring).await;
-        let (mut results, delivery) = (results?, delivery?);
+        let acquiring = async {
+            let first = queues::fetch(shard, &caller, &session.consumer, limits, stop).await?;
+            min_bytes::fill(shard, context, &session.consumer, limits, threshold, first).await
+        };
+        let (results, deliveries) = zip(committing, acquiring).await;
+        let (mut results, deliveries) = (results?, deliveries?);
         let has_left = poll_once(context.behind.clone().ended()).await.is_some();
         // If the ACLs have changed meanwhile, the next request is authorized by the new ones.
         if !has_left && session.is_open() && shard.access().has_rules(context.rules.as_ref()) {
-            for fetched in delivery.into_sent() {
+            for fetched in deliveries.into_iter().flat_map(Delivery::into_sent) {
                 results.add_records(fetched);
             }
         }

@@ -40,8 +40,10 @@ impl Results {
             delivery_count: range.delivery_count.try_into().unwrap_or(i16::MAX),
         });
         entry.error_code = fetched.error.unwrap_or(ErrorCode::None) as i16;
-        entry.acquired_records = acquired.collect();
-        entry.records = fetched.batches.into_iter().collect();
+        entry.acquired_records.extend(acquired);
+        for chunk in fetched.batches {
+            entry.records.push(chunk);
+        }
     }
 }
 

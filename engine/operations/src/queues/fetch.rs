@@ -172,6 +172,11 @@ impl Delivery {
         self.partitions.is_empty()
     }
 
+    /// Returns the partitions with records or an error.
+    pub fn partitions(&self) -> &[PartitionRecords] {
+        &self.partitions
+    }
+
     /// Returns the partitions in which the group has no state.
     pub(crate) fn without_state(&self) -> impl Iterator<Item = LogId> {
         self.partitions

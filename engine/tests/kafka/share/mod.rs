@@ -4,4 +4,5 @@ mod acknowledgements;
 mod cluster;
 pub(crate) mod consumer;
 mod fetch;
+mod min_bytes;
 mod sessions;
