@@ -12,6 +12,7 @@ use crate::client::{Kafka, batch, only, produce_request};
 use crate::listeners::cluster::start_three;
 use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password, take_password};
+use crate::quotas::limit;
 use crate::rig::Rig;
 
 type Token = CreateDelegationTokenResponse;
@@ -298,6 +299,25 @@ fn removing_the_token_its_owner_or_the_key_revokes_it() {
     check(new(alice), &mut |_| {
         drop(rig.broker().reconfigure(&rig.config().updated(&next)))
     });
+}
+
+#[test]
+fn a_token_uses_the_quota_of_its_owner() {
+    let rig = Rig::start_with(enable_tokens);
+    let [admin, ..] = &mut users(&rig);
+    admin.topic("t");
+    let token = create(admin, creation(None, &[])).unwrap();
+    limit(
+        admin,
+        ("user", Some("admin")),
+        "producer_byte_rate",
+        Some(1_000.0),
+    );
+    let request = produce_request(-1, "t", [(0, Some(batch(&[&"x".repeat(100_000)])))]);
+    let Response::Produce(response) = log_in(&rig, &token).unwrap().ask(9, request) else {
+        panic!("another response");
+    };
+    assert!(response.throttle_time_ms > 0, "{response:?}");
 }
 
 #[test]

@@ -273,6 +273,24 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         ..Default::default()
     };
     visit(kafka, "g", 1);
+    for (group, code) in [
+        ("g", ErrorCode::UnknownMemberId),
+        ("missing", ErrorCode::GroupIdNotFound),
+    ] {
+        let heartbeat = ShareGroupHeartbeatRequest {
+            member_epoch: 1,
+            ..join(group, "t")
+        };
+        assert_eq!(error(kafka, 1, heartbeat), code);
+    }
+    let describe = DescribeGroupsRequest {
+        groups: vec![g()],
+        ..Default::default()
+    };
+    let Response::DescribeGroups(described) = kafka.ask(5, describe) else {
+        panic!("another response")
+    };
+    assert_eq!(described.groups[0].group_state, "Dead");
     let requests: [(i16, Request); 5] = [
         (9, commit.clone().into()),
         (
