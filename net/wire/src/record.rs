@@ -2,10 +2,16 @@
 //! preface, and the frames between them.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use rkyv::api::high::to_bytes_in;
+use rkyv::rancor;
+use rkyv::ser::writer::Buffer;
+use rkyv::util::Align;
 
-use crate::codec::{from_archive, to_archive};
 use crate::replica::{ArchivedFollowerRecord, ArchivedLeaderRecord};
 use crate::{ChunkQueue, DecodeError, FollowerRecord, LeaderRecord, MAX_RUN_LEN};
+
+/// Size of the stack buffer into which a record is read.
+const MAX_RECORD_LEN: usize = 128;
 
 /// A fixed-length message.
 pub trait Record: Sized + sealed::Sealed {
@@ -29,12 +35,15 @@ mod sealed {
 
 macro_rules! records {
     ($($record:ty = $archived:ty, $check:expr;)*) => {$(
+        const _: () = assert!(size_of::<$archived>() <= MAX_RECORD_LEN);
         impl sealed::Sealed for $record {}
         impl Record for $record {
             const LEN: usize = size_of::<$archived>();
 
             fn put(&self, out: &mut BytesMut) {
-                let archive = to_archive(self).expect("a record is far below the limit");
+                let mut aligned = Align([0u8; size_of::<$archived>()]);
+                let archive = to_bytes_in::<_, rancor::Error>(self, Buffer::from(&mut aligned.0))
+                    .expect("a record has a fixed length");
                 assert_eq!(archive.len(), Self::LEN, "a record contains no references");
                 out.put_slice(&archive);
             }
@@ -44,7 +53,10 @@ macro_rules! records {
                 if expected != found {
                     return Err(DecodeError::Length { expected, found });
                 }
-                let record = from_archive::<Self>(bytes)?;
+                let mut aligned = Align([0u8; size_of::<$archived>()]);
+                aligned.0.copy_from_slice(bytes);
+                let record = rkyv::from_bytes::<Self, rancor::Error>(&aligned.0)
+                    .map_err(|error| DecodeError::Archive(error.to_string()))?;
                 let check: fn(&Self) -> Result<(), DecodeError> = $check;
                 check(&record).map(|()| record)
             }
@@ -88,10 +100,10 @@ impl RecordReader {
         if self.chunks.len() < R::LEN {
             return Ok(None);
         }
-        let mut bytes = vec![0; R::LEN];
-        let whole = self.chunks.copy_out(&mut bytes);
+        let bytes = &mut [0; MAX_RECORD_LEN][..R::LEN];
+        let whole = self.chunks.copy_out(bytes);
         assert!(whole, "the length was just compared");
-        R::from_bytes(&bytes).map(Some)
+        R::from_bytes(bytes).map(Some)
     }
 
     /// Takes the [`crate::LeaderSaid::run_len`] bytes of frames that follow a record, as slices

@@ -99,7 +99,7 @@ impl<D: Disk> Journal<D> {
             moved.push((FoundRun { run, frames }, mark));
         }
         let header = JournalWrite::new(serial, tail, self.epoch, now);
-        header.seal(&mut bytes, &run_at, self.label.seed());
+        header.seal(&mut bytes, run_at.iter().copied(), self.label.seed());
         let page = storage.page_of(&bytes);
         self.file.write_at(&page, position(block)).await?;
         if !moved.is_empty() {

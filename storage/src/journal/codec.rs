@@ -189,17 +189,22 @@ impl JournalWrite {
     /// Encodes a write without runs.
     pub(crate) fn alone(self, file_seed: u32) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_LEN];
-        self.seal(&mut bytes, &[], file_seed);
+        self.seal(&mut bytes, std::iter::empty(), file_seed);
         bytes
     }
 
     /// Seals a write. `bytes` holds space for this header followed by the runs, whose unsealed
     /// headers are at `run_at`.
-    pub(crate) fn seal(mut self, bytes: &mut [u8], run_at: &[usize], file_seed: u32) {
+    pub(crate) fn seal(
+        mut self,
+        bytes: &mut [u8],
+        run_at: impl ExactSizeIterator<Item = usize>,
+        file_seed: u32,
+    ) {
         self.runs_len = as_u32(bytes.len() - HEADER_LEN);
         self.runs = as_u32(run_at.len());
         let seed = self.seed(file_seed);
-        for &at in run_at {
+        for at in run_at {
             seal(&mut bytes[at..at + HEADER_LEN], RUN_MAGIC, seed);
         }
         self.checksum = crc32c::crc32c_append(seed, &bytes[HEADER_LEN..]);
@@ -395,7 +400,7 @@ mod tests {
         bytes.extend(run().encode(64));
         bytes.extend([5; 64]);
         let header = JournalWrite::new(6, (4, 9), 2, Timestamp(1_000));
-        header.seal(&mut bytes, &[HEADER_LEN], LABEL.seed());
+        header.seal(&mut bytes, std::iter::once(HEADER_LEN), LABEL.seed());
         bytes
     }
 

@@ -105,7 +105,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             true => &[HEADER_LEN],
             false => &[],
         };
-        header.seal(&mut file[at..end], runs, label.seed());
+        header.seal(&mut file[at..end], runs.iter().copied(), label.seed());
     }
     let (_, found) = read_image(&file).expect("the label was just created");
     for write in &found.writes {

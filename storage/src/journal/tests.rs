@@ -64,7 +64,7 @@ impl Model {
             bytes.resize(bytes.len() + frames, byte);
         }
         let header = JournalWrite::new(self.ring.serial(), tail, self.epoch, Timestamp(7));
-        header.seal(&mut bytes, &run_at, self.label.seed());
+        header.seal(&mut bytes, run_at.iter().copied(), self.label.seed());
         bytes
     }
 

@@ -359,12 +359,9 @@ impl<D: Disk> Journal<D> {
         bytes.clear();
         bytes.resize(HEADER_LEN, 0);
         let runs = self.fill(&mut bytes, room as usize * BLOCK_LEN);
-        let run_at: Vec<usize> = runs
-            .iter()
-            .map(|run| run.frames.start - HEADER_LEN)
-            .collect();
+        let run_at = runs.iter().map(|run| run.frames.start - HEADER_LEN);
         let header = JournalWrite::new(serial, tail, self.epoch, now);
-        header.seal(&mut bytes, &run_at, self.label.seed());
+        header.seal(&mut bytes, run_at, self.label.seed());
         let page = storage.page_of(&bytes);
         let blocks = u32::try_from(page.as_ref().len() / BLOCK_LEN).expect("a write is short");
         Some(Write {
@@ -378,8 +375,11 @@ impl<D: Disk> Journal<D> {
 
     /// Appends runs from the waiting logs until `bytes` would exceed `room`.
     fn fill(&self, bytes: &mut Vec<u8>, room: usize) -> Vec<InFlightRun<D>> {
-        let (mut runs, mut unfinished) = (Vec::new(), Vec::new());
-        while bytes.len() + 2 * HEADER_LEN < room {
+        let mut runs = Vec::new();
+        // A log that is queued again gets no second run in this write.
+        let mut unvisited = self.waiting.borrow().len();
+        while unvisited > 0 && bytes.len() + 2 * HEADER_LEN < room {
+            unvisited -= 1;
             let Some(waiting) = self.waiting.borrow_mut().pop_front() else {
                 break;
             };
@@ -407,10 +407,9 @@ impl<D: Disk> Journal<D> {
             }
             if log.has_volatile() {
                 // Its remaining frames go into a later write.
-                unfinished.push(waiting);
+                self.waiting.borrow_mut().push_back(waiting);
             }
         }
-        self.waiting.borrow_mut().extend(unfinished);
         runs
     }
 
