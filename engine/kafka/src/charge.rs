@@ -166,15 +166,19 @@ impl<F: Future> Future for Timed<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let Some(charge) = self.charge.clone() else {
-            return self.work.as_mut().poll(cx);
-        };
-        let begun = millrace_runtime::now();
-        let polled = self.work.as_mut().poll(cx);
-        if let Some(time) = &charge.quotas.time {
-            let percents = 100.0;
-            time.spend(millrace_runtime::elapsed(begun).as_secs_f64() * percents);
-        }
-        polled
+        let Self { charge, work } = &mut *self;
+        timed(charge.as_deref(), || work.as_mut().poll(cx))
     }
+}
+
+/// Runs `work` and charges its duration to the request time quota, if there is one.
+pub(super) fn timed<T>(charge: Option<&Charge>, work: impl FnOnce() -> T) -> T {
+    let Some(time) = charge.and_then(|charge| charge.quotas.time.as_ref()) else {
+        return work();
+    };
+    let begun = millrace_runtime::now();
+    let output = work();
+    let percents = 100.0;
+    time.spend(millrace_runtime::elapsed(begun).as_secs_f64() * percents);
+    output
 }

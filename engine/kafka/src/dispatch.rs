@@ -5,15 +5,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_kafka::{
-    ApiKey, ApiVersionsResponse, Request, RequestError, RequestHeader, Response, decode_request,
-    encode_response,
+    ApiKey, ApiVersionsResponse, EncodeError, Request, RequestError, RequestHeader, Response,
+    decode_request, encode_response,
 };
 use millrace_model::ErrorCode;
 use millrace_shard::shard::Shard;
 
 use super::connection::Memory;
 use super::context::RequestContext;
-use super::produce::{self, ProduceReply};
 use super::{apis, cluster, fetch, groups};
 
 /// The result of decoding a frame.
@@ -57,22 +56,15 @@ pub(super) enum Reply {
     Close,
 }
 
-/// Serves a request. `memory` is the permit for its bytes.
+/// Serves a request other than Produce. `memory` is the permit for its bytes.
 pub(super) async fn serve(
     shard: Rc<Shard>,
     context: RequestContext,
     request: Request,
     memory: Memory,
 ) -> Reply {
-    // Produce and Fetch are most of the traffic. Handling them here keeps their futures small.
+    // Fetch is frequent. Handling it here keeps its future small.
     match request {
-        Request::Produce(request) => {
-            match produce::produce(&shard, &context, request, Rc::new(memory)).await {
-                ProduceReply::Answer(response) => Reply::Response(response.into()),
-                ProduceReply::Silence => Reply::Silence,
-                ProduceReply::Close => Reply::Close,
-            }
-        }
         Request::Fetch(request) => {
             drop(memory);
             Reply::Response(fetch::fetch(&shard, &context, request).await.into())
@@ -92,9 +84,11 @@ pub(super) async fn serve(
 /// Encodes a response. Logs an error and returns `None` if this version cannot represent it.
 pub(super) fn encode(version: i16, correlation_id: i32, response: &Response) -> Option<Vec<Bytes>> {
     encode_response(version, correlation_id, response)
-        .inspect_err(|error| {
-            let api = response.api().name();
-            millrace_log::error!(api, version, %error, "cannot encode a response");
-        })
+        .inspect_err(|error| log_encode_error(version, response, error))
         .ok()
+}
+
+pub(super) fn log_encode_error(version: i16, response: &Response, error: &EncodeError) {
+    let api = response.api().name();
+    millrace_log::error!(api, version, %error, "cannot encode a response");
 }

@@ -14,7 +14,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 
 use super::appends::Appends;
-use super::connection::connected;
+use super::connection::{ProduceBuffers, connected};
 use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
@@ -48,6 +48,7 @@ pub struct KafkaShard {
     unplaced: RefusedSequences<(String, i32)>,
     /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
+    produce_buffers: ProduceBuffers,
 }
 
 impl KafkaShard {
@@ -74,6 +75,7 @@ impl KafkaShard {
             telemetry: Telemetry::default(),
             unplaced: RefusedSequences::default(),
             last_frame: Cell::default(),
+            produce_buffers: ProduceBuffers::default(),
         }
     }
 }
@@ -152,6 +154,10 @@ impl KafkaShard {
         if frame.len() <= SPARE_LEN {
             self.last_frame.set(frame.clone());
         }
+    }
+
+    pub(super) fn produce_buffers(&self) -> &ProduceBuffers {
+        &self.produce_buffers
     }
 
     pub(super) fn listings(&self) -> &Listings {

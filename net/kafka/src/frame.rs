@@ -198,6 +198,20 @@ pub fn encode_response_contiguous(
     one_piece(write_response(w, correlation_id, response)?.finish_frame()?)
 }
 
+/// Like [`encode_response_contiguous`], but overwrites and returns `buffer`.
+///
+/// # Errors
+/// See [`EncodeError`].
+pub fn encode_response_in(
+    buffer: Vec<u8>,
+    version: i16,
+    correlation_id: i32,
+    response: &Response,
+) -> Result<Vec<u8>, EncodeError> {
+    let w = Writer::reusing(buffer, version, false);
+    write_response(w, correlation_id, response)?.finish_contiguous_frame()
+}
+
 fn write_response(
     mut w: Writer,
     correlation_id: i32,

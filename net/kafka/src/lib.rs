@@ -53,7 +53,7 @@ pub use consumer_protocol::{
 };
 pub use frame::{
     RequestError, RequestHeader, correlation_id, decode_request, decode_response, encode_request,
-    encode_request_contiguous, encode_response, encode_response_contiguous,
+    encode_request_contiguous, encode_response, encode_response_contiguous, encode_response_in,
 };
 pub use messages::*;
 pub use reader::{

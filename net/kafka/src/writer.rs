@@ -57,20 +57,26 @@ impl Writer {
     /// Creates a writer that references long byte fields instead of copying them.
     pub(crate) fn rope(version: i16, flexible: bool) -> Self {
         Self {
-            buffer: Vec::with_capacity(128),
-            inserts: Vec::new(),
-            inserted_len: 0,
             max_copied_len: MAX_COPIED_LEN,
-            version,
-            flexible,
+            ..Self::contiguous(version, flexible)
         }
     }
 
     /// Creates a writer that copies everything into one buffer.
     pub(crate) fn contiguous(version: i16, flexible: bool) -> Self {
+        Self::reusing(Vec::with_capacity(128), version, flexible)
+    }
+
+    /// Like [`Self::contiguous`], but overwrites `buffer`.
+    pub(crate) fn reusing(mut buffer: Vec<u8>, version: i16, flexible: bool) -> Self {
+        buffer.clear();
         Self {
+            buffer,
+            inserts: Vec::new(),
+            inserted_len: 0,
             max_copied_len: usize::MAX,
-            ..Self::rope(version, flexible)
+            version,
+            flexible,
         }
     }
 
@@ -146,10 +152,22 @@ impl Writer {
 
     /// Fills in the four-byte length prefix and returns the frame's chunks.
     pub(crate) fn finish_frame(mut self) -> Result<Vec<Bytes>, EncodeError> {
+        self.set_frame_len()?;
+        Ok(self.finish())
+    }
+
+    /// Fills in the length prefix and returns the buffer of a contiguous writer.
+    pub(crate) fn finish_contiguous_frame(mut self) -> Result<Vec<u8>, EncodeError> {
+        assert!(self.inserts.is_empty(), "all fields were copied");
+        self.set_frame_len()?;
+        Ok(self.buffer)
+    }
+
+    fn set_frame_len(&mut self) -> Result<(), EncodeError> {
         let len = self.len() - FRAME_LEN_LEN;
         let signed = i32::try_from(len).map_err(|_| EncodeError::TooLong(len))?;
         self.buffer[..FRAME_LEN_LEN].copy_from_slice(&signed.to_be_bytes());
-        Ok(self.finish())
+        Ok(())
     }
 
     /// Returns the written chunks.

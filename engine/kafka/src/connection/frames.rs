@@ -28,7 +28,7 @@ use crate::listener::{ServedListener, TlsMismatch};
 
 /// Bytes per read while the frame length is unknown: enough for several requests without records.
 /// At most this much of a longer frame is copied again, into the frame's own buffer.
-const READ_LEN: usize = 8 << 10;
+pub(super) const READ_LEN: usize = 8 << 10;
 
 /// Bytes read past the end of a frame. They include the next frame's length, so a pipelining client
 /// costs one system call per frame. A larger value would mean more copying.
@@ -255,13 +255,17 @@ impl<'a> Frames<'a> {
             _pieces: self.first_piece(granted).await?,
             _overdraft: None,
         };
+        let kafka = self.shard.service::<KafkaShard>();
         if len <= self.pending.len() && len <= READ_LEN {
             // Copy, so that the buffer can be reused while the request is handled.
-            let bytes = Bytes::copy_from_slice(&self.pending[..len]);
+            let frame = &self.pending[..len];
+            let bytes = match frame.starts_with(&ApiKey::Produce.key().to_be_bytes()) {
+                true => kafka.produce_buffers().copy_frame(frame),
+                false => Bytes::copy_from_slice(frame),
+            };
             self.pending.advance(len);
             return Ok((bytes, memory));
         }
-        let kafka = self.shard.service::<KafkaShard>();
         let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
         let here = self.pending.len().min(len);
         body.extend_from_slice(&self.pending.split_to(here));

@@ -4,6 +4,7 @@
 //! Two halves run concurrently in one task. The *reader* splits frames, decodes them and starts
 //! each request; a request that does not complete at once continues in its own task. The *writer*
 //! takes responses from the lane between the two and sends all ready ones in one write.
+//! Produce requests wait in a table instead, which the same task serves: see `producing`.
 //!
 //! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are in flight. At most one Fetch has an unwritten
 //! response, because the response holds log pages; on a second Fetch the reader waits, as Kafka
@@ -22,6 +23,8 @@ mod backlog;
 mod frames;
 mod home;
 mod login;
+mod produce_buffers;
+mod producing;
 mod throttle;
 mod writer;
 
@@ -62,6 +65,8 @@ pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
 pub(crate) use home::{Handoff, MovingConnection};
 pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
+pub(crate) use produce_buffers::ProduceBuffers;
+use producing::{ProduceTable, Recipient};
 use throttle::Throttle;
 
 /// Maximum requests in flight per connection. Most clients use about five; the rest is for clients
@@ -90,6 +95,7 @@ pub(super) struct Connection {
     socket: TcpConnection,
     listener: Rc<ServedListener>,
     answers: Lane<EncodedResponse>,
+    producing: ProduceTable,
     in_flight: Cell<usize>,
     /// Fetch requests whose response is not yet written.
     fetches: Cell<usize>,
@@ -141,9 +147,13 @@ enum StopReason {
 }
 
 /// An encoded response.
-struct EncodedResponse {
-    chunks: Vec<Bytes>,
-    is_fetch: bool,
+enum EncodedResponse {
+    /// The writer joins consecutive Produce responses into one chunk.
+    Produce(BytesMut),
+    Other {
+        chunks: Vec<Bytes>,
+        is_fetch: bool,
+    },
 }
 
 impl Connection {
@@ -153,6 +163,7 @@ impl Connection {
             socket,
             listener: Rc::clone(shard.service::<KafkaShard>().listener(handoff.listener)),
             answers: Lane::new(MAX_IN_FLIGHT),
+            producing: ProduceTable::default(),
             in_flight: Cell::new(0),
             fetches: Cell::new(0),
             unwritten: Cell::new(0),
@@ -181,8 +192,16 @@ impl Connection {
         let ended = async {
             self.ended.wait().await;
         };
-        or(ended, or(self.read(), writer::run(&self))).await;
+        or(
+            ended,
+            or(
+                self.read(),
+                or(self.complete_produces(), writer::run(&self)),
+            ),
+        )
+        .await;
         self.end();
+        self.producing.clear();
         self.handoff.borrow().close_share_sessions(&self.shard);
         if !self.has_moved.get() {
             self.socket.shut_down();
@@ -446,8 +465,20 @@ impl Connection {
             last_fetch: Rc::clone(&self.last_fetch),
         };
         self.in_flight.set(self.in_flight.get() + 1);
-        let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));
         let (version, correlation_id, api) = (header.version, header.correlation_id, header.api);
+        if api == ApiKey::Produce {
+            self.start_produce(
+                request,
+                memory,
+                Recipient {
+                    context,
+                    correlation_id,
+                    place,
+                },
+            );
+            return ControlFlow::Continue(());
+        }
+        let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));
         let charged = charge.clone();
         let mut serving = Timed::new(charge, async move {
             let _turn = connection
@@ -470,16 +501,16 @@ impl Connection {
         });
         // Poll once here, so that the work before the first await runs in request order.
         if poll_once(&mut serving).await.is_none() {
-            let connection = Rc::clone(self);
-            let serving = async move {
-                let ended = async {
-                    connection.ended.wait().await;
-                };
-                or(ended, serving).await;
-            };
-            self.shard.spawn(named(Work::KafkaRequest, serving));
+            self.spawn_request(serving);
         }
         ControlFlow::Continue(())
+    }
+
+    /// Continues a request in its own task, which ends with the connection.
+    fn spawn_request(self: &Rc<Self>, serving: impl Future<Output = ()> + 'static) {
+        let connection = Rc::clone(self);
+        let serving = async move { or(connection.ended.wait(), serving).await };
+        self.shard.spawn(named(Work::KafkaRequest, serving));
     }
 
     /// Sets the throttle time of a response and mutes the connection.
@@ -522,7 +553,7 @@ impl Connection {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         self.set_unwritten(self.unwritten.get() + len);
         self.answers
-            .settle(place, EncodedResponse { chunks, is_fetch });
+            .settle(place, EncodedResponse::Other { chunks, is_fetch });
         len
     }
 

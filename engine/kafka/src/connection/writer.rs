@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
+use bytes::BytesMut;
 use futures_lite::future::or;
 use millrace_net::Rope;
 use millrace_shard::metrics::Counter;
@@ -16,12 +17,7 @@ pub(super) async fn run(connection: &Rc<Connection>) {
     let mut rope = Rope::default();
     while connection.answers.settled().await {
         connection.answers.take_settled(&mut answers, MAX_IN_FLIGHT);
-        let fetches = answers.iter().filter(|answer| answer.is_fetch).count();
-        rope.extend(
-            answers
-                .drain(..)
-                .flat_map(|EncodedResponse { chunks, .. }| chunks),
-        );
+        let fetches = gather(&mut answers, &mut rope);
         connection.is_writing.set(true);
         let metrics = connection.shard.metrics();
         let len = rope.len();
@@ -39,6 +35,24 @@ pub(super) async fn run(connection: &Rc<Connection>) {
             connection.freed.notify();
         }
     }
+}
+
+/// Moves responses to `rope`, and returns the number of Fetch responses among them.
+fn gather(answers: &mut Vec<EncodedResponse>, rope: &mut Rope) -> usize {
+    let (mut joined, mut fetches) = (BytesMut::new(), 0);
+    for answer in answers.drain(..) {
+        match answer {
+            // This copies only responses that are not adjacent in memory.
+            EncodedResponse::Produce(response) => joined.unsplit(response),
+            EncodedResponse::Other { chunks, is_fetch } => {
+                rope.push(std::mem::take(&mut joined).freeze());
+                rope.extend(chunks);
+                fetches += usize::from(is_fetch);
+            }
+        }
+    }
+    rope.push(joined.freeze());
+    fetches
 }
 
 async fn write(connection: &Connection, rope: &mut Rope) -> io::Result<()> {

@@ -44,6 +44,18 @@ pub(super) enum Withheld {
     Refusals(Box<Response>),
 }
 
+impl Withheld {
+    /// Adds the errors of the removed items to a reply.
+    pub(super) fn add_to(self, reply: Reply) -> Reply {
+        match (self, reply) {
+            (Self::Refusals(refusals), Reply::Response(response)) => {
+                Reply::Response(apis::with_refusals(response, *refusals))
+            }
+            (_, reply) => reply,
+        }
+    }
+}
+
 /// Serves the authorized part of a request.
 pub(super) async fn serve(
     shard: Rc<Shard>,
@@ -51,21 +63,24 @@ pub(super) async fn serve(
     mut request: Request,
     memory: Memory,
 ) -> Reply {
-    let withheld = match context.rules {
-        None => allow(),
-        Some(_) => apis::authorize(&shard, &context.caller(), &mut request),
-    };
-    let withheld = match withheld {
+    let withheld = match authorize(&shard, &context, &mut request) {
         Ok(withheld) => withheld,
-        Err(refused) => return refused.map_or(Reply::Close, |it| Reply::Response(*it)),
+        Err(refused) => return rejection(refused),
     };
-    let reply = dispatch::serve(shard, context, request, memory).await;
-    match (withheld, reply) {
-        (Withheld::Refusals(refusals), Reply::Response(response)) => {
-            Reply::Response(apis::with_refusals(response, *refusals))
-        }
-        (_, reply) => reply,
+    withheld.add_to(dispatch::serve(shard, context, request, memory).await)
+}
+
+/// Removes the unauthorized items from a request, or rejects the whole request.
+pub(super) fn authorize(shard: &Shard, context: &RequestContext, request: &mut Request) -> Verdict {
+    match context.rules {
+        None => allow(),
+        Some(_) => apis::authorize(shard, &context.caller(), request),
     }
+}
+
+/// Returns the reply for the error of a [`Verdict`].
+pub(super) fn rejection(response: Option<Box<Response>>) -> Reply {
+    response.map_or(Reply::Close, |it| Reply::Response(*it))
 }
 
 /// Serves the whole request.

@@ -1,15 +1,17 @@
 //! Collects the results of the batches of one Produce request.
 
 use std::cell::{Cell, RefCell};
+use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
 use millrace_model::batch::RecordFault;
 use millrace_replication::Refusal;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
-use millrace_shard::notice::Signal;
 use millrace_shard::partition::BatchRefusal;
 use millrace_shard::trace::Trace;
+
+use super::per_batch::PerBatch;
 
 /// The result of appending one batch.
 #[derive(Clone, Debug)]
@@ -69,9 +71,10 @@ impl From<Outcome> for AppendResult {
 
 /// The results of a request's batches, one slot per batch.
 pub(crate) struct AppendResults {
-    fates: RefCell<Vec<Option<AppendResult>>>,
+    /// `None` once the results are taken.
+    fates: RefCell<Option<PerBatch<Option<AppendResult>>>>,
     missing: Cell<usize>,
-    complete: Signal<()>,
+    waiter: RefCell<Option<Waker>>,
     /// The last batch that was stored.
     last: Cell<Option<SlowestBatch>>,
 }
@@ -89,14 +92,10 @@ pub(super) struct SlowestBatch {
 
 impl AppendResults {
     pub(crate) fn new(count: usize) -> Self {
-        let complete = Signal::default();
-        if count == 0 {
-            complete.raise(());
-        }
         Self {
-            fates: RefCell::new(vec![None; count]),
+            fates: RefCell::new(Some(PerBatch::repeat(None, count))),
             missing: Cell::new(count),
-            complete,
+            waiter: RefCell::new(None),
             last: Cell::new(None),
         }
     }
@@ -114,22 +113,39 @@ impl AppendResults {
             self.last.set(Some(SlowestBatch { place, trace, due }));
         }
         let at = usize::try_from(place.0).expect("the batch index is small");
-        let before = self.fates.borrow_mut()[at].replace(fate);
-        assert!(before.is_none(), "each batch has only one result");
+        if let Some(fates) = &mut *self.fates.borrow_mut() {
+            let before = fates[at].replace(fate);
+            assert!(before.is_none(), "each batch has only one result");
+        }
         self.missing.set(self.missing.get() - 1);
-        if self.missing.get() == 0 {
-            self.complete.raise(());
+        if self.is_complete()
+            && let Some(waiter) = self.waiter.take()
+        {
+            waiter.wake();
         }
     }
 
-    /// Resolves once every batch has a result.
-    pub(crate) async fn complete(&self) {
-        self.complete.wait().await;
+    /// Returns whether every batch has a result.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.missing.get() == 0
     }
 
-    /// Returns the results in request order; `None` where still pending.
-    pub(crate) fn fates(&self) -> Vec<Option<AppendResult>> {
-        self.fates.borrow().clone()
+    /// Returns `Ready` once every batch has a result. Only the last task that polled is woken.
+    pub(crate) fn poll_complete(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.is_complete() {
+            return Poll::Ready(());
+        }
+        match &mut *self.waiter.borrow_mut() {
+            Some(waiter) => waiter.clone_from(cx.waker()),
+            none => *none = Some(cx.waker().clone()),
+        }
+        Poll::Pending
+    }
+
+    /// Takes the results in request order; `None` where still pending. Later results are discarded.
+    pub(super) fn take(&self) -> PerBatch<Option<AppendResult>> {
+        self.waiter.take();
+        self.fates.take().expect("the results are taken only once")
     }
 
     /// Returns the batch that was stored last, on any shard.

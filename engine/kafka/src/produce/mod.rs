@@ -1,7 +1,7 @@
 //! Produce: sends each batch of a request to the shard that owns its partition, and gathers the
 //! results into one response.
 //!
-//! All batches are dispatched before the handler first waits: local ones are appended, and the
+//! All batches are dispatched before [`start`] returns: local ones are appended, and the
 //! others are in the inboxes of their shards. The logs therefore see a connection's requests in
 //! order. A batch is copied once, into the append buffer, even if another shard owns the partition.
 //!
@@ -11,16 +11,18 @@
 
 mod authorization;
 mod batch_fates;
+mod completion;
+mod per_batch;
 mod transaction;
 mod unplaced;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_lite::future::{or, poll_once};
 use millrace_kafka::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse,
     ProduceLeaderIdAndEpoch, ProduceNodeEndpoint, ProduceRequest, ProduceResponse,
@@ -36,10 +38,9 @@ use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records;
 use millrace_replication::Refusal;
 use millrace_replication::partition;
-use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::faults;
-use millrace_shard::join::Together;
+use millrace_shard::join::{Together, immediately};
 use millrace_shard::lane::LaneSlot;
 use millrace_shard::metrics::{Counter, SlowBatch};
 use millrace_shard::partition::{ValidationLevel, nanos};
@@ -53,6 +54,8 @@ use super::leaders::Leaders;
 pub(super) use authorization::authorize;
 use batch_fates::SlowestBatch;
 pub(crate) use batch_fates::{AppendResult, AppendResults};
+pub(crate) use completion::{CompletedProduce, PendingProduce};
+use per_batch::PerBatch;
 
 /// The first version that supports zstd (KIP-110).
 const FIRST_WITH_ZSTD: i16 = 7;
@@ -63,31 +66,14 @@ const FIRST_WITH_LEADERS: i16 = 10;
 /// Lower limit on the request timeout: enough for a local write on a busy device.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the producer expects a response.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Acks {
-    /// No response, even for errors.
-    None,
-    /// A response once the required replicas have the batches.
-    Stored,
-}
-
-/// The outcome of a Produce request.
-pub(super) enum ProduceReply {
-    Answer(ProduceResponse),
-    /// No response is sent (`acks=0`).
-    Silence,
-    /// An error with `acks=0`, which is signalled by closing the connection.
-    Close,
-}
-
-/// Serves a Produce request.
-pub(super) async fn produce(
+/// Dispatches the batches of a Produce request.
+pub(super) fn start(
     shard: &Rc<Shard>,
     context: &RequestContext,
     mut request: ProduceRequest,
-    memory: Rc<Memory>,
-) -> ProduceReply {
+    memory: Memory,
+) -> PendingProduce {
+    let memory = Rc::new(memory);
     let arrival = Arrival {
         receive_nanos: nanos(context.whole - context.begun),
         whole: context.whole,
@@ -97,8 +83,7 @@ pub(super) async fn produce(
         },
     };
     let acks = match request.acks {
-        0 => Ok(Acks::None),
-        -1 | 1 => Ok(Acks::Stored),
+        -1..=1 => Ok(()),
         other => {
             let message = format!("acks must be 0, 1 or -1, not {other}");
             Err(Refusal::new(ErrorCode::InvalidRequiredAcks, message))
@@ -123,89 +108,21 @@ pub(super) async fn produce(
     if let Some(forwarded) = forwarded {
         let mut forwarded = Box::pin(forwarded);
         // The first poll hands the batches of other shards to their inboxes.
-        if poll_once(forwarded.as_mut()).await.is_none() {
+        if immediately(forwarded.as_mut()).is_none() {
             shard.spawn(forwarded);
         }
     }
-    let complete = batch_fates.complete();
-    match arrival.acks {
-        partition::Acks::All => or(complete, sleep(timeout(&request))).await,
-        // No timeout: the client would resend batches that may be stored in the meantime.
-        partition::Acks::Leader => complete.await,
+    PendingProduce {
+        results: batch_fates,
+        deadline: match arrival.acks {
+            partition::Acks::All => Some(context.whole + timeout(&request)),
+            // No timeout: the client would resend batches that may be stored in the meantime.
+            partition::Acks::Leader => None,
+        },
+        request,
+        placed: plan.placed,
+        _memory: memory,
     }
-    let mut fates = batch_fates.fates();
-    explain(shard, &mut fates, &plan.placed).await;
-    doubt(shard, &mut fates, &plan.placed).await;
-    let mut known = fates.iter().flatten();
-    if known.any(|fate| fate.code == ErrorCode::InvalidRecord) {
-        context.sampler.begin_anew();
-    }
-    if let Some(last) = batch_fates.last() {
-        plan.account(shard, context, last);
-    }
-    match acks {
-        Ok(Acks::None) => {
-            let is_stored = |fate: &Option<AppendResult>| {
-                fate.as_ref()
-                    .is_some_and(|fate| fate.code == ErrorCode::None)
-            };
-            match fates.iter().all(is_stored) {
-                true => ProduceReply::Silence,
-                false => {
-                    let (peer, client) = (context.peer, context.client_id.as_deref());
-                    millrace_log::debug!(%peer, client, "rejected batches sent with acks=0");
-                    ProduceReply::Close
-                }
-            }
-        }
-        _ => ProduceReply::Answer(response(shard, context, request, fates, &plan.placed)),
-    }
-}
-
-/// Adds a message to storage errors, which carry only a code. Clients log it.
-async fn explain(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
-    for (fate, placed) in fates.iter_mut().zip(placed) {
-        let (Some(fate), Some(log)) = (fate, placed.log) else {
-            continue;
-        };
-        if fate.code == ErrorCode::KafkaStorageError && fate.message.is_none() {
-            let ask = move |owner: Rc<Shard>| async move { owner.trouble_of(log) };
-            let told = shard.on(shard.owner(log), ask).await;
-            fate.message = told.ok().flatten();
-        }
-    }
-}
-
-/// Confirms leadership before reporting an error that is fatal to the producer and based on the
-/// log's state. The log of a deposed leader lacks the batches sent to the new leader, so the
-/// producer is redirected instead.
-async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
-    for (fate, placed) in fates.iter_mut().zip(placed) {
-        let (Some(fate), Some(log)) = (fate, placed.log) else {
-            continue;
-        };
-        if !is_final_by_the_log(fate.code) {
-            continue;
-        }
-        let still_leads = async move |owner: Rc<Shard>| match owner.partition(log).await {
-            Ok(partition) => owner.still_leads(&partition).await,
-            Err(_) => false,
-        };
-        if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
-            let message = "another broker now leads the partition";
-            *fate = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
-        }
-    }
-}
-
-const fn is_final_by_the_log(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::OutOfOrderSequenceNumber
-            | ErrorCode::DuplicateSequenceNumber
-            | ErrorCode::InvalidProducerEpoch
-            | ErrorCode::InvalidTxnState
-    )
 }
 
 fn count(request: &ProduceRequest) -> usize {
@@ -239,9 +156,9 @@ struct PlacedBatch {
 /// The batches of a request, grouped by owning shard.
 #[derive(Default)]
 struct Plan {
-    here: Vec<Forward>,
+    here: PerBatch<Forward>,
     elsewhere: BTreeMap<ShardId, Vec<Forward>>,
-    placed: Vec<Placed>,
+    placed: PerBatch<Placed>,
 }
 
 /// Per-batch information needed to build the response.
@@ -263,16 +180,16 @@ impl Plan {
         batch_fates: &AppendResults,
         terms: Result<Option<&InTransaction>, &Refusal>,
     ) {
-        let caller = context.caller();
+        let (caller, cluster) = (context.caller(), shard.metadata().cluster());
         for topic in &request.topic_data {
-            let named = names::find(shard, asked(context, topic));
+            let named = names::find_in(&cluster, asked(context, topic));
             for partition in &topic.partition_data {
                 let place = LaneSlot(self.placed.len() as u64);
                 let mut takes_append_time = false;
                 let checked = match (terms, &named) {
                     (Err(refusal), _) | (Ok(_), Err(refusal)) => Err(refusal.clone()),
                     (Ok(_), Ok(named)) => named.partition(partition.index).and_then(|log| {
-                        faults::strike(faults::FaultTarget::Produce, &named.name)?;
+                        faults::strike(faults::FaultTarget::Produce, named.name)?;
                         let takes = records::admit_producer(shard, &caller, log)?;
                         takes_append_time =
                             takes.settings.message_timestamp_type == TimestampType::LogAppendTime;
@@ -320,30 +237,6 @@ impl Plan {
         }
     }
 
-    /// Records the request's latency, using the batch that it waited for longest.
-    fn account(&self, shard: &Shard, context: &RequestContext, last: SlowestBatch) {
-        let at = usize::try_from(last.place.0).expect("the batch index is small");
-        let Some(log) = self.placed[at].log else {
-            return;
-        };
-        let (metrics, now) = (shard.metrics(), millrace_runtime::now());
-        let ack_nanos = nanos(now - last.due);
-        metrics.count(Counter::Acks);
-        metrics.record_ack(log.topic, &last.trace, ack_nanos);
-        let total = last.trace.total().saturating_add(ack_nanos);
-        if context.lockstep.record(now, total) {
-            metrics.count(Counter::LockstepAcks);
-        }
-        metrics.offer_slow(now, total, || SlowBatch {
-            at: clock::timestamp(),
-            log,
-            peer: context.peer.ip(),
-            protocol: "kafka",
-            trace: last.trace,
-            ack_nanos,
-        });
-    }
-
     /// Appends the local batches. If there are others, returns a future that sends them to their
     /// owners on its first poll and completes when all have responded. The future holds the
     /// request's memory.
@@ -354,7 +247,7 @@ impl Plan {
         batch_fates: &Rc<AppendResults>,
         memory: &Rc<Memory>,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        for Forward { place, placed } in self.here.drain(..) {
+        for Forward { place, placed } in std::mem::take(&mut self.here).into_items() {
             let memory = Some(Rc::clone(memory));
             append_one(shard, placed, arrival, memory, batch_fates, place);
         }
@@ -372,6 +265,30 @@ impl Plan {
             drop(memory);
         })
     }
+}
+
+/// Records the request's latency, using the batch that it waited for longest.
+fn account(shard: &Shard, context: &RequestContext, placed: &[Placed], last: SlowestBatch) {
+    let at = usize::try_from(last.place.0).expect("the batch index is small");
+    let Some(log) = placed[at].log else {
+        return;
+    };
+    let (metrics, now) = (shard.metrics(), millrace_runtime::now());
+    let ack_nanos = nanos(now - last.due);
+    metrics.count(Counter::Acks);
+    metrics.record_ack(log.topic, &last.trace, ack_nanos);
+    let total = last.trace.total().saturating_add(ack_nanos);
+    if context.lockstep.record(now, total) {
+        metrics.count(Counter::LockstepAcks);
+    }
+    metrics.offer_slow(now, total, || SlowBatch {
+        at: clock::timestamp(),
+        log,
+        peer: context.peer.ip(),
+        protocol: "kafka",
+        trace: last.trace,
+        ack_nanos,
+    });
 }
 
 /// Appends batches on their owning shard and records the results.
@@ -410,8 +327,11 @@ fn append_all(
         append_one(shard, placed, arrival, None, &batch_fates, place);
     }
     async move {
-        batch_fates.complete().await;
-        batch_fates.fates().into_iter().flatten().collect()
+        poll_fn(|cx| batch_fates.poll_complete(cx)).await;
+        let fates = batch_fates.take().into_items();
+        fates
+            .map(|fate| fate.expect("every batch has a result"))
+            .collect()
     }
 }
 
@@ -500,12 +420,12 @@ fn response(
     shard: &Shard,
     context: &RequestContext,
     request: ProduceRequest,
-    fates: Vec<Option<AppendResult>>,
+    fates: PerBatch<Option<AppendResult>>,
     placed: &[Placed],
 ) -> ProduceResponse {
     let append_times = placed.iter().map(|placed| placed.takes_append_time);
     let is_in_transaction = request.transactional_id.is_some();
-    let mut fates = fates.into_iter().zip(append_times);
+    let mut fates = fates.into_items().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let mut partition = |topic: TopicRef<'_>, index: i32| {
         let (mut fate, takes_append_time) = fates

@@ -1,7 +1,10 @@
 //! Resolves the topics and partitions of a request: topics by name or id, partitions by index.
 
+use std::fmt::Display;
+
 use millrace_model::{ErrorCode, LogId, PartitionId, TopicId, TopicName};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::Cluster;
 pub use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, partition_count};
@@ -22,9 +25,9 @@ pub enum TopicRef<'a> {
 
 /// A topic that exists.
 #[derive(Clone, Debug)]
-pub struct ResolvedTopic {
+pub struct ResolvedTopic<Name = String> {
     pub id: TopicId,
-    pub name: String,
+    pub name: Name,
     pub partitions: u32,
 }
 
@@ -34,6 +37,21 @@ pub struct ResolvedTopic {
 /// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
 pub fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
     let cluster = shard.metadata().cluster();
+    find_in(&cluster, asked).map(|topic| ResolvedTopic {
+        id: topic.id,
+        name: topic.name.to_owned(),
+        partitions: topic.partitions,
+    })
+}
+
+/// Like [`find`], but borrows the topic's name.
+///
+/// # Errors
+/// Those of [`find`].
+pub fn find_in<'a>(
+    cluster: &'a Cluster,
+    asked: TopicRef<'_>,
+) -> Result<ResolvedTopic<&'a str>, Refusal> {
     let (topic, refusal) = match asked {
         TopicRef::Name(name) => (
             cluster.topic_named(name),
@@ -44,7 +62,7 @@ pub fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal
     match topic {
         Some(topic) => Ok(ResolvedTopic {
             id: topic.id,
-            name: topic.name.to_string(),
+            name: &topic.name,
             partitions: partition_count(topic),
         }),
         None => Err(Refusal::new(refusal, "there is no such topic")),
@@ -117,7 +135,7 @@ pub fn refuse_companion(log: LogId) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
 }
 
-impl ResolvedTopic {
+impl<Name: Display> ResolvedTopic<Name> {
     /// Returns the log id of one of its partitions.
     ///
     /// # Errors

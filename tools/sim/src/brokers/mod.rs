@@ -60,6 +60,7 @@ mod native;
 mod nemesis;
 mod operator;
 mod passing;
+pub mod produce_timeouts;
 mod producer;
 mod queues;
 mod quorum;

@@ -11,3 +11,4 @@ mod log_simulator;
 mod planted_broker_faults;
 #[cfg(debug_assertions)]
 mod planted_faults;
+mod produce_timeouts;

@@ -1,0 +1,65 @@
+//! The buffers that a shard reuses for short Produce requests and their responses.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::{Bytes, BytesMut};
+use millrace_kafka::{Response, encode_response_in};
+
+use super::frames::READ_LEN;
+use crate::dispatch::log_encode_error;
+
+/// One size for each power of two up to [`READ_LEN`].
+const FRAME_SIZES: usize = READ_LEN.next_power_of_two().ilog2() as usize + 1;
+
+/// Maximum size of a buffer that several responses share, and of the retained encoding buffer.
+const RESPONSES_LEN: usize = 8 << 10;
+
+/// At most 24 KiB per shard, allocated on first use.
+#[derive(Default)]
+pub(crate) struct ProduceBuffers {
+    /// A frame gets the smallest buffer that fits, because it is charged only for its length.
+    frames: RefCell<[BytesMut; FRAME_SIZES]>,
+    encoding: Cell<Vec<u8>>,
+}
+
+impl ProduceBuffers {
+    /// Copies a frame of at most [`READ_LEN`] bytes. Its buffer is free again once the batches are
+    /// appended, which is usually before the next frame is read.
+    pub(super) fn copy_frame(&self, frame: &[u8]) -> Bytes {
+        let size = frame.len().next_power_of_two();
+        let buffer = &mut self.frames.borrow_mut()[size.ilog2() as usize];
+        if !buffer.try_reclaim(frame.len()) {
+            *buffer = BytesMut::with_capacity(size);
+        }
+        buffer.extend_from_slice(frame);
+        buffer.split().freeze()
+    }
+
+    /// Encodes a response into the start of `space`, and splits it off. If `space` is too short, it
+    /// is replaced by one that also fits `following` similar responses.
+    pub(super) fn encode(
+        &self,
+        version: i16,
+        correlation_id: i32,
+        response: &Response,
+        space: &mut BytesMut,
+        following: usize,
+    ) -> Option<BytesMut> {
+        let encoded = encode_response_in(self.encoding.take(), version, correlation_id, response)
+            .inspect_err(|error| log_encode_error(version, response, error))
+            .ok()?;
+        let len = encoded.len();
+        if space.capacity() < len {
+            let responses = (RESPONSES_LEN / len).clamp(1, following + 1);
+            *space = BytesMut::with_capacity(responses * len);
+        }
+        space.extend_from_slice(&encoded);
+        if encoded.capacity() <= RESPONSES_LEN {
+            self.encoding.set(encoded);
+        }
+        Some(match following == 0 || space.capacity() == len {
+            true => std::mem::take(space),
+            false => space.split(),
+        })
+    }
+}

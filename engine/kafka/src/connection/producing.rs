@@ -1,0 +1,201 @@
+//! The Produce requests in flight on a connection. They wait in a table and share one timer, so a
+//! request needs no task of its own.
+//!
+//! A request completes as soon as it has its results, even if earlier ones still wait. A slow
+//! partition therefore does not hold the memory of requests for other partitions.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use millrace_kafka::{ApiKey, Request, Response};
+use millrace_runtime::Sleep;
+use millrace_shard::lane::LaneSlot;
+
+use super::{Connection, EncodedResponse, Memory};
+use crate::KafkaShard;
+use crate::charge::{Timed, timed};
+use crate::context::RequestContext;
+use crate::dispatch::Reply;
+use crate::guard::{self, Withheld};
+use crate::produce::{self, CompletedProduce, PendingProduce};
+
+/// The waiting requests of a connection. It holds no memory while it is empty.
+#[derive(Default)]
+pub(super) struct ProduceTable {
+    entries: RefCell<VecDeque<Entry>>,
+    /// Space for their responses, which are thus adjacent in memory.
+    responses: RefCell<BytesMut>,
+}
+
+/// The information needed to respond to a request.
+pub(super) struct Recipient {
+    pub(super) context: RequestContext,
+    pub(super) correlation_id: i32,
+    /// `None` with `acks=0`.
+    pub(super) place: Option<LaneSlot>,
+}
+
+struct Entry {
+    produce: PendingProduce,
+    withheld: Withheld,
+    to: Recipient,
+}
+
+impl ProduceTable {
+    /// Abandons all requests and frees the table.
+    pub(super) fn clear(&self) {
+        self.entries.take();
+        self.responses.take();
+    }
+
+    /// Removes the first entry from index `at` on that `is_due`, and moves `at` to its index.
+    fn remove_next(
+        &self,
+        at: &mut usize,
+        is_due: impl Fn(&PendingProduce) -> bool,
+    ) -> Option<Entry> {
+        let mut entries = self.entries.borrow_mut();
+        *at += entries
+            .range(*at..)
+            .position(|entry| is_due(&entry.produce))?;
+        entries.remove(*at)
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        let entries = self.entries.borrow();
+        entries.iter().filter_map(|it| it.produce.deadline).min()
+    }
+}
+
+impl Connection {
+    /// Authorizes a Produce request and dispatches its batches.
+    pub(super) fn start_produce(
+        self: &Rc<Self>,
+        mut request: Request,
+        memory: Memory,
+        to: Recipient,
+    ) {
+        let (shard, context) = (&self.shard, &to.context);
+        let started = timed(context.charge.as_deref(), || {
+            let withheld = guard::authorize(shard, context, &mut request)?;
+            let Request::Produce(request) = request else {
+                unreachable!("the caller has checked the API");
+            };
+            Ok((produce::start(shard, context, request, memory), withheld))
+        });
+        let entry = match started {
+            Ok((produce, withheld)) => Entry {
+                produce,
+                withheld,
+                to,
+            },
+            Err(refused) => return self.finish_produce(guard::rejection(refused), &to),
+        };
+        match entry.produce.results.is_complete() {
+            true => self.complete_produce(entry),
+            false => self.producing.entries.borrow_mut().push_back(entry),
+        }
+    }
+
+    /// Completes the requests that have their results or have timed out. Never returns.
+    ///
+    /// New entries do not wake this future, so it must be polled after each poll of the reader.
+    pub(super) async fn complete_produces(self: &Rc<Self>) {
+        let mut timer = None;
+        poll_fn(|cx| {
+            self.complete_where(|produce| produce.results.poll_complete(cx).is_ready());
+            while let Some(now) = poll_timer(&mut timer, self.producing.next_deadline(), cx) {
+                self.complete_where(|produce| produce.deadline.is_some_and(|at| at <= now));
+            }
+            if self.producing.entries.borrow().is_empty() {
+                self.producing.clear();
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn complete_where(self: &Rc<Self>, is_due: impl Fn(&PendingProduce) -> bool) {
+        let mut at = 0;
+        while let Some(entry) = self.producing.remove_next(&mut at, &is_due) {
+            self.complete_produce(entry);
+        }
+    }
+
+    fn complete_produce(
+        self: &Rc<Self>,
+        Entry {
+            produce,
+            withheld,
+            to,
+        }: Entry,
+    ) {
+        let mut produce = produce.complete();
+        if !produce.has_errors_to_check() {
+            let charge = to.context.charge.as_deref();
+            return timed(charge, || self.reply_to_produce(produce, withheld, &to));
+        }
+        let connection = Rc::clone(self);
+        self.spawn_request(Timed::new(to.context.charge.clone(), async move {
+            produce.check_errors(&connection.shard).await;
+            connection.reply_to_produce(produce, withheld, &to);
+        }));
+    }
+
+    fn reply_to_produce(&self, produce: CompletedProduce, withheld: Withheld, to: &Recipient) {
+        let reply = produce.reply(&self.shard, &to.context);
+        self.finish_produce(withheld.add_to(reply), to);
+    }
+
+    fn finish_produce(&self, mut reply: Reply, to: &Recipient) {
+        let api = ApiKey::Produce;
+        if let Some(charge) = &to.context.charge {
+            self.tell_wait(api, charge, &mut reply);
+        }
+        self.in_flight.set(self.in_flight.get() - 1);
+        self.freed.notify();
+        match (&reply, to.place) {
+            (Reply::Response(response), Some(place)) => self.put_produce(place, response, to),
+            (Reply::Silence, _) => {}
+            _ => self.end(),
+        }
+        let took = millrace_runtime::elapsed(to.context.begun);
+        self.shard.metrics().kafka_request(api.name(), took);
+    }
+
+    fn put_produce(&self, place: LaneSlot, response: &Response, to: &Recipient) {
+        let encoded = self.shard.service::<KafkaShard>().produce_buffers().encode(
+            to.context.version,
+            to.correlation_id,
+            response,
+            &mut self.producing.responses.borrow_mut(),
+            self.producing.entries.borrow().len(),
+        );
+        let Some(encoded) = encoded else {
+            return self.end();
+        };
+        self.set_unwritten(self.unwritten.get() + encoded.len());
+        self.answers
+            .settle(place, EncodedResponse::Produce(encoded));
+    }
+}
+
+/// Makes `timer` expire no later than `deadline`. If it has expired, returns the time for which it
+/// was set. An earlier timer is kept, so that a busy connection rarely sets a new one.
+fn poll_timer(
+    timer: &mut Option<(Instant, Sleep)>,
+    deadline: Option<Instant>,
+    cx: &mut Context<'_>,
+) -> Option<Instant> {
+    timer.take_if(|(at, _)| deadline.is_none_or(|deadline| deadline < *at));
+    let deadline = deadline?;
+    timer.get_or_insert_with(|| (deadline, Sleep::until(deadline)));
+    let expired = timer.take_if(|(_, sleep)| Pin::new(sleep).poll(cx).is_ready());
+    expired.map(|(at, _)| at)
+}

@@ -1,0 +1,129 @@
+//! The stages of a Produce request after its batches are dispatched: waiting for their results,
+//! checking errors with the owning shards, and building the reply.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use millrace_kafka::ProduceRequest;
+use millrace_model::ErrorCode;
+use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
+
+use super::per_batch::PerBatch;
+use super::{AppendResult, AppendResults, Placed, account, response};
+use crate::connection::Memory;
+use crate::context::RequestContext;
+use crate::dispatch::Reply;
+
+/// A request that waits for the results of its batches.
+pub(crate) struct PendingProduce {
+    pub(crate) results: Rc<AppendResults>,
+    /// When batches without a result are reported as timed out.
+    pub(crate) deadline: Option<Instant>,
+    /// The request without its records.
+    pub(super) request: ProduceRequest,
+    pub(super) placed: PerBatch<Placed>,
+    pub(super) _memory: Rc<Memory>,
+}
+
+/// A request that has all its results or has timed out.
+pub(crate) struct CompletedProduce {
+    produce: PendingProduce,
+    fates: PerBatch<Option<AppendResult>>,
+}
+
+impl PendingProduce {
+    /// Stops waiting.
+    pub(crate) fn complete(self) -> CompletedProduce {
+        CompletedProduce {
+            fates: self.results.take(),
+            produce: self,
+        }
+    }
+}
+
+impl CompletedProduce {
+    /// Returns whether [`Self::check_errors`] must run before [`Self::reply`].
+    pub(crate) fn has_errors_to_check(&self) -> bool {
+        let mut known = self.fates.iter().flatten();
+        known.any(|fate| lacks_message(fate) || is_final_by_the_log(fate.code))
+    }
+
+    /// Has the owning shards explain storage errors and confirm fatal ones.
+    pub(crate) async fn check_errors(&mut self, shard: &Rc<Shard>) {
+        explain(shard, &mut self.fates, &self.produce.placed).await;
+        doubt(shard, &mut self.fates, &self.produce.placed).await;
+    }
+
+    /// Builds the reply and records the latency. With `acks=0`, an error closes the connection.
+    pub(crate) fn reply(self, shard: &Shard, context: &RequestContext) -> Reply {
+        let Self { produce, fates } = self;
+        let codes = || fates.iter().map(|fate| fate.as_ref().map(|fate| fate.code));
+        if codes().any(|code| code == Some(ErrorCode::InvalidRecord)) {
+            context.sampler.begin_anew();
+        }
+        if let Some(last) = produce.results.last() {
+            account(shard, context, &produce.placed, last);
+        }
+        if produce.request.acks != 0 {
+            let response = response(shard, context, produce.request, fates, &produce.placed);
+            return Reply::Response(response.into());
+        }
+        if codes().all(|code| code == Some(ErrorCode::None)) {
+            return Reply::Silence;
+        }
+        let (peer, client) = (context.peer, context.client_id.as_deref());
+        millrace_log::debug!(%peer, client, "rejected batches sent with acks=0");
+        Reply::Close
+    }
+}
+
+/// Adds a message to storage errors, which carry only a code. Clients log it.
+async fn explain(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
+    for (fate, placed) in fates.iter_mut().zip(placed) {
+        let (Some(fate), Some(log)) = (fate, placed.log) else {
+            continue;
+        };
+        if lacks_message(fate) {
+            let ask = move |owner: Rc<Shard>| async move { owner.trouble_of(log) };
+            let told = shard.on(shard.owner(log), ask).await;
+            fate.message = told.ok().flatten();
+        }
+    }
+}
+
+/// Confirms leadership before reporting an error that is fatal to the producer and based on the
+/// log's state. The log of a deposed leader lacks the batches sent to the new leader, so the
+/// producer is redirected instead.
+async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
+    for (fate, placed) in fates.iter_mut().zip(placed) {
+        let (Some(fate), Some(log)) = (fate, placed.log) else {
+            continue;
+        };
+        if !is_final_by_the_log(fate.code) {
+            continue;
+        }
+        let still_leads = async move |owner: Rc<Shard>| match owner.partition(log).await {
+            Ok(partition) => owner.still_leads(&partition).await,
+            Err(_) => false,
+        };
+        if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
+            let message = "another broker now leads the partition";
+            *fate = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
+        }
+    }
+}
+
+const fn is_final_by_the_log(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::OutOfOrderSequenceNumber
+            | ErrorCode::DuplicateSequenceNumber
+            | ErrorCode::InvalidProducerEpoch
+            | ErrorCode::InvalidTxnState
+    )
+}
+
+fn lacks_message(fate: &AppendResult) -> bool {
+    fate.code == ErrorCode::KafkaStorageError && fate.message.is_none()
+}

@@ -1,0 +1,66 @@
+//! A list with one item per batch of a request.
+
+use std::ops::{Deref, DerefMut};
+
+/// A list that does not allocate for a single item, because librdkafka sends one batch per request.
+pub(crate) struct PerBatch<T> {
+    only: Option<T>,
+    /// All items, if there are at least two.
+    several: Vec<T>,
+}
+
+impl<T> Default for PerBatch<T> {
+    fn default() -> Self {
+        Self {
+            only: None,
+            several: Vec::new(),
+        }
+    }
+}
+
+impl<T> PerBatch<T> {
+    /// Returns a list of `count` copies of `item`.
+    pub(super) fn repeat(item: T, count: usize) -> Self
+    where
+        T: Clone,
+    {
+        let (only, several) = match count {
+            1 => (Some(item), Vec::new()),
+            _ => (None, vec![item; count]),
+        };
+        Self { only, several }
+    }
+
+    pub(super) fn push(&mut self, item: T) {
+        match self.is_empty() {
+            true => self.only = Some(item),
+            false => self
+                .several
+                .extend(self.only.take().into_iter().chain([item])),
+        }
+    }
+
+    pub(super) fn into_items(self) -> impl Iterator<Item = T> {
+        self.only.into_iter().chain(self.several)
+    }
+}
+
+impl<T> Deref for PerBatch<T> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        match &self.only {
+            Some(only) => std::slice::from_ref(only),
+            None => &self.several,
+        }
+    }
+}
+
+impl<T> DerefMut for PerBatch<T> {
+    fn deref_mut(&mut self) -> &mut [T] {
+        match &mut self.only {
+            Some(only) => std::slice::from_mut(only),
+            None => &mut self.several,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Pipelined Produce requests with different timeouts, while the followers are suspended.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::{ApiKey, Request};
+use millrace_model::ErrorCode;
+use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_runtime::sleep;
+
+use super::calm::{code_of, leader_that_takes};
+use super::client::{Client, Link, pause};
+use super::machine::Machine;
+use super::passing::{PRODUCE, UNANSWERED, batch, create};
+use super::told::MetadataChecker;
+
+const BROKERS: u32 = 3;
+const CLIENT: ProcessId = ProcessId(100);
+const TOPIC: &str = "waiting";
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// Sends one request for each timeout on one connection, and returns the error codes.
+///
+/// # Panics
+/// If a request gets no response.
+#[must_use]
+pub fn run(seed: u64, timeouts_ms: &'static [i32], suspension: Duration) -> Vec<ErrorCode> {
+    let world = World::new(seed);
+    let settings = "shard.memory.bytes = \"8MiB\"";
+    let machine = |id| Machine::new(id, 1, BROKERS, settings.to_owned(), seed);
+    let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
+    machines.iter().for_each(|it| it.start(&world));
+    let client = Client {
+        brokers: machines.iter().map(|it| it.kafka()).collect(),
+        known: Rc::new(Cell::new(machines.len())),
+        name: "timeouts".to_owned(),
+        told: Rc::new(MetadataChecker::new(&Rc::default())),
+    };
+    let leader = Rc::new(Cell::new(None));
+    let found = Rc::clone(&leader);
+    let codes = world.start(CLIENT, ShardId(0), async move {
+        while !create(&client, TOPIC, 1, 3, &[]).await {
+            pause().await;
+        }
+        let link = leader_that_takes(&client, TOPIC, 0).await;
+        found.set(Some(link.to()));
+        produce(link, timeouts_ms).await
+    });
+    world.run_until(LIMIT, || leader.get().is_some());
+    let followers = (1..).map(ProcessId).zip(&machines);
+    let followers = followers.filter(|(_, it)| Some(it.kafka()) != leader.get());
+    followers.clone().for_each(|(it, _)| world.pause(it));
+    world.run_for(suspension);
+    followers.for_each(|(it, _)| world.resume(it));
+    world.run_until(LIMIT, || codes.is_there());
+    codes.take().expect("the client finishes")
+}
+
+async fn produce(mut link: Link, timeouts_ms: &[i32]) -> Vec<ErrorCode> {
+    for &timeout_ms in timeouts_ms {
+        // The broker sets its timer for the previous request in the meantime.
+        sleep(Duration::from_millis(5)).await;
+        let mut request = batch(TOPIC, 0, -1, 1);
+        if let Request::Produce(request) = &mut request {
+            request.timeout_ms = timeout_ms;
+        }
+        link.send(PRODUCE, &request)
+            .await
+            .expect("the broker reads");
+    }
+    let mut codes = Vec::new();
+    for _ in timeouts_ms {
+        let response = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
+        codes.push(code_of(&response.expect("the broker responds")));
+    }
+    codes
+}
