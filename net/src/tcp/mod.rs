@@ -6,6 +6,7 @@
 //!
 //! Invariant: an idle connection has one entry in the ring and no receive buffer.
 
+mod buffer_pool;
 mod connection;
 mod group;
 mod rope;
@@ -13,6 +14,8 @@ mod rope;
 mod simulated;
 mod socket;
 mod tls;
+#[cfg(test)]
+mod tls_tests;
 
 pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};

@@ -12,6 +12,12 @@ use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
 use crate::bind::plain;
 
+#[cfg(test)]
+thread_local! {
+    /// The number of this thread's `sendmsg` calls.
+    pub(super) static SENDS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// A connected TCP socket, real or simulated. It can be moved to another shard.
 #[derive(Debug)]
 pub struct TcpSocket(Carrier);
@@ -262,6 +268,8 @@ impl TcpSocket {
         // `IoSlice` has the layout of `iovec`, and the kernel only reads the slices.
         message.msg_iov = slices.as_ptr().cast_mut().cast();
         message.msg_iovlen = slices.len();
+        #[cfg(test)]
+        SENDS.set(SENDS.get() + 1);
         let flags = flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         // SAFETY: the message points to slices of live memory.
         outcome(unsafe { libc::sendmsg(stream.as_raw_fd(), &raw const message, flags) })

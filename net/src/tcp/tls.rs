@@ -1,12 +1,12 @@
 //! The TLS layer of a TCP connection.
 //!
 //! rustls does no I/O itself; this layer feeds it the socket's bytes and sends its output. All TLS
-//! state moves with the connection to another executor. Records are decrypted in place. They are
-//! encrypted into a buffer that all of a thread's connections share, so that it stays in the CPU
-//! cache.
+//! state moves with the connection to another executor. The buffers belong to the thread, and a
+//! connection holds one only while it has unprocessed bytes. rustls itself allocates and copies
+//! each record once, in both directions.
 //!
 //! **Invariant:** bytes are removed from the writer's rope only when the kernel has accepted their
-//! records, so an empty rope has been sent.
+//! ciphertext, so an empty rope has been sent.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -17,6 +17,7 @@ use rustls::CertificateError;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, WriteTraffic};
 
+use super::buffer_pool::BufferPool;
 use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
 use super::socket::TcpSocket;
@@ -28,14 +29,19 @@ const READ_LEN: usize = 64 << 10;
 /// Maximum plaintext size of a TLS record.
 const RECORD_LEN: usize = 16 << 10;
 
-/// Records encrypted at a time. This bounds the waste if the client stops reading.
-const RECORDS_A_WRITE: usize = 4;
+/// Bounds of the records encrypted for one send. The number doubles while the socket accepts them
+/// all. It returns to the minimum otherwise, because the connection must keep a copy of the rest.
+const MIN_RECORDS_PER_SEND: usize = 4;
+const MAX_RECORDS_PER_SEND: usize = 16;
 
 /// Maximum wire size of a record in any TLS version, including a preceding key update.
 const WIRE_LEN: usize = RECORD_LEN + 256;
 
 thread_local! {
     static WORKSPACE: RefCell<Workspace> = RefCell::default();
+    /// Each buffer has room for an incomplete record and one read.
+    static CIPHERTEXT: RefCell<BufferPool<{ WIRE_LEN + READ_LEN }>> = RefCell::default();
+    static PLAINTEXT: RefCell<BufferPool<RECORD_LEN>> = RefCell::default();
 }
 
 /// Per-thread scratch buffers for encryption.
@@ -58,6 +64,7 @@ pub struct TlsLayer {
     leaving: Rope,
     /// The number of bytes of the writer's rope that those records contain.
     owed: usize,
+    records_per_send: usize,
     /// Whether the client has closed its side.
     has_ended: bool,
     /// Whether the connection failed with an error.
@@ -86,6 +93,7 @@ impl TlsLayer {
             plain: BytesMut::new(),
             leaving: Rope::default(),
             owed: 0,
+            records_per_send: MIN_RECORDS_PER_SEND,
             has_ended: false,
             is_broken: false,
         })
@@ -149,6 +157,7 @@ impl TlsLayer {
                 }
             }
         }
+        self.rest();
         self.flush(socket)?;
         Ok(Some(read))
     }
@@ -157,15 +166,19 @@ impl TlsLayer {
     /// then empty, the socket may accept more.
     pub(super) fn write(&mut self, socket: &TcpSocket, rope: &mut Rope) -> io::Result<usize> {
         let mut written = 0;
-        while self.flush(socket)? {
-            rope.advance(self.owed);
-            written += std::mem::take(&mut self.owed);
-            if rope.is_empty() {
-                break;
+        loop {
+            let is_flushed = self.flush(socket)?;
+            // Ciphertext is never shorter than its plaintext. Partial progress counts, so that a
+            // slow client does not look stalled.
+            let sent = self.owed.saturating_sub(self.leaving.len());
+            rope.advance(sent);
+            self.owed -= sent;
+            written += sent;
+            if !is_flushed || rope.is_empty() {
+                return Ok(written);
             }
             WORKSPACE.with_borrow_mut(|workspace| self.encrypt(socket, rope, workspace))?;
         }
-        Ok(written)
     }
 
     /// Sends `close_notify` if the socket can accept it now.
@@ -199,7 +212,10 @@ impl TlsLayer {
                         Some(room) if self.plain.is_empty() => room.put(record.payload),
                         _ => 0,
                     };
-                    self.plain.extend_from_slice(&record.payload[taken..]);
+                    if taken < record.payload.len() {
+                        PLAINTEXT.with_borrow_mut(|pool| pool.lend(&mut self.plain));
+                        self.plain.extend_from_slice(&record.payload[taken..]);
+                    }
                 }
                 Ok(Step::Taken)
             }
@@ -242,26 +258,27 @@ impl TlsLayer {
 
     /// Reads more records. Returns false if none are available or the stream has ended.
     fn receive(&mut self, socket: &TcpSocket, is_drained: &mut bool) -> io::Result<bool> {
-        self.arrived.reserve(READ_LEN);
+        CIPHERTEXT.with_borrow_mut(|pool| pool.lend(&mut self.arrived));
+        // A shorter read is cheaper than growing the buffer.
+        if !self.arrived.try_reclaim(READ_LEN) {
+            self.arrived.reserve(WIRE_LEN);
+        }
         let room = Room {
             of: &mut self.arrived,
             len: READ_LEN,
         };
+        let wanted = room.spare_len();
         let received = socket.receive([room])?;
         // Many clients close without sending `close_notify`.
         self.has_ended |= received == Some(0);
-        *is_drained = received.is_some_and(|len| len < READ_LEN);
+        *is_drained = received.is_some_and(|len| len < wanted);
         Ok(received.is_some_and(|len| len > 0))
     }
 
-    /// Frees empty buffers, so that an idle connection holds no memory.
+    /// Returns empty buffers to the thread, so that an idle connection holds none.
     fn rest(&mut self) {
-        if self.arrived.is_empty() {
-            self.arrived = BytesMut::new();
-        }
-        if self.plain.is_empty() {
-            self.plain = BytesMut::new();
-        }
+        CIPHERTEXT.with_borrow_mut(|pool| pool.reclaim(&mut self.arrived));
+        PLAINTEXT.with_borrow_mut(|pool| pool.reclaim(&mut self.plain));
     }
 
     /// Returns the encryptor if the handshake allows it. Plaintext received in the meantime is
@@ -292,9 +309,10 @@ impl TlsLayer {
         rope: &Rope,
         workspace: &mut Workspace,
     ) -> io::Result<()> {
+        let most = self.records_per_send;
         let mut traffic = self.open()?;
         let Workspace { joined, records } = workspace;
-        records.resize(RECORDS_A_WRITE * WIRE_LEN, 0);
+        records.resize(records.len().max(most * WIRE_LEN), 0);
         let mut slices = NO_SLICES.map(IoSlice::new);
         let count = rope.slices(&mut slices);
         let mut contents = Contents {
@@ -302,7 +320,7 @@ impl TlsLayer {
             at: 0,
         };
         let (mut len, mut owed) = (0, 0);
-        for _ in 0..RECORDS_A_WRITE {
+        for _ in 0..most {
             let Some(content) = contents.next(joined) else {
                 break;
             };
@@ -317,7 +335,16 @@ impl TlsLayer {
             true => libc::MSG_MORE,
             false => 0,
         };
-        let sent = socket.send(&[IoSlice::new(records)], flags)?.unwrap_or(0);
+        // `open` may have queued an alert, which has an earlier sequence number.
+        let sent = match self.leaving.is_empty() {
+            true => socket.send(&[IoSlice::new(records)], flags)?.unwrap_or(0),
+            false => 0,
+        };
+        if sent < len {
+            self.records_per_send = MIN_RECORDS_PER_SEND;
+        } else if owed == most * RECORD_LEN {
+            self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * most);
+        }
         self.leaving.push(Bytes::copy_from_slice(&records[sent..]));
         Ok(())
     }

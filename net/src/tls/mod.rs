@@ -27,7 +27,7 @@ mod signatures;
 mod store;
 mod suites;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod validity;
 
 use std::fmt;

@@ -59,7 +59,7 @@ impl ServerCertVerifier for AnyServer {
 }
 
 /// Loads a listener of a broker whose own certificate has an RSA key.
-fn load(options: &TlsOptions) -> Result<TcpIdentity, TlsError> {
+pub(crate) fn load(options: &TlsOptions) -> Result<TcpIdentity, TlsError> {
     let own = ServerIdentity::from_source(&pem_files("broker")).unwrap();
     TcpIdentity::load(options, &own)
 }
@@ -68,12 +68,11 @@ fn key_of(source: &KeySource) -> Arc<CertifiedKey> {
     Credentials::load(source).unwrap().key
 }
 
-/// Returns the server's side after the handshake, or the first error of either side.
-fn handshake(
-    listener: &TcpIdentity,
+/// Starts a client that accepts any server.
+pub(crate) fn client(
     version: &'static SupportedProtocolVersion,
     key: Option<Arc<CertifiedKey>>,
-) -> Result<Connection, Error> {
+) -> Result<ClientConnection, Error> {
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[version])?
         .dangerous()
@@ -83,7 +82,16 @@ fn handshake(
         None => config.with_no_client_auth(),
     };
     let name = ServerName::try_from("localhost").unwrap();
-    let mut client = ClientConnection::new(Arc::new(config), name)?.into();
+    ClientConnection::new(Arc::new(config), name)
+}
+
+/// Returns the server's side after the handshake, or the first error of either side.
+fn handshake(
+    listener: &TcpIdentity,
+    version: &'static SupportedProtocolVersion,
+    key: Option<Arc<CertifiedKey>>,
+) -> Result<Connection, Error> {
+    let mut client = client(version, key)?.into();
     let mut server: Connection = ServerConnection::new(listener.for_connection().0)?.into();
     for _ in 0..2 {
         transfer(&mut client, &mut server)?;

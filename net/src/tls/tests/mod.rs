@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod clients;
-mod handshakes;
+pub(crate) mod handshakes;
 mod sources;
 
 use std::path::{Path, PathBuf};
