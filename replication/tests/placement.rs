@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId, PartitionId, ShardCount, TopicId,
@@ -103,7 +103,24 @@ fn brokers_with_more_cores_lead_more() {
         for partitions in [72, 1000] {
             let placed = cluster(cores).place(TOPIC, partitions, 3).unwrap();
             let excess = excess(cores, &placed, 1);
-            assert!(excess < 2.0, "{partitions} on {cores:?}: {excess}");
+            assert!(excess <= 1.0, "{partitions} on {cores:?}: {excess}");
+        }
+    }
+}
+
+#[test]
+fn the_bound_holds_for_any_mix_of_core_counts() {
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (brokers, most) = (random.usize(2..=12), random.u8(2..=96));
+        let cores: Vec<u8> = (0..brokers).map(|_| random.u8(1..=most)).collect();
+        let (partitions, replicas) = (random.u32(1..1000), brokers.min(3));
+        let placed = cluster(&cores).place(TOPIC, partitions, replicas).unwrap();
+        let case = format!("{partitions} on {cores:?}");
+        assert!(excess(&cores, &placed, 1) <= 1.0, "{case}");
+        assert_eq!(placed.len(), partitions as usize, "{case}");
+        for chosen in &placed {
+            assert_eq!(BTreeSet::from_iter(chosen).len(), replicas, "{case}");
         }
     }
 }

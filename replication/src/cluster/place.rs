@@ -7,6 +7,9 @@
 //! racks that the partition does not use yet, if there are any. Ties rotate from a starting point
 //! that depends on the topic.
 //!
+//! With unequal core counts, that can leave a shard with more than one leader above the mean. A new
+//! topic is then placed again, with each broker leading ranges of consecutive partitions.
+//!
 //! An offline broker gets replicas if too few brokers are running, so that a topic can be created
 //! during a restart. It is also made the preferred leader of its share, for when it returns.
 
@@ -80,13 +83,21 @@ impl Cluster {
             count_present(&mut loads, log, &partition.target());
             present += 1;
         }
+        let may_use_ranges = present == 0 && loads.iter().all(|load| load.is_active);
+        let initial = may_use_ranges.then(|| loads.clone());
         let place = |index| {
             let partition = PartitionId(present + index);
             // Rotate, so that equally loaded brokers take turns.
             loads.rotate_left(1);
             place_one(&mut loads, LogId { topic, partition }, replication, &[])
         };
-        Ok((0..count).map(place).collect())
+        let placed = (0..count).map(place).collect();
+        let limit = u64::from(count) / total_shards(&loads) + 1;
+        let is_uneven = loads.iter().any(|load| load.own_leaders.busiest() > limit);
+        Ok(match initial.filter(|_| is_uneven) {
+            Some(mut loads) => place_in_ranges(&mut loads, topic, count, replication),
+            None => placed,
+        })
     }
 
     /// Returns the loads of the brokers that can receive replicas.
@@ -108,6 +119,42 @@ impl Cluster {
             })
             .collect()
     }
+}
+
+fn total_shards(loads: &[Load]) -> u64 {
+    loads.iter().map(|load| load.shards).sum()
+}
+
+/// Places a new topic in rounds of at most one partition per shard of the cluster. In each round, a
+/// broker leads a range in proportion to its cores. Consecutive partitions fall on different
+/// shards, so no shard gets two leaders in a round.
+fn place_in_ranges(
+    loads: &mut [Load],
+    topic: TopicId,
+    count: u32,
+    replication: usize,
+) -> Vec<Vec<BrokerId>> {
+    let cores = loads
+        .iter()
+        .flat_map(|load| (0..load.shards).map(|_| load.broker));
+    let cores: Vec<BrokerId> = cores.collect();
+    let logs = (0..count)
+        .map(PartitionId)
+        .map(|partition| LogId { topic, partition });
+    let logs: Vec<LogId> = logs.collect();
+    let mut placed = Vec::with_capacity(logs.len());
+    for round in logs.chunks(cores.len()) {
+        let leader = |index: usize| [cores[index * cores.len() / round.len()]];
+        // Count the leaders first, so that followers go to the remaining shards.
+        for (index, log) in round.iter().enumerate() {
+            count_present(loads, *log, &leader(index));
+        }
+        for (index, log) in round.iter().enumerate() {
+            loads.rotate_left(1);
+            placed.push(place_one(loads, *log, replication, &leader(index)));
+        }
+    }
+    placed
 }
 
 /// Counts an existing partition of the topic being placed.

@@ -47,6 +47,11 @@ impl ShardCounts {
         (self.beside(log), self.per_core())
     }
 
+    /// Returns the highest count of any shard.
+    pub(super) fn busiest(&self) -> u64 {
+        self.counts.iter().copied().max().unwrap_or(0)
+    }
+
     fn remove(&mut self, log: LogId) {
         let shard = self.shard_of(log);
         self.counts[shard] -= 1;
