@@ -339,6 +339,13 @@ impl Leader {
         member.is_some_and(|it| it.has_fetched() && !it.is_connected())
     }
 
+    /// Returns whether producers with `acks=all` depend on a follower: it counts towards the high
+    /// watermark, or the in-sync set is too small without it.
+    #[must_use]
+    pub fn depends_on(&self, follower: BrokerId) -> bool {
+        self.in_sync.maximal().any(|member| member == follower) || !self.enough_in_sync()
+    }
+
     /// Returns the lowest end offset among the followers that have subscribed in this epoch,
     /// whether in sync or not. Compaction must keep tombstones and transaction markers from there
     /// on.
@@ -505,7 +512,9 @@ impl Leader {
                     session,
                     from,
                     watermark,
-                    class: match ends.streamable.0 - from.0 > self.settings.catch_up_lag {
+                    class: match ends.streamable.0 - from.0 > self.settings.catch_up_lag
+                        && self.in_sync.maximal().all(|member| member != to)
+                    {
                         true => PullClass::CatchUp,
                         false => PullClass::Live,
                     },

@@ -17,8 +17,8 @@ pub struct ReplicaSettings {
     pub max_backoff_ms: i64,
     /// Timeout after which an unanswered subscription is retried.
     pub subscribe_timeout_ms: i64,
-    /// A follower that lags by more records than this uses the catch-up class until its lag falls
-    /// to half of it.
+    /// A follower that lags by more records than this is far behind. The leader throttles all reads
+    /// for it unless it is in sync, and it writes in bulk until its lag falls to half of this.
     pub catch_up_lag: u64,
 }
 
