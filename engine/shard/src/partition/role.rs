@@ -285,6 +285,13 @@ impl Partition {
         leader.map_or_else(Vec::new, |leader| leader.followers_in_sync().collect())
     }
 
+    /// See [`Leader::depends_on`].
+    pub(crate) fn depends_on(&self, follower: BrokerId) -> bool {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.is_some_and(|leader| leader.depends_on(follower))
+    }
+
     /// Returns the brokers that could have replaced this one, if it considers itself the leader.
     pub(crate) fn rivals(&self) -> Option<BTreeSet<BrokerId>> {
         let replica = self.role.replica.borrow();

@@ -13,6 +13,7 @@
 //! | `proposals` | sends proposed in-sync sets to the controller |
 //! | `resignations` | resigns the leadership of failed logs |
 //! | `wake_times` | timers for the state machines |
+//! | `backlog` | decides which catch-up reads are throttled |
 //! | `throttle` | limits the catch-up rate of followers |
 //! | `catch_up_rate` | adapts that rate to producer latency |
 //! | `translate` | converts between state machine messages and wire records |
@@ -26,6 +27,7 @@
 //! [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, and offsets and epochs by the state
 //! machines. Invalid input ends a session, never the process.
 
+mod backlog;
 mod catch_up_rate;
 mod context;
 mod follower_waits;

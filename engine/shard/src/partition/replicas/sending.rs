@@ -1,11 +1,11 @@
 //! Sends messages and frames to one shard of a follower.
 //!
-//! Each partition's state machine has one read in flight per follower. These reads wait in two
+//! Each partition's state machine has one read in flight per follower. These reads wait in
 //! queues. Data in memory is read once the stream has accepted the previous write, and is sent by
 //! reference to its pages, for all queued partitions in one write.
 //! Reads that need the device or have catch-up priority run in the
-//! background, one run ahead. Catch-up reads wait for the [`Throttle`](super::throttle::Throttle),
-//! and other reads overtake them.
+//! background, one run ahead. Each write carries the live frames first and then at most one such run,
+//! so neither kind can starve the other.
 //!
 //! **Invariant:** a queued job has not started to read. Other readers wait for a block that is being
 //! loaded, so two streams with suspended reads could wait for each other forever.
@@ -27,11 +27,12 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::ReadError;
 use millrace_wire::{LeaderRecord, LeaderSaid};
 
+use super::backlog::Backlogs;
 use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamEnded, put_record};
-use super::throttle::{Permission, Throttled};
+use super::throttle::{LOOK_AGAIN, Permission, Throttled};
 use super::translate::{leader_said, wire_mark};
 use crate::join::immediately;
 use crate::pages::home_bytes::share;
@@ -40,6 +41,10 @@ use crate::partition::Partition;
 
 /// Maximum bytes of frames sent at once. A larger frame is sent on its own.
 const RUN_LEN: usize = 256 << 10;
+
+/// An out-of-sync follower that lacks at most this many bytes of a partition is served as live, so
+/// that it can reach the moving high watermark.
+const MAX_LIVE_LAG_BYTES: u64 = 1 << 20;
 
 /// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_A_WRITE: usize = 1024;
@@ -56,6 +61,29 @@ pub struct Job {
     pub from: Offset,
     pub(crate) watermark: Watermark,
     pub class: PullClass,
+}
+
+/// The queues of the background reader, which serves them in turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadQueue {
+    /// Live frames that are not in memory.
+    Cold,
+    /// Catch-up that only keeps pace with producers; see [`Backlogs`].
+    Unthrottled,
+    /// Catch-up that waits for the [`Throttle`](super::throttle::Throttle).
+    Throttled,
+}
+
+impl ReadQueue {
+    const COUNT: usize = 3;
+
+    fn next(self) -> Self {
+        match self {
+            Self::Cold => Self::Unthrottled,
+            Self::Unthrottled => Self::Throttled,
+            Self::Throttled => Self::Cold,
+        }
+    }
 }
 
 /// The next step of the background reader.
@@ -80,8 +108,9 @@ pub struct FollowerStream {
     /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
     live: RefCell<VecDeque<Job>>,
-    /// Jobs for the background reader.
-    slow: RefCell<VecDeque<Job>>,
+    /// Jobs for the background reader, by [`ReadQueue`].
+    slow: RefCell<[VecDeque<Job>; ReadQueue::COUNT]>,
+    backlogs: RefCell<Backlogs>,
     /// A completed background read that has not been sent yet.
     ready: RefCell<Option<Read>>,
     /// Partitions that the follower has subscribed to on this stream.
@@ -96,6 +125,7 @@ impl FollowerStream {
             is_urgent: Cell::new(false),
             live: RefCell::default(),
             slow: RefCell::default(),
+            backlogs: RefCell::default(),
             ready: RefCell::default(),
             partitions: RefCell::default(),
         })
@@ -113,15 +143,36 @@ impl FollowerStream {
     }
 
     /// Queues a job. The partition is notified of the end offset once the frames are sent.
-    pub(crate) fn send_frames(&self, mut job: Job) {
-        if self.may_be_held(&job) {
-            job.class = PullClass::CatchUp;
-        }
-        match job.class {
-            PullClass::Live => self.live.borrow_mut().push_back(job),
-            PullClass::CatchUp => self.slow.borrow_mut().push_back(job),
+    pub(crate) fn send_frames(&self, job: Job) {
+        match self.catch_up_queue(&job) {
+            None => self.live.borrow_mut().push_back(job),
+            Some(queue) => self.defer(queue, job),
         }
         self.said.changed().notify();
+    }
+
+    fn defer(&self, queue: ReadQueue, job: Job) {
+        self.slow.borrow_mut()[queue as usize].push_back(job);
+    }
+
+    /// Returns the queue for a job of a follower that is catching up, or `None` if it is live.
+    fn catch_up_queue(&self, job: &Job) -> Option<ReadQueue> {
+        if job.class == PullClass::CatchUp || self.may_be_held(job) {
+            return Some(ReadQueue::Throttled);
+        }
+        let (partition, end) = (&job.partition, job.watermark.end);
+        let mut backlogs = self.backlogs.borrow_mut();
+        if partition.depends_on(self.follower) {
+            backlogs.remove(partition.id());
+            return None;
+        }
+        if partition.log().estimate_len(job.from..end) <= MAX_LIVE_LAG_BYTES {
+            return None;
+        }
+        match backlogs.throttles(partition.id(), job.session, end.0 - job.from.0) {
+            true => Some(ReadQueue::Throttled),
+            false => Some(ReadQueue::Unthrottled),
+        }
     }
 
     /// Returns whether a replication throttle may apply regardless of the replica's lag: the topic
@@ -151,7 +202,7 @@ impl FollowerStream {
     pub(super) fn end(self: &Rc<Self>) {
         self.said.close();
         self.live.borrow_mut().clear();
-        self.slow.borrow_mut().clear();
+        self.slow.take();
         self.ready.borrow_mut().take();
         let partitions = std::mem::take(&mut *self.partitions.borrow_mut());
         for partition in partitions.into_values().filter_map(|one| one.upgrade()) {
@@ -190,6 +241,9 @@ impl FollowerStream {
                 len += len_of(&read.runs);
                 sent.push(self.put_frames(read, &mut records, &mut chunks));
             }
+            if let Some(read) = self.take_ready() {
+                sent.push(self.put_frames(read, &mut records, &mut chunks));
+            }
             if !records.is_empty() {
                 chunks.push(records.split().freeze());
             }
@@ -212,9 +266,10 @@ impl FollowerStream {
     /// Runs the background reader, which serves reads that cannot complete immediately. Never
     /// returns.
     pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
+        let mut queue = ReadQueue::Throttled;
         loop {
             let changed = self.said.changed().notified();
-            let job = match self.next_slow(context) {
+            let job = match self.next_slow(context, &mut queue) {
                 Next::Read(job) => job,
                 Next::Wait(None) => {
                     changed.await;
@@ -233,11 +288,13 @@ impl FollowerStream {
                     continue;
                 }
             };
-            let class = job.class;
             let Some(read) = self.read_one(job).await else {
                 continue;
             };
-            if class == PullClass::CatchUp {
+            if queue == ReadQueue::Throttled {
+                let (log, from) = (read.job.partition.id(), read.job.from);
+                let records = read.runs.last().map_or(0, |run| run.next.0 - from.0);
+                self.backlogs.borrow_mut().reduce(log, records);
                 let (len, now) = (len_of(&read.runs), millrace_runtime::now());
                 context.throttle.take(len, now);
                 context
@@ -249,35 +306,43 @@ impl FollowerStream {
         }
     }
 
-    /// Selects the next step of the background reader.
-    fn next_slow(&self, context: &ReplicaContext) -> Next {
+    /// Selects the next step of the background reader, and advances `queue` to the one it serves.
+    fn next_slow(&self, context: &ReplicaContext, queue: &mut ReadQueue) -> Next {
         if self.ready.borrow().is_some() {
             return Next::Wait(None);
         }
-        let mut slow = self.slow.borrow_mut();
-        let is_far = |job: &Job| job.class == PullClass::CatchUp;
-        let turn = match slow.front().is_some_and(is_far) {
-            true => context.throttle.turn(millrace_runtime::now()),
-            false => Permission::Now,
-        };
-        let mut wait = match turn {
+        let (mut slow, mut wait) = (self.slow.borrow_mut(), None);
+        for _ in 0..ReadQueue::COUNT {
+            *queue = queue.next();
+            let jobs = &mut slow[*queue as usize];
+            if *queue == ReadQueue::Throttled && !jobs.is_empty() {
+                match self.next_throttled(context, jobs) {
+                    Next::Wait(time) => wait = time,
+                    next => return next,
+                }
+            } else if let Some(job) = jobs.pop_front() {
+                return Next::Read(job);
+            }
+        }
+        Next::Wait(wait)
+    }
+
+    /// Takes the first of `jobs` that the throttles allow.
+    fn next_throttled(&self, context: &ReplicaContext, jobs: &mut VecDeque<Job>) -> Next {
+        let now = millrace_runtime::now();
+        let mut wait = match context.throttle.turn(now) {
             Permission::Now => None,
-            Permission::In(wait) => Some(wait),
+            Permission::In(wait) => return Next::Wait(Some(wait.min(LOOK_AGAIN))),
             Permission::Ask => return Next::Ask,
         };
-        let all_wait = wait.is_some();
-        let now = millrace_runtime::now();
-        let at = slow.iter().position(|next| {
-            if !is_far(next) || all_wait {
-                return !is_far(next);
-            }
+        let at = jobs.iter().position(|next| {
             let held = context
                 .throttle
                 .holds(now, || self.throttled(context, next));
             wait = wait.into_iter().chain(held).min();
             held.is_none()
         });
-        match at.and_then(|at| slow.remove(at)) {
+        match at.and_then(|at| jobs.remove(at)) {
             Some(job) => Next::Read(job),
             None => Next::Wait(wait),
         }
@@ -352,16 +417,16 @@ impl FollowerStream {
         }
     }
 
-    /// Returns the completed background read, or else a read that completes immediately.
+    /// Returns the completed background read.
+    fn take_ready(self: &Rc<Self>) -> Option<Read> {
+        let ready = self.ready.take()?;
+        // Let the background reader start the next read.
+        self.said.changed().notify();
+        self.is_wanted(&ready.job).then_some(ready)
+    }
+
+    /// Returns a live read that completes immediately.
     fn next_read(self: &Rc<Self>) -> Option<Read> {
-        let ready = self.ready.borrow_mut().take();
-        if let Some(ready) = ready {
-            // Let the background reader start the next read.
-            self.said.changed().notify();
-            if self.is_wanted(&ready.job) {
-                return Some(ready);
-            }
-        }
         loop {
             let job = self.live.borrow_mut().pop_front()?;
             if !self.is_wanted(&job) {
@@ -374,7 +439,7 @@ impl FollowerStream {
             match at_once {
                 Some(Ok(runs)) if !runs.is_empty() => return Some(Read { job, runs }),
                 Some(Err(error)) => self.fail(&job, &error),
-                Some(Ok(_)) | None => self.slow.borrow_mut().push_back(job),
+                Some(Ok(_)) | None => self.defer(ReadQueue::Cold, job),
             }
             self.said.changed().notify();
         }

@@ -22,7 +22,7 @@ use super::catch_up_rate::{CatchUpRate, ProducerLoad};
 const SAVED: Duration = Duration::from_millis(200);
 
 /// Interval at which a throttled replica rechecks its rate, which may have been raised or removed.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Limits, in bytes per second, for throttled replicas that fetch from this broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

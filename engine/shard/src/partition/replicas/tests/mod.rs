@@ -2,6 +2,7 @@
 //! machines, and in-memory streams.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod catch_up;
 mod compaction;
 mod damaged;
 mod failing;
