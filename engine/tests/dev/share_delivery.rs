@@ -55,6 +55,19 @@ fn waiting_consumers_share_a_batch_and_each_group_gets_every_record() {
 }
 
 #[test]
+fn the_first_consumers_of_a_backlog_leave_locks_for_later_ones() {
+    let (dev, mut kafka) = start(&[], &[]);
+    produce(&mut kafka, 0..5000);
+    let mut workers: Vec<_> = (0..10).map(|it| worker(&dev, &it.to_string())).collect();
+    for (start, worker) in (0..).step_by(20).zip(&mut workers) {
+        worker.acquire_mode = 0;
+        assert_eq!(worker.poll(), [(start..start + 20, 1)]);
+    }
+    workers[0].ack(0..20, ACCEPT).unwrap();
+    assert_eq!(workers[0].poll(), [(200..400, 1)]);
+}
+
+#[test]
 fn only_released_records_return_until_the_delivery_limit() {
     let (dev, mut kafka) = start(&[], &[]);
     produce(&mut kafka, 0..3);

@@ -41,6 +41,7 @@ pub struct Worker {
     topic: TopicId,
     epoch: i32,
     pub max_records: i32,
+    pub acquire_mode: i8,
     pub is_renew_ack: bool,
     /// The records in the last response, acquired or not.
     pub values: BTreeMap<u64, String>,
@@ -56,6 +57,7 @@ impl Worker {
             member: member.to_owned(),
             epoch: -1,
             max_records: 500,
+            acquire_mode: 1,
             is_renew_ack: false,
             values: BTreeMap::new(),
         }
@@ -85,7 +87,7 @@ impl Worker {
             min_bytes: 1,
             max_records: self.max_records,
             batch_size: self.max_records,
-            share_acquire_mode: 1,
+            share_acquire_mode: self.acquire_mode,
             topics: self.topics(Vec::new()),
             ..Default::default()
         };

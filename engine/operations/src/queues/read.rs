@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use millrace_model::{ErrorCode, LogId, Offset, ShardId};
 use millrace_net::Stint;
-use millrace_queues::{AcquireRequest, Acquisition};
+use millrace_queues::{AcquireMode, AcquireRequest, Acquisition};
 use millrace_shard::partition::reader_id;
 use millrace_shard::shard::Shard;
 
@@ -26,6 +26,9 @@ const READ_LEN: usize = 512 << 10;
 
 /// Maximum reads of one visit to a partition, so that aborted batches do not delay other partitions.
 const MAX_READS: usize = 1024;
+
+/// The number of sessions for which a new session leaves room in a partition with a backlog.
+const EXPECTED_SESSIONS: usize = 100;
 
 /// The part of a fetch that runs on one shard.
 #[derive(Clone)]
@@ -86,7 +89,7 @@ impl Visit {
             max_records: self.limits.max_records,
             mode: self.limits.mode,
             batch_size: self.limits.batch_size,
-            sessions: group.consumers.borrow_mut().join(&self.consumer),
+            sessions: self.join(shard, &queue, &group),
             is_first: self.len == 0,
         };
         let mut taken = Taken {
@@ -121,6 +124,26 @@ impl Visit {
             batches,
             acquired: acquisition.into_ranges(),
         }))
+    }
+
+    /// Registers the session, and returns the number of sessions among which the locks are divided.
+    ///
+    /// When a group starts or a leader changes, the first few sessions would take all locks before
+    /// the others arrive. Their share is therefore small until their first acknowledgement. A client
+    /// with a strict record limit has chosen its own share.
+    fn join(&self, shard: &Shard, queue: &Queue, group: &Group) -> usize {
+        let sessions = group.consumers.borrow_mut().join(&self.consumer);
+        if self.limits.mode == AcquireMode::RecordLimit || self.consumer.has_acknowledged() {
+            return sessions;
+        }
+        let end = queue.readable_end(shard, group);
+        let exceeds_locks = queue.apply(shard, group, |state, context| {
+            state.summary(end).lag() > u64::from(context.settings.max_locks)
+        });
+        match exceeds_locks {
+            Some(true) => sessions.max(EXPECTED_SESSIONS),
+            _ => sessions,
+        }
     }
 
     async fn acquire(

@@ -97,6 +97,7 @@ fn acknowledge(
     applied
         .ok_or_else(unknown)?
         .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+    consumer.note_acknowledgement();
     Ok(queue)
 }
 

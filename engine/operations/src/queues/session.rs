@@ -48,6 +48,7 @@ struct State {
     fetch: u64,
     waker: Option<Waker>,
     woken_by: Option<LogId>,
+    has_acknowledged: bool,
     is_closed: bool,
 }
 
@@ -162,6 +163,14 @@ impl Consumer {
         state.first = Some(first);
         let rotated = ready.range(first..).chain(ready.range(..first));
         rotated.copied().take(limit).collect()
+    }
+
+    pub(super) fn note_acknowledgement(&self) {
+        self.state().has_acknowledged = true;
+    }
+
+    pub(super) fn has_acknowledged(&self) -> bool {
+        self.state().has_acknowledged
     }
 
     /// Excludes a partition from the rest of this fetch.
