@@ -150,7 +150,7 @@ impl Load {
             ),
             (
                 self.places() > MAX_PLACES,
-                "--topics times --partitions is more than 100,000 partitions",
+                "--topics times --partitions is more than 2,000,000 partitions",
             ),
             (
                 self.producers
@@ -160,7 +160,7 @@ impl Load {
                 "there are more than 10,000 producers per process: lower --producers or add --workers",
             ),
             (
-                self.consumers() > MAX_PLACES,
+                self.consumers() > MAX_CONSUMERS,
                 "--consumers is more than 100,000",
             ),
         ]
@@ -366,8 +366,8 @@ impl Load {
                 "--key-count is more than 10,000,000, the limit for Zipf keys",
             ),
             (
-                members > MAX_PLACES,
-                "--groups times --consumers times --topics is more than 100,000 members",
+                members.div_ceil(options.workers.len().max(1)) > MAX_CONSUMERS,
+                "--groups times --consumers times --topics is more than 100,000 members per process: lower them or add --workers",
             ),
         ]
     }
@@ -380,8 +380,11 @@ impl Load {
     }
 }
 
-/// Maximum total partitions. It exceeds what one machine can serve and only catches typos.
-pub(crate) const MAX_PLACES: usize = 100_000;
+/// Maximum total partitions. It exceeds what a cluster can serve and only catches typos.
+pub(crate) const MAX_PLACES: usize = 2_000_000;
+
+/// Maximum consumers of one process.
+const MAX_CONSUMERS: usize = 100_000;
 
 /// Maximum producers that one process can reasonably drive, since each has its own streams and
 /// tasks.
@@ -503,7 +506,7 @@ mod tests {
             ("consume --ramp p99=1ms", "--ramp"),
             ("produce --ramp p99=1ms --count 5", "--count"),
             ("produce --ramp fast", "--ramp"),
-            ("produce --topics 1000 --partitions 1000", "--partitions"),
+            ("produce --topics 3000 --partitions 1000", "--partitions"),
             ("produce --producers 100000", "--producers"),
             ("produce --topic-config nonsense", "--topic-config"),
             ("produce --embedded --broker 127.0.0.1:1", "--broker"),
