@@ -1,7 +1,8 @@
 // A real cluster with an open transaction, records with schemas, and users that are edited in the browser.
 // `look(page, name)` checks a page in both themes and widths.
 
-import { readFileSync } from 'node:fs'
+import { generateKeyPairSync, sign } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { RealBroker } from './broker.js'
 import { deepEqual, equal, match, ok, rows, says, text, until } from './checks.js'
@@ -26,7 +27,69 @@ async function produce(kafka, topic, messages) {
   await producer.disconnect()
 }
 
+/** Creates the keys of a token issuer. Returns the broker's settings and a function that issues tokens. */
+function issuer(folder) {
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519')
+  writeFileSync(`${folder}/jwks.json`, JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: '1', alg: 'EdDSA' }] }))
+  const settings = [`jwks.endpoint.url=file://${folder}/jwks.json`, 'expected.issuer=issuer', 'expected.audience=kafka', 'clock.skew.seconds=0'].map(line => `sasl.oauthbearer.${line}`)
+  const token = (sub, seconds) => {
+    const now = Math.ceil(Date.now() / 1000)
+    const message = [{ alg: 'EdDSA', kid: '1' }, { iss: 'issuer', aud: 'kafka', sub, iat: now - 3600, exp: now + seconds }].map(part => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.')
+    return `${message}.${sign(null, Buffer.from(message), privateKey).toString('base64url')}`
+  }
+  return { settings, token }
+}
+
 export const withOperations = [
+  {
+    name: 'the settings of another broker are listed with their source',
+    async test({ cluster, open, look }) {
+      const page = await open(new URL(cluster.url(0)).origin)
+      await page.goto(`${cluster.url(0)}settings`)
+      await says(page, /^node\.id1static/, 'tr')
+      await click(page, 'link', 'Broker 2')
+      await says(page, /^node\.id2static/, 'tr')
+      await fill(page, 'Filter by name', '.id')
+      await until(async () => !(await text(page)).includes('num.partitions'), 'the filter')
+      await look(page, 'broker-settings')
+      equal((await fetch(new URL('../api/v1/settings?broker=9', cluster.url(0)))).status, 404)
+    },
+  },
+  {
+    name: 'an OAuth token opens a session until it expires, and settings hide their secrets',
+    statuses: [401],
+    async test({ cluster, open, look }) {
+      const { settings, token } = issuer(cluster.data)
+      const file = `${cluster.data}/oauth.properties`
+      const secrets = ['delegation.token.secret.key=s3cret-s3cret-s3cret-s3cret-s3cret', 'schema.registry.url=http://app:s3cret@127.0.0.1:1']
+      writeFileSync(file, [...settings, ...secrets, 'super.users=User:ann'].join('\n'))
+      const broker = await RealBroker.start(cluster.binary, cluster.data, { '-c': file })
+      try {
+        const page = await open(new URL(broker.url).origin)
+        await page.goto(`${broker.url}login?to=settings`)
+        await click(page, 'link', 'Use an OAuth token')
+        await fill(page, 'OAuth token', token('ann', -60))
+        await click(page, 'button', 'Log in')
+        await says(page, 'Invalid token')
+        await look(page, 'login-token')
+        await fill(page, 'OAuth token', `Bearer ${token('ann', 3600)} `)
+        await click(page, 'button', 'Log in')
+        await says(page, /^delegation\.token\.secret\.keyhiddenstatic/, 'tr')
+        const api = new URL('../api/v1/', broker.url)
+        const listed = await (await page.request.get(`${api}settings`)).text()
+        ok(listed.includes('schema.registry.url') && !listed.includes('s3cret'))
+
+        const user = async () => (await (await page.request.get(`${api}session`)).json()).user
+        await until(async () => {
+          await page.request.post(`${api}session`, { headers: { 'x-millrace': '1' }, data: { token: token('ben', 1) } })
+          return await user() === 'ben'
+        }, 'a short session')
+        await until(async () => await user() === null, 'the end of the session')
+      } finally {
+        await broker.stop()
+      }
+    },
+  },
   {
     name: 'an open transaction is named wherever it has an effect',
     async test({ cluster, open, kafka, look }) {

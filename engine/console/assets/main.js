@@ -37,6 +37,7 @@ const SCREENS = [
   [/^brokers$/, brokers],
   [/^access$/, access],
   [/^clients$/, lazy('./clients.js', 'clients')],
+  [/^settings$/, lazy('./settings.js', 'settings')],
   [/^disks$/, lazy('./disks.js', 'disks')],
   [/^transactions$/, lazy('./transactions.js', 'transactions')],
   [/^login$/, login],

@@ -56,7 +56,7 @@ export function refused() {
 export async function login(page) {
   await session.watch()
   page.source = 'session'
-  const { user, logins } = session.state
+  const { user, logins, tokens } = session.state
   const back = () => go(new URL(page.query.get('to') ?? './', root).href.startsWith(root.href) ? page.query.get('to') ?? './' : './')
   if (user) {
     return page.show('Log out', h('section.narrow', h('h1', 'Logged in as ', h('bdi', user)), location.protocol === 'https:' && h('p.soft', 'A login by client certificate lasts as long as the browser presents the certificate.'), h('button', {
@@ -68,26 +68,29 @@ export async function login(page) {
     }, 'Log out')))
   }
   if (!logins) return page.show('Log in', h('section.narrow', h('h1', 'Authentication is not required'), h('p', 'This broker has no users yet. Any client may read, and changes are allowed only from the broker\u2019s machine.')))
+  const byToken = tokens && page.query.get('with') === 'token'
   const name = h('input', { name: 'user', autocomplete: 'username', required: true })
-  const password = h('input', { name: 'password', type: 'password', autocomplete: 'current-password', required: true })
+  const kind = byToken ? 'token' : 'password'
+  const secret = h('input', { name: kind, type: 'password', autocomplete: byToken ? 'off' : 'current-password', required: true })
   const says = h('div')
   const form = h('form.deed', {
     onsubmit: async event => {
       event.preventDefault()
       try {
-        await send('POST', 'session', { user: name.value, password: password.value })
+        await send('POST', 'session', byToken ? { token: secret.value.trim().replace(/^bearer +/i, '') } : { user: name.value, password: secret.value })
       } catch (error) {
         says.replaceChildren(notice('bad', error.message, error.hint))
-        password.value = ''
-        password.focus()
+        secret.value = ''
+        secret.focus()
         return
       }
       await session.watch()
       back()
     },
-  }, field('User', name), field('Password', password), says, h('div.buttons', h('button.primary', { type: 'submit' }, 'Log in')))
+  }, byToken ? field('OAuth token', secret, 'An access token from your identity provider. The session ends when it expires.') : [field('User', name), field('Password', secret)], says,
+  h('div.buttons', h('button.primary', { type: 'submit' }, 'Log in'), tokens && h('a.button', { href: at('login', { to: page.query.get('to'), with: !byToken && 'token' }) }, byToken ? 'Use a password' : 'Use an OAuth token')))
   form.kept = true
   const open = location.protocol === 'http:' && !['localhost', '127.0.0.1', '[::1]'].includes(location.hostname)
-  page.show('Log in', h('section.narrow', h('h1', 'Log in'), h('p.soft', 'The same users and rights as for Kafka clients.'), open && notice('warn', 'This page came without TLS: the password is sent unencrypted.'), form))
-  name.focus()
+  page.show('Log in', h('section.narrow', h('h1', 'Log in'), h('p.soft', 'The same users and rights as for Kafka clients.'), open && notice('warn', `This page came without TLS: the ${kind} is sent unencrypted.`), form))
+  form.elements[0].focus()
 }

@@ -54,6 +54,9 @@ pub struct Session {
     pub why_not: Option<String>,
     /// Whether clients have to log in.
     pub logins: bool,
+    /// Whether clients can log in with an OAuth token.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tokens: bool,
     /// Whether the client may see the whole cluster. Otherwise, lists contain only what its user is
     /// authorized for.
     pub sees_all: bool,

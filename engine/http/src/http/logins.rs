@@ -17,12 +17,11 @@ use millrace_operations::operations::logins::{Logins, NoLogin, REFUSAL_DELAY};
 use millrace_runtime::sleep;
 use millrace_security::{Principal, Secret};
 use millrace_shard::audit::Attempt;
-use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
 use super::api::Problem;
 use super::console::Console;
-use super::sessions::{self, KnownPasswords};
+use super::sessions::{self, Credential, KnownPasswords};
 
 /// The challenge after a rejected token.
 const INVALID_TOKEN: &str = "Bearer realm=\"Millrace\", error=\"invalid_token\"";
@@ -37,12 +36,9 @@ pub(super) struct Login {
 /// What a login depends on. Streams check it again while they run.
 #[derive(Clone)]
 enum Proof {
-    Password(KnownPasswords),
+    Credential(Credential),
     /// The token of a console session.
     Session(String),
-    Token {
-        expires_ms: u64,
-    },
     Certificate(Bytes),
 }
 
@@ -61,17 +57,12 @@ impl Login {
         address: IpAddr,
     ) -> Result<Option<Self>, Problem> {
         let shard = &console.shard;
-        let is_private = asked.is_encrypted || address.is_loopback();
         let login = match asked.authorization.as_ref().map(Authorization::parse) {
             Some(Some(Authorization::Basic { name, password })) => {
                 Self::by_password(console, address, &name, &password, "Basic").await?
             }
-            Some(Some(Authorization::Bearer(_))) if !is_private => {
-                let why = "tokens are accepted only over HTTPS or from the broker's own machine";
-                return Err(unauthenticated(why));
-            }
             Some(Some(Authorization::Bearer(token))) => {
-                Self::by_token(shard, address, &token).await?
+                Self::by_token(shard, asked, address, &token).await?
             }
             Some(None) => {
                 return Err(unauthenticated(
@@ -109,7 +100,7 @@ impl Login {
         match outcome {
             Ok(user) => {
                 shard.audit().logged_in(attempt);
-                let proof = Proof::Password(passwords);
+                let proof = Proof::Credential(Credential::Password(passwords));
                 Ok(Self { user, proof })
             }
             Err(NoLogin::Refused(failure)) => {
@@ -125,14 +116,24 @@ impl Login {
         }
     }
 
-    async fn by_token(shard: &Shard, address: IpAddr, token: &Secret) -> Result<Self, Problem> {
+    /// Authenticates a user by an OAuth token of the configured issuer.
+    pub(super) async fn by_token(
+        shard: &Shard,
+        asked: &HttpRequest,
+        address: IpAddr,
+        token: &Secret,
+    ) -> Result<Self, Problem> {
         const MECHANISM: &str = "OAUTHBEARER";
+        if !asked.is_encrypted && !address.is_loopback() {
+            let why = "tokens are accepted only over HTTPS or from the broker's own machine";
+            return Err(unauthenticated(why));
+        }
         let token = std::str::from_utf8(token.expose()).unwrap_or_default();
         match shard.service::<Logins>().log_in_by_token(shard, token) {
             Ok((user, expires_ms)) => {
                 let attempt = attempt(Some(user.name()), address, MECHANISM);
                 shard.audit().logged_in(attempt);
-                let proof = Proof::Token { expires_ms };
+                let proof = Proof::Credential(Credential::Token { expires_ms });
                 Ok(Self { user, proof })
             }
             Err(NoLogin::Refused(failure)) => {
@@ -167,22 +168,29 @@ impl Login {
         Ok(Self { user, proof })
     }
 
+    /// Returns the password or token that the user presented, if any.
+    pub(super) const fn credential(&self) -> Option<&Credential> {
+        match &self.proof {
+            Proof::Credential(credential) => Some(credential),
+            Proof::Session(_) | Proof::Certificate(_) => None,
+        }
+    }
+
     /// Checks that the login is still valid.
     pub(super) fn check(&self, console: &Console) -> Result<(), Problem> {
         let shard = &console.shard;
         let (is_valid, why) = match &self.proof {
-            Proof::Password(passwords) => (
-                passwords.are_current(shard),
+            Proof::Credential(password @ Credential::Password(_)) => (
+                password.is_valid(shard),
                 "the user was deleted or the password was changed",
             ),
             Proof::Session(token) => (
                 console.sessions.is_valid(shard, token),
                 "the session has ended",
             ),
-            Proof::Token { expires_ms } => (
-                u64::try_from(clock::timestamp().0).is_ok_and(|now| now < *expires_ms),
-                "the token has expired",
-            ),
+            Proof::Credential(token @ Credential::Token { .. }) => {
+                (token.is_valid(shard), "the token has expired")
+            }
             Proof::Certificate(der) => {
                 let user = shard
                     .service::<Logins>()

@@ -13,6 +13,7 @@ use millrace_replication::cluster::UserCredential;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::random_bits;
 use millrace_security::Principal;
+use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
 /// Idle timeout of a session.
@@ -44,9 +45,27 @@ pub(super) struct Sessions {
 
 struct Session {
     user: Principal,
-    passwords: KnownPasswords,
+    credential: Credential,
     begun: Instant,
     used: Instant,
+}
+
+/// What a user logged in with. A session does not outlast it.
+#[derive(Clone)]
+pub(super) enum Credential {
+    Password(KnownPasswords),
+    Token { expires_ms: u64 },
+}
+
+impl Credential {
+    pub(super) fn is_valid(&self, shard: &Shard) -> bool {
+        match self {
+            Self::Password(passwords) => passwords.are_current(shard),
+            Self::Token { expires_ms } => {
+                u64::try_from(clock::timestamp().0).is_ok_and(|now| now < *expires_ms)
+            }
+        }
+    }
 }
 
 /// A user's passwords at the time of a login. The login ends when they change.
@@ -70,7 +89,7 @@ impl KnownPasswords {
         }
     }
 
-    pub(super) fn are_current(&self, shard: &Shard) -> bool {
+    fn are_current(&self, shard: &Shard) -> bool {
         match self.configured.is_empty() {
             true => shard.metadata().cluster().credentials(&self.name) == self.stored,
             false => *self == Self::of(shard, &self.name),
@@ -102,12 +121,12 @@ impl Sessions {
     ///
     /// # Errors
     /// The operating system failed to provide random bytes.
-    pub(super) fn begin(&self, shard: &Shard, name: &str, user: Principal) -> io::Result<String> {
+    pub(super) fn begin(&self, user: Principal, credential: Credential) -> io::Result<String> {
         let token = hex(&[random_bits()?, random_bits()?].concat());
         let now = millrace_runtime::now();
         let session = Session {
             user,
-            passwords: KnownPasswords::of(shard, name),
+            credential,
             begun: now,
             used: now,
         };
@@ -147,7 +166,7 @@ impl Sessions {
 
 impl Session {
     fn is_valid(&self, shard: &Shard) -> bool {
-        self.is_alive() && self.passwords.are_current(shard)
+        self.is_alive() && self.credential.is_valid(shard)
     }
 
     fn is_alive(&self) -> bool {

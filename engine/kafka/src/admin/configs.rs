@@ -16,6 +16,7 @@ use millrace_kafka::{
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use millrace_model::{ErrorCode, TopicName, TopicSettings};
+use millrace_operations::operations::broker_settings::without_credentials;
 use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
 use millrace_operations::operations::names::is_legal;
 use millrace_operations::operations::settings::Subject;
@@ -223,9 +224,7 @@ impl DescribeOptions<'_> {
         let synonyms = chain.into_iter().filter(|_| self.synonyms);
         DescribeConfigsResourceResult {
             name: setting.name,
-            value: value
-                .filter(|_| !is_sensitive)
-                .map(derived::without_credentials),
+            value: value.filter(|_| !is_sensitive).map(without_credentials),
             read_only: setting.read_only,
             config_source: source as i8,
             is_sensitive,
@@ -241,7 +240,7 @@ fn synonym(layer: Layer, is_sensitive: bool) -> DescribeConfigsSynonym {
         name: layer.name,
         value: Some(layer.value)
             .filter(|_| !is_sensitive)
-            .map(derived::without_credentials),
+            .map(without_credentials),
         source: layer.source as i8,
     }
 }

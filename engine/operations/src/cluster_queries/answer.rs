@@ -22,8 +22,8 @@ use crate::coordinator::groups::share;
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
-    Caller, CallerIdentity, Protocol, Rights, browse, delays, disk, figures, open_transactions,
-    produce, progress, records, stored_records, timeline,
+    Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
+    open_transactions, produce, progress, records, stored_records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -171,6 +171,7 @@ async fn respond(
             told(load_progress(shard, &group, &topic).await?)
         }
         ClusterQuery::Redrive(request) => told(redrive::run(shard, request).await?),
+        ClusterQuery::Settings => told(broker_settings::describe(shard, caller).await?),
         ClusterQuery::Disk => told(disk::describe(shard, caller).await?),
         ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
         ClusterQuery::Produce(partition, record) => {

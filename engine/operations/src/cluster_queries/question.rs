@@ -75,6 +75,8 @@ pub enum ClusterQuery {
     Transactions(Vec<i64>),
     /// The sizes of the replicas. Returns a `DiskUse`.
     Disk,
+    /// The broker's settings. Returns a list of `BrokerSetting`.
+    Settings,
     /// Deletes a group.
     DeleteGroup(String),
     /// Appends a record. Returns its offset.
@@ -103,6 +105,7 @@ impl ClusterQuery {
                 | Self::Partitions(_)
                 | Self::PartitionEnds(_)
                 | Self::Changes
+                | Self::Settings
                 | Self::Delays(_)
         )
     }

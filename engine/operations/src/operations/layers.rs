@@ -11,9 +11,11 @@ use millrace_config::config::{Entry, KEYS};
 use millrace_replication::Override;
 use millrace_replication::cluster::NamedOwner;
 use millrace_shard::shard::Shard;
+use serde::{Deserialize, Serialize};
 
 /// The source of a value, with Kafka's numbering.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ConfigSource {
     Topic = 1,
     DynamicBroker = 2,

@@ -24,6 +24,7 @@
 //! | `transactions` | call transaction coordinators and write markers |
 //! | `share_groups` | describe, reset and delete the offsets of share groups |
 //! | `rules` | list and change ACLs |
+//! | `broker_settings` | list a broker's settings |
 //! | `open_transactions`, `disk` | list open transactions; report disk use |
 //! | `quotas` | list and change quotas |
 //! | `users` | set and remove passwords |
@@ -42,6 +43,7 @@
 
 pub mod as_text;
 pub mod bootstrap;
+pub mod broker_settings;
 pub mod browse;
 mod caller;
 pub mod cluster;

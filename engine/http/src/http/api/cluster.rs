@@ -8,18 +8,20 @@ use millrace_console::answers::{
 };
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::Counts;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
 use millrace_operations::observe;
 use millrace_operations::operations;
+use millrace_operations::operations::broker_settings;
 use millrace_operations::operations::disk::{self, DiskUse};
+use millrace_replication::Refusal;
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::audit::Change;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
-use super::{ApiResult, Request, json, troubles};
+use super::{ApiResult, Problem, Request, json, troubles};
 use crate::http::console::Brokers;
 
 pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
@@ -279,4 +281,33 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
     disks.sort_by_key(|disk| disk.broker);
     let missing = missing(request.shard, &unheard);
     Ok(json(&Disks { disks, missing }))
+}
+
+/// `GET settings`: the settings of one broker.
+pub(super) async fn settings(request: &Request<'_>) -> ApiResult {
+    let (shard, caller) = (request.shard, request.caller());
+    caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
+    let broker = request.query.number("broker").map_err(Problem::query)?;
+    let broker = broker.map_or(shard.broker(), BrokerId);
+    let queries = &request.console.cluster_queries;
+    let others = queries.others();
+    let settings = if broker == shard.broker() {
+        broker_settings::describe(shard, &caller).await?
+    } else if others.contains(&broker) {
+        queries
+            .ask(&caller, broker, &ClusterQuery::Settings)
+            .await?
+    } else {
+        let message = format!("there is no broker {broker}");
+        return Err(Refusal::new(ErrorCode::ResourceNotFound, message).into());
+    };
+    let mut brokers: Vec<_> = others
+        .into_iter()
+        .chain([shard.broker()])
+        .map(|id| id.0)
+        .collect();
+    brokers.sort_unstable();
+    Ok(json(
+        &serde_json::json!({"broker": broker.0, "brokers": brokers, "settings": settings}),
+    ))
 }

@@ -6,7 +6,7 @@
 //! | `guards` | rejects requests from foreign pages |
 //! | `session` | login and logout |
 //! | `doctor` | the cluster's bottlenecks |
-//! | `cluster` | the cluster, its disks and recent changes |
+//! | `cluster` | the cluster, its disks, settings and recent changes |
 //! | `troubles` | the problems on the overview page |
 //! | `transactions` | open transactions and the partitions that they block |
 //! | `access` | users and access rules |
@@ -157,6 +157,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::RemoveAcl => access::remove_acl(request).await,
         Endpoint::Transactions => transactions::answer(request).await,
         Endpoint::Disks => cluster::disks(request).await,
+        Endpoint::Settings => cluster::settings(request).await,
         Endpoint::Changes => cluster::changes(request).await,
         Endpoint::Topics => topics::list(request).await,
         Endpoint::CreateTopic => changes::create(request).await,

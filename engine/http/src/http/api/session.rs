@@ -22,8 +22,9 @@ const MECHANISM: &str = "Console";
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LoginForm {
-    user: String,
-    password: String,
+    user: Option<String>,
+    password: Option<String>,
+    token: Option<String>,
 }
 
 /// Rejects clients that are not allowed to make any changes.
@@ -61,6 +62,7 @@ fn session(shard: &Shard, visitor: &HttpClient) -> Session {
         may_change: why_not.is_none(),
         why_not: why_not.map(str::to_owned),
         logins: is_restricted(shard),
+        tokens: shard.access().setup().has_issuer,
         sees_all: is_admitted
             && visitor
                 .caller(shard)
@@ -72,13 +74,26 @@ fn session(shard: &Shard, visitor: &HttpClient) -> Session {
 pub(super) async fn begin(request: &Request<'_>) -> ApiResult {
     let (console, shard) = (request.console, request.shard);
     let form: LoginForm = body(request)?;
-    let (address, password) = (request.visitor.address, Secret::from(form.password));
-    let login = Login::by_password(console, address, &form.user, &password, MECHANISM).await?;
+    let address = request.visitor.address;
+    let login = match (
+        form.user,
+        form.password.map(Secret::from),
+        form.token.map(Secret::from),
+    ) {
+        (Some(user), Some(password), None) => {
+            Login::by_password(console, address, &user, &password, MECHANISM).await?
+        }
+        (None, None, Some(token)) => Login::by_token(shard, request.asked, address, &token).await?,
+        _ => return Err(Problem::query("send `user` and `password`, or `token`")),
+    };
     // The password may have changed while it was being checked.
     login.check(console)?;
+    let credential = login
+        .credential()
+        .expect("the form has a password or a token");
     let token = console
         .sessions
-        .begin(shard, &form.user, login.user.clone());
+        .begin(login.user.clone(), credential.clone());
     let token = token.map_err(|error| {
         let code = ErrorCode::UnknownServerError;
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, error.to_string())

@@ -2,7 +2,6 @@
 
 use millrace_config::config::{Config, KafkaListener};
 use millrace_operations::operations::layers::{ConfigSource, Layer};
-use millrace_shard::tls_client::redacted;
 
 use crate::admin::features::METADATA_RELEASE;
 
@@ -53,18 +52,6 @@ fn of_listeners(listeners: &[KafkaListener]) -> [Layer; 3] {
     ]
 }
 
-/// Removes the user, password and query from a value that is an HTTP URL.
-pub(super) fn without_credentials(value: String) -> String {
-    let scheme = value.split_once("://").map_or("", |(scheme, _)| scheme);
-    let is_http = ["http", "https"]
-        .iter()
-        .any(|it| scheme.eq_ignore_ascii_case(it));
-    match is_http && value.contains(['@', '?']) {
-        true => redacted(&value),
-        false => value,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use millrace_config::config::ListenerProtocol;
@@ -87,22 +74,5 @@ mod tests {
                 "INSIDE:PLAINTEXT,OUTSIDE:SASL_SSL",
             ]
         );
-    }
-
-    #[test]
-    fn urls_lose_their_credentials_and_other_values_stay() {
-        for url in [
-            "https://a:secret@example.com/keys",
-            "HTTP://example.com/?key=secret",
-        ] {
-            let shown = without_credentials(url.to_owned());
-            assert!(
-                shown.contains("example.com") && !shown.contains("secret"),
-                "{shown}"
-            );
-        }
-        for value in ["1@broker:9644", "https://example.com/keys"] {
-            assert_eq!(without_credentials(value.to_owned()), value);
-        }
     }
 }

@@ -1,0 +1,88 @@
+//! Lists a broker's effective settings, without their secrets.
+
+use millrace_config::catalogue::{self, Kind};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::tls_client::redacted;
+use serde::{Deserialize, Serialize};
+
+use super::Caller;
+use super::layers::{ConfigSource, Layers};
+
+/// The effective value of a broker setting.
+#[derive(Serialize, Deserialize)]
+pub struct BrokerSetting {
+    name: String,
+    /// `None` if the setting is sensitive or has no value.
+    value: Option<String>,
+    source: ConfigSource,
+    sensitive: bool,
+    documentation: Option<String>,
+}
+
+/// Returns this broker's settings, ordered by name.
+///
+/// # Errors
+/// The caller lacks the DescribeConfigs permission on the cluster.
+pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSetting>, Refusal> {
+    caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
+    let layers = Layers::of(shard);
+    let (mut settings, mut pace) = (Vec::new(), shard.pace());
+    for name in layers.names() {
+        pace.step().await;
+        let known = catalogue::broker(&name);
+        let sensitive = known.is_some_and(|it| it.row.kind == Kind::Password);
+        let effective = layers.chain(&name).into_iter().next();
+        settings.push(BrokerSetting {
+            source: effective
+                .as_ref()
+                .map_or(ConfigSource::Default, |it| it.source),
+            value: effective
+                .filter(|_| !sensitive)
+                .map(|it| without_credentials(it.value)),
+            sensitive,
+            documentation: match known {
+                Some(setting) => Some(setting.documentation()),
+                None => layers.help_of(&name).map(str::to_owned),
+            },
+            name,
+        });
+    }
+    Ok(settings)
+}
+
+/// Removes the user, password and query from a value that is an HTTP URL.
+pub fn without_credentials(value: String) -> String {
+    let scheme = value.split_once("://").map_or("", |(scheme, _)| scheme);
+    let is_http = ["http", "https"]
+        .iter()
+        .any(|it| scheme.eq_ignore_ascii_case(it));
+    match is_http && value.contains(['@', '?']) {
+        true => redacted(&value),
+        false => value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_lose_their_credentials_and_other_values_stay() {
+        for url in [
+            "https://a:secret@example.com/keys",
+            "HTTP://example.com/?key=secret",
+        ] {
+            let shown = without_credentials(url.to_owned());
+            assert!(
+                shown.contains("example.com") && !shown.contains("secret"),
+                "{shown}"
+            );
+        }
+        for value in ["1@broker:9644", "https://example.com/keys"] {
+            assert_eq!(without_credentials(value.to_owned()), value);
+        }
+    }
+}
