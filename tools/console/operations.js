@@ -42,6 +42,36 @@ function issuer(folder) {
 
 export const withOperations = [
   {
+    name: 'an open transaction is named wherever it has an effect',
+    async test({ cluster, open, kafka, look }) {
+      const [base, client] = [cluster.url(0), kafka(cluster.brokers[0].kafka)]
+      const each = (count, value) => Array.from({ length: count }, (_, index) => ({ partition: index % 3, value, timestamp: String(Date.now() - 420_000) }))
+      cluster.millctl('topic create payments --partitions 3 --replication-factor 1 --config min.insync.replicas=1')
+      await produce(client, 'payments', each(30, 'before'))
+      const producer = client.producer({ transactionalId: '<till 7>', transactionTimeout: 900_000 })
+      await producer.connect()
+      await (await producer.transaction()).send({ topic: 'payments', messages: each(3, 'open') })
+      await produce(client, 'payments', each(300, 'after'))
+      cluster.millctl('consume payments --group billing --count 30')
+      const page = await open(new URL(base).origin)
+      await page.goto(`${base}clients`)
+      await says(page, 'checkout', 'tbody')
+      await look(page, 'clients')
+      await producer.disconnect()
+      await page.goto(`${base}group?id=billing`)
+      await says(page, 'waits for transaction <till 7>')
+      await says(page, '101', 'tbody')
+      await look(page, 'group-blocked')
+      await page.goto(`${base}topics/payments?q=after or offset>8`)
+      await says(page, '3 found')
+      await says(page, '303 records in or after an open transaction')
+      await click(page, 'link', 'View transactions')
+      await says(page, '1 open transaction')
+      await until(async () => await rows(page, 'Blocked partitions').filter({ hasText: '<till 7>' }).count() === 3, 'the partitions of all brokers')
+      await look(page, 'transactions')
+    },
+  },
+  {
     name: 'the settings of another broker are listed with their source',
     async test({ cluster, open, look }) {
       const page = await open(new URL(cluster.url(0)).origin)
@@ -88,36 +118,6 @@ export const withOperations = [
       } finally {
         await broker.stop()
       }
-    },
-  },
-  {
-    name: 'an open transaction is named wherever it has an effect',
-    async test({ cluster, open, kafka, look }) {
-      const [base, client] = [cluster.url(0), kafka(cluster.brokers[0].kafka)]
-      const each = (count, value) => Array.from({ length: count }, (_, index) => ({ partition: index % 3, value, timestamp: String(Date.now() - 420_000) }))
-      cluster.millctl('topic create payments --partitions 3 --replication-factor 1 --config min.insync.replicas=1')
-      await produce(client, 'payments', each(30, 'before'))
-      const producer = client.producer({ transactionalId: '<till 7>', transactionTimeout: 900_000 })
-      await producer.connect()
-      await (await producer.transaction()).send({ topic: 'payments', messages: each(3, 'open') })
-      await produce(client, 'payments', each(300, 'after'))
-      cluster.millctl('consume payments --group billing --count 30')
-      const page = await open(new URL(base).origin)
-      await page.goto(`${base}clients`)
-      await says(page, 'checkout', 'tbody')
-      await look(page, 'clients')
-      await producer.disconnect()
-      await page.goto(`${base}group?id=billing`)
-      await says(page, 'waits for transaction <till 7>')
-      await says(page, '101', 'tbody')
-      await look(page, 'group-blocked')
-      await page.goto(`${base}topics/payments?q=after or offset>8`)
-      await says(page, '3 found')
-      await says(page, '303 records in or after an open transaction')
-      await click(page, 'link', 'View transactions')
-      await says(page, '1 open transaction')
-      await until(async () => await rows(page, 'Blocked partitions').filter({ hasText: '<till 7>' }).count() === 3, 'the partitions of all brokers')
-      await look(page, 'transactions')
     },
   },
   {
