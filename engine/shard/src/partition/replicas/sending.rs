@@ -152,6 +152,12 @@ impl FollowerStream {
     }
 
     fn defer(&self, queue: ReadQueue, job: Job) {
+        if queue == ReadQueue::Throttled && !self.slow.borrow()[queue as usize].is_empty() {
+            // Confirm the subscription now. Otherwise it could time out before its turn, and start
+            // again at the end of the queue with a larger backlog.
+            let message = LeaderMessage::Watermark(job.watermark);
+            self.tell(job.partition.id(), job.session, message);
+        }
         self.slow.borrow_mut()[queue as usize].push_back(job);
     }
 
