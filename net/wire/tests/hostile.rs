@@ -197,7 +197,10 @@ fn every_cut_and_every_bit_flip_of_a_record_is_an_error_or_a_record() {
     for (name, bytes) in samples::records() {
         for len in 0..bytes.len() {
             assert!(FollowerRecord::from_bytes(&bytes[..len]).is_err(), "{name}");
-            assert!(LeaderRecord::from_bytes(&bytes[..len]).is_err(), "{name}");
+            // A follower's record is longer, and its start can be a whole record of a leader.
+            if len != LeaderRecord::LEN {
+                assert!(LeaderRecord::from_bytes(&bytes[..len]).is_err(), "{name}");
+            }
         }
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
