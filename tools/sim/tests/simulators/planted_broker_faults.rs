@@ -131,7 +131,7 @@ noticed! { Cluster:
     an_acknowledgement_before_the_high_watermark: engine AckOfLeaderAlone from 0;
     a_position_that_is_not_durable: replicas ReportAccepted from 0;
     a_member_forgotten_before_it_left: replicas ShrinkBeforeCommit from 3;
-    a_member_that_joins_without_counting: replicas JoinUncounted from 0;
+    a_member_that_joins_without_counting: replicas JoinUncounted from 6;
     an_end_shown_before_the_start_of_the_epoch: replicas ExposedBeforeEpochStart from 0;
     a_high_watermark_of_too_few: replicas TooFewMembers from 7;
     a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 0;
