@@ -121,6 +121,35 @@ export const withOperations = [
     },
   },
   {
+    name: 'connectors are listed without their configuration or stack traces',
+    statuses: [503],
+    async test({ cluster, open, look }) {
+      const running = { state: 'RUNNING', worker_id: 'connect-1:8083' }
+      const connector = (name, state) => [name, { info: { config: { password: 's3cret' } }, status: { name, type: 'sink', connector: running, tasks: [{ id: 0, ...running }, { id: 1, ...running, state, trace: 's3cret' }] } }]
+      let body = Object.fromEntries([connector('archive', 'RUNNING'), connector('to <b>', 'FAILED')])
+      const worker = createServer((request, response) => response.writeHead(request.url === '/connectors?expand=status' ? 200 : 404).end(JSON.stringify(body)))
+      await new Promise(done => worker.listen(0, '127.0.0.1', done))
+      const broker = await RealBroker.start(cluster.binary, cluster.data, { '--console-connect-url': `http://127.0.0.1:${worker.address().port}/` })
+      try {
+        const listing = async () => (await fetch(new URL('../api/v1/connectors', broker.url))).text()
+        const page = await open()
+        await page.goto(`${broker.url}connectors`)
+        await says(page, 'Tasks of to <b>')
+        await says(page, '1 running 1 failed', 'tr')
+        await look(page, 'connectors')
+        ok(!(await listing()).includes('s3cret'))
+        await page.goto(`${cluster.url(0)}connectors`)
+        await says(page, 'set console.connect.url')
+        body = 's3cret'
+        await until(async () => (await listing()).includes('not a list of connectors'), 'the error')
+        ok(!(await listing()).includes('s3cret'))
+      } finally {
+        await broker.stop()
+        worker.close().closeAllConnections()
+      }
+    },
+  },
+  {
     name: 'a queue shows its records, and its dead letters are sent back',
     async test({ cluster, open, look }) {
       const base = cluster.url(2)

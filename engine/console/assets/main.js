@@ -38,6 +38,7 @@ const SCREENS = [
   [/^access$/, access],
   [/^clients$/, lazy('./clients.js', 'clients')],
   [/^settings$/, lazy('./settings.js', 'settings')],
+  [/^connectors$/, lazy('./connectors.js', 'connectors')],
   [/^disks$/, lazy('./disks.js', 'disks')],
   [/^transactions$/, lazy('./transactions.js', 'transactions')],
   [/^login$/, login],

@@ -9,7 +9,7 @@ export function notice(kind, text, ...more) {
   return h('div.notice', { class: kind, role: kind === 'bad' ? 'alert' : 'status' }, h('div', h('p', typeof text === 'string' ? prose(text) : text), more.filter(each => typeof each === 'string' && each).map(each => h('p.soft', prose(each)))), more.filter(each => each instanceof Node))
 }
 
-const CLUSTER_PAGES = { brokers: 'Brokers', settings: 'Settings', disks: 'Disks', clients: 'Clients', transactions: 'Transactions', access: 'Users and ACLs' }
+const CLUSTER_PAGES = { brokers: 'Brokers', settings: 'Settings', disks: 'Disks', clients: 'Clients', connectors: 'Connectors', transactions: 'Transactions', access: 'Users and ACLs' }
 
 /** Returns a function that renders the heading and tabs of related pages. */
 const tabbedHead = (label, pages) => (current, ...more) => h('div.head', h('h1', pages[current]),
@@ -22,9 +22,9 @@ export const groupsHead = tabbedHead('Groups and queues', { groups: 'Groups', qu
 export const empty = (text, ...more) => h('div.empty', h('p', text), more)
 
 const STATES = {
-  good: ['fine', 'active', 'Stable', 'keeps up', 'stable'],
-  bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline'],
-  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling', 'NotReady'],
+  good: ['fine', 'active', 'Stable', 'keeps up', 'stable', 'RUNNING'],
+  bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline', 'FAILED'],
+  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling', 'NotReady', 'UNASSIGNED', 'RESTARTING'],
 }
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 

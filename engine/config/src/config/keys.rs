@@ -255,6 +255,8 @@ settings! {
     /// File with the credentials for the schema registry, as name:password or Bearer TOKEN, or
     /// none.
     schema_registry_credentials: OptionalPath = "schema.registry.credentials.file", "none", Live;
+    /// URL of a Kafka Connect worker whose connectors the console lists, or none.
+    connect_url: OptionalUrl = "console.connect.url", "none", Live;
     /// Number of shards, one per core: 1 to 255, or all for as many as the process's CPU set, CPU
     /// quota and memory limit allow.
     cores: Cores = "cores", "all", Restart;

@@ -22,7 +22,7 @@ use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::shard::Shard;
 
-use super::api::SeenGroups;
+use super::api::{ConnectWorker, SeenGroups};
 use super::looks::Samples;
 use super::sessions::Sessions;
 
@@ -63,6 +63,7 @@ pub(super) struct Console {
     /// The same samples for requests that select a single broker.
     pub(super) one_document: Samples<BTreeMap<BrokerId, Document>>,
     pub(super) groups: SeenGroups,
+    pub(super) connect: ConnectWorker,
     readers: MemoryBudget,
     watchers: MemoryBudget,
     glance: RefCell<Option<(Index, Rc<ClusterSummary>)>>,
@@ -100,6 +101,7 @@ impl Console {
             documents: Samples::default(),
             one_document: Samples::default(),
             groups: SeenGroups::default(),
+            connect: ConnectWorker::default(),
             readers: MemoryBudget::new(READERS, WAITING),
             watchers: MemoryBudget::new(WATCHERS, WAITING),
             glance: RefCell::default(),

@@ -9,6 +9,7 @@
 //! | `cluster` | the cluster, its disks, settings and recent changes |
 //! | `troubles` | the problems on the overview page |
 //! | `transactions` | open transactions and the partitions that they block |
+//! | `connectors` | the connectors of a Kafka Connect cluster |
 //! | `access` | users and access rules |
 //! | `topics` | topics, their settings and partitions |
 //! | `records` | record listings and single records |
@@ -27,6 +28,7 @@
 mod access;
 mod changes;
 mod cluster;
+mod connectors;
 mod doctor;
 mod download;
 mod groups;
@@ -58,6 +60,7 @@ use serde::de::DeserializeOwned;
 
 use super::console::Console;
 use super::visitors::HttpClient;
+pub(super) use connectors::ConnectWorker;
 pub(super) use groups::SeenGroups;
 pub(super) use guards::{check_host, check_origin};
 pub(super) use problem::Problem;
@@ -156,6 +159,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::AddAcl => access::add_acl(request).await,
         Endpoint::RemoveAcl => access::remove_acl(request).await,
         Endpoint::Transactions => transactions::answer(request).await,
+        Endpoint::Connectors => connectors::answer(request).await,
         Endpoint::Disks => cluster::disks(request).await,
         Endpoint::Settings => cluster::settings(request).await,
         Endpoint::Changes => cluster::changes(request).await,
