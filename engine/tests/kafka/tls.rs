@@ -162,8 +162,9 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     // Larger than a TLS record and than the socket buffer.
     let long = "x".repeat(900_000);
     for (offset, version) in (0..).zip([&rustls::version::TLS13, &rustls::version::TLS12]) {
+        // The partitions belong to different shards, so the connection moves wherever it was accepted.
+        let mut secured = Secured::connect(&rig, version);
         for index in 0..2 {
-            let mut secured = Secured::connect(&rig, version);
             let told = metadata(secured.ask(12, MetadataRequest::default()));
             assert_eq!(
                 told.brokers[0].host, "localhost",

@@ -154,9 +154,7 @@ impl TestCluster {
     }
 
     fn kill(&self, broker: usize) {
-        let pid = self.brokers[broker - 1]["pid"].to_string();
-        let killed = Command::new("kill").args(["-9", &pid]).status();
-        assert!(killed.unwrap().success());
+        support::kill(&self.brokers[broker - 1]["pid"].to_string());
     }
 }
 

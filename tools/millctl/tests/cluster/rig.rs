@@ -258,6 +258,9 @@ impl Cluster {
 
     /// Sends a signal to a broker's process.
     pub(crate) fn signal(&self, broker: usize, signal: &str) {
+        if signal == "-KILL" {
+            return support::kill(&self.broker(broker).pid);
+        }
         let sent = Command::new("kill")
             .args([signal, &self.broker(broker).pid])
             .status();

@@ -18,6 +18,17 @@ pub(crate) fn broker_bin() -> PathBuf {
     BIN.get_or_init(|| build_binary().unwrap()).clone()
 }
 
+/// Kills a process and waits until all its threads have ended, which releases its locks.
+pub(crate) fn kill(pid: &str) {
+    let sent = Command::new("kill").args(["-KILL", pid]).status();
+    assert!(sent.unwrap().success());
+    while let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status"))
+        && !(status.contains("State:\tZ") && status.contains("Threads:\t1\n"))
+    {
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
+}
+
 /// A broker owned by one test.
 pub(crate) struct TestBroker {
     dir: TempDir,
