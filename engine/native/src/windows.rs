@@ -30,7 +30,7 @@ pub fn transport_limits(shard: &Shard) -> TransportLimits {
 
 /// Replication keeps its full window: there are few brokers, and the memory for them is set aside.
 pub(super) fn widen_for_peer(connection: &Connection) {
-    connection.set_send_window(TransportLimits::broker().send_window.into());
+    connection.set_send_window(TransportLimits::LEADER_SEND_WINDOW.into());
 }
 
 /// Reserves memory for the window of a stream that may have to wait, if any is left.

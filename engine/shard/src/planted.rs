@@ -26,4 +26,6 @@ millrace_model::planted_faults! {
     JoinWithOneLog,
     /// Only one log of a partition waits for a follower that is joining the ISR.
     JoinCountedInOneLog,
+    /// Replicas outside the ISR use the live stream.
+    CatchUpOnLiveStream,
 }

@@ -46,12 +46,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The client's keep-alive interval: three per [`IDLE_TIMEOUT`].
 const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// Bytes that a leader may send ahead of a follower's disk. One stream carries all replication
+/// Bytes that a leader may send ahead of a follower's disk, on each of the live and catch-up streams
 /// between two shards.
-const PEER_STREAM_WINDOW: u32 = 4 << 20;
+const PEER_STREAM_WINDOW: u32 = 3 << 20;
 
-/// Leaves room for short requests alongside the replication stream.
-const PEER_CONNECTION_WINDOW: u32 = 8 << 20;
+/// Leaves room for short requests alongside the replication streams.
+const PEER_CONNECTION_WINDOW: u32 = 2 * PEER_STREAM_WINDOW + (2 << 20);
 
 /// A peer that is silent this long has failed, is cut off, or is too slow to be a leader.
 const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,6 +60,10 @@ const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const PEER_KEEP_ALIVE: Duration = Duration::from_millis(300);
 
 impl TransportLimits {
+    /// The send window of a connection that another broker has opened. Streams share it regardless
+    /// of their priority, so it must exceed what the catch-up stream can occupy.
+    pub const LEADER_SEND_WINDOW: u32 = PEER_STREAM_WINDOW + SEND_WINDOW;
+
     /// Returns the broker's limits for client connections. Only the client sends keep-alives, so
     /// that a vanished client times out and an idle broker can sleep.
     #[must_use]

@@ -241,6 +241,17 @@ impl SendStream {
         }
     }
 
+    /// Sets the stream's priority. The simulated network has no bandwidth limit and ignores it.
+    ///
+    /// # Errors
+    /// The stream has already ended.
+    pub fn set_priority(&self, priority: i32) -> Result<(), HasEnded> {
+        match self {
+            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| HasEnded),
+            Self::Simulated(_) => Ok(()),
+        }
+    }
+
     /// Signals that no more data follows.
     ///
     /// # Errors

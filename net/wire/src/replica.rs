@@ -1,6 +1,6 @@
 //! Replica streams, over which a follower replicates the partitions that another broker leads.
 //!
-//! One stream connects a follower shard to a leader shard and carries all partitions that they have
+//! A stream connects a follower shard to a leader shard and carries any partitions that they have
 //! in common. It opens with [`ReplicaOpen`], which holds the initial subscriptions, and the leader
 //! responds with [`ReplicaOpened`]. Both sides then send fixed-length *records* without a preface:
 //! [`FollowerRecord`]s and [`LeaderRecord`]s. A [`LeaderSaid::Frames`] record is followed by the

@@ -30,6 +30,9 @@ pub enum FollowerInput {
     StreamLost(SessionId),
     /// The stream of this session is receiving a long message, so the response may take longer.
     StreamBusy(SessionId),
+    /// The replica moves to another stream. It ends its session, and starts the next one as soon as
+    /// its log is durable.
+    Resubscribe,
     /// The requested append failed. The log's end offsets are reported next.
     AppendFailed(ErrorCode),
     /// A truncation or reset is durable, and these are the new end offsets.
@@ -130,6 +133,13 @@ impl Follower {
             FollowerInput::StreamBusy(session) => {
                 if session == self.session && matches!(self.state, State::Subscribing { .. }) {
                     self.state = State::Subscribing { since: now };
+                }
+            }
+            FollowerInput::Resubscribe => {
+                if self.is_subscribed() {
+                    self.unsubscribe(effects);
+                    self.state = State::Settling;
+                    self.subscribe_if_log_is_idle(now, effects);
                 }
             }
             FollowerInput::AppendFailed(_) => {

@@ -25,9 +25,9 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch, ProducerSnapshot, ReplicaRun};
 
 use super::{Partition, not_admitted};
-use crate::budget::Permit;
 use crate::clock;
-use crate::partition::replicas::{FollowerStream, Job, image};
+use crate::partition::replicas::{FollowerStream, Job, RunPermits, StreamClass, image};
+use crate::planted::{Planted, is_planted};
 
 /// Retry interval for a truncation that could not start because the disk is full.
 const CUT_AGAIN: Duration = Duration::from_millis(500);
@@ -53,6 +53,8 @@ pub(super) struct RoleState {
     leads: Cell<Option<LeaderEpoch>>,
     /// The priority of this replica's fetches as a follower.
     class: Cell<PullClass>,
+    /// As a follower: the stream of the latest session.
+    stream: Cell<StreamClass>,
     /// The latest leader epoch in the metadata.
     epoch: Cell<LeaderEpoch>,
     /// Whether this is the only replica.
@@ -63,8 +65,8 @@ pub(super) struct RoleState {
     complete: RefCell<Vec<BrokerId>>,
     /// Whether the metadata names this broker as the leader.
     named: Cell<bool>,
-    /// As a follower: the frames that belong to the current input, and their memory permit.
-    incoming: RefCell<Option<(ReplicaRun, Permit)>>,
+    /// As a follower: the frames that belong to the current input, and their permits.
+    incoming: RefCell<Option<(ReplicaRun, RunPermits)>>,
     /// As a follower: the producer state that belongs to the current input.
     snapshot: Cell<Option<Box<ProducerSnapshot>>>,
     /// As a leader: the latest subscription of each follower, and the stream that serves it.
@@ -86,6 +88,7 @@ impl RoleState {
             high_watermark: Cell::new(high_watermark),
             leads: Cell::new(None),
             class: Cell::new(PullClass::Live),
+            stream: Cell::new(StreamClass::Live),
             epoch: Cell::default(),
             alone: Cell::new(true),
             in_sync: Cell::new(false),
@@ -105,6 +108,14 @@ impl RoleState {
 
     pub(super) fn is_truncating(&self) -> bool {
         self.is_cutting.get()
+    }
+
+    /// Returns the stream on which this replica belongs as a follower.
+    fn wanted_stream(&self) -> StreamClass {
+        match self.in_sync.get() || is_planted(Planted::CatchUpOnLiveStream) {
+            true => StreamClass::Live,
+            false => StreamClass::CatchUp,
+        }
     }
 }
 
@@ -147,12 +158,16 @@ impl Partition {
         let epoch = self.role.epoch.get().max(assignment.leader_epoch);
         self.role.epoch.set(epoch);
         let in_sync = assignment.in_sync.contains(&self.context.broker);
+        let was_in_sync = self.role.in_sync.replace(in_sync);
         if !alone {
             self.input(Input::Standings(standings));
         }
         self.hear(Input::Assigned(assignment));
         self.tell_log();
-        if self.role.in_sync.replace(in_sync) != in_sync {
+        if was_in_sync != in_sync {
+            if self.role.stream.get() != self.role.wanted_stream() {
+                self.hear(Input::Follower(FollowerInput::Resubscribe));
+            }
             // Wake the consumers that read from this follower.
             self.log.notify();
         }
@@ -389,7 +404,7 @@ impl Partition {
         &self,
         session: SessionId,
         run: ReplicaRun,
-        memory: Permit,
+        permits: RunPermits,
         watermark: Watermark,
     ) {
         let header = FramesHeader {
@@ -398,7 +413,7 @@ impl Partition {
             epochs: run.epochs().to_vec(),
             watermark,
         };
-        *self.role.incoming.borrow_mut() = Some((run, memory));
+        *self.role.incoming.borrow_mut() = Some((run, permits));
         let message = LeaderMessage::Frames(header);
         self.hear(Input::Follower(FollowerInput::Message { session, message }));
         // Drop the frames if the state machine did not append them.
@@ -645,7 +660,13 @@ impl Partition {
                 );
                 self.context.resign(&self.me, self.id, role.epoch.get());
             }
-            Effect::Pull { to, message } => self.context.pull(&self.me, self.id, to, message),
+            Effect::Pull { to, message } => {
+                if matches!(message, FollowerMessage::Subscribe { .. }) {
+                    role.stream.set(role.wanted_stream());
+                }
+                self.context
+                    .pull(&self.me, self.id, to, role.stream.get(), message);
+            }
             Effect::Append => self.append_incoming(),
             Effect::Truncate(to) => self.cut(Cut::Truncate(to)),
             Effect::Reset(to) => self.cut(Cut::Reset(to)),
@@ -664,10 +685,15 @@ impl Partition {
 
     fn append_incoming(&self) {
         let incoming = self.role.incoming.borrow_mut().take();
-        let (run, memory) =
+        let (run, permits) =
             incoming.expect("an append is requested only after frames have arrived");
         match self.log.append_replica(clock::timestamp(), &run) {
-            Ok(()) => self.memory.hold(run.end(), memory),
+            Ok(()) => {
+                self.memory.hold(run.end(), permits.memory);
+                if let Some(window) = permits.catch_up {
+                    self.memory.hold(run.end(), window);
+                }
+            }
             Err(error) => {
                 millrace_log::warn!(partition = self.name(), %error, "cannot store frames from the leader");
                 let failed = FollowerInput::AppendFailed(error.code());

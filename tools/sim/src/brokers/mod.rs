@@ -41,6 +41,7 @@
 mod absence;
 mod ambush;
 mod calm;
+pub mod catch_up;
 mod client;
 mod climate;
 mod cluster;

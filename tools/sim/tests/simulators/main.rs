@@ -5,6 +5,8 @@
 
 mod broker_simulator;
 #[cfg(debug_assertions)]
+mod catch_up;
+#[cfg(debug_assertions)]
 mod costs;
 mod log_simulator;
 #[cfg(debug_assertions)]

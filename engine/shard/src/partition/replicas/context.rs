@@ -21,6 +21,7 @@ use super::follower_waits::FollowerWaits;
 use super::proposals::{Proposals, Propose};
 use super::pull::{Link, Pullers};
 use super::resignations::Resignations;
+use super::stream::StreamClass;
 use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
@@ -30,6 +31,10 @@ use crate::partition::dirty::DirtyList;
 use crate::partition::troubles::Troubles;
 use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
+
+/// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
+/// ahead of it at the device. It allows 1 GB/s at a write latency of 4 ms.
+const CATCH_UP_WINDOW: usize = 4 << 20;
 
 /// Collects the producer statistics of all shards of this broker.
 pub(crate) type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
@@ -82,6 +87,8 @@ pub struct ReplicaContext {
     pub device: DeviceWatch,
     pub journaling: Rc<Journaling>,
     pub budget: MemoryBudget,
+    /// Paces the catch-up streams against the device, and leaves most of `budget` to live frames.
+    pub(super) catch_up_window: MemoryBudget,
     /// Producers whose batches for this shard's partitions were rejected.
     pub refused_sequences: RefusedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
@@ -107,6 +114,7 @@ pub struct ReplicaContext {
 impl ReplicaContext {
     pub fn new(parts: ReplicaContextParts) -> Rc<Self> {
         let proposals = Rc::new(Proposals::new(parts.broker, parts.propose));
+        let window = CATCH_UP_WINDOW.min(parts.budget.limit() / 4);
         Rc::new(Self {
             broker: parts.broker,
             shard: parts.shard,
@@ -117,6 +125,7 @@ impl ReplicaContext {
             device: parts.device,
             journaling: parts.journaling,
             budget: parts.budget,
+            catch_up_window: MemoryBudget::new(window, usize::MAX),
             refused_sequences: RefusedSequences::default(),
             throttle: parts.throttle,
             produced: parts.produced,
@@ -207,10 +216,11 @@ impl ReplicaContext {
         partition: &Weak<Partition>,
         log: LogId,
         to: BrokerId,
+        class: StreamClass,
         message: FollowerMessage,
     ) {
         let said = match self.pullers.get() {
-            Some(pullers) => pullers.say(to, partition, log, message),
+            Some(pullers) => pullers.say(to, class, partition, log, message),
             None => false,
         };
         if !said && let Some(partition) = partition.upgrade() {

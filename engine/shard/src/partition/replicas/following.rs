@@ -17,13 +17,20 @@ use millrace_wire::{
 use super::context::ReplicaContext;
 use super::pull::{Link, Puller};
 use super::snapshots;
-use super::stream::{Incoming, Outgoing, StreamEnded, chunk_soon, put_record};
+use super::stream::{Incoming, Outgoing, StreamClass, StreamEnded, chunk_soon, put_record};
 use super::translate::{leader_message, watermark};
 use crate::budget::Permit;
 use crate::partition::Partition;
 
 /// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_A_WRITE: usize = 1024;
+
+/// The permits that a run of frames holds until it is written.
+pub(crate) struct RunPermits {
+    pub(crate) memory: Permit,
+    /// Room in the shard's catch-up window, for a run from a catch-up stream.
+    pub(crate) catch_up: Option<Permit>,
+}
 
 /// Follows one shard of a leader forever. A stream is opened only when there is a message to send.
 pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, puller: &Puller) {
@@ -175,7 +182,7 @@ impl<I: Incoming> Reader<'_, I> {
         }
         if let LeaderSaid::Snapshot { len, offset } = said {
             let puller = self.puller;
-            let extending = async { match snapshots::extend_subscriptions(puller).await {} };
+            let extending = async { match puller.keep_subscriptions().await {} };
             let reading = self.snapshot(log, session, len as usize, offset);
             return Box::pin(or(reading, extending)).await;
         }
@@ -187,6 +194,14 @@ impl<I: Incoming> Reader<'_, I> {
             partition.hear(Input::Follower(heard));
         }
         Ok(())
+    }
+
+    /// Waits until the device has written enough catch-up data to make room for `len` bytes.
+    async fn catch_up_room(&self, len: usize) -> Permit {
+        let window = &self.context.catch_up_window;
+        let extending = async { match self.puller.keep_subscriptions().await {} };
+        let room = or(window.acquire(len.min(window.limit())), extending).await;
+        room.expect("the request fits, and the queue is unbounded")
     }
 
     /// Reserves memory for the `len` bytes that follow a record, and reads them.
@@ -239,13 +254,22 @@ impl<I: Incoming> Reader<'_, I> {
         len: usize,
         mark: ReplicaMark,
     ) -> Result<(), Why> {
+        let catch_up = match self.puller.class {
+            StreamClass::Live => None,
+            StreamClass::CatchUp => Some(self.catch_up_room(len).await),
+        };
         let (chunks, memory) = self.run(len).await?;
         // The session may have ended meanwhile.
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };
         match ReplicaRun::check(log, chunks) {
-            Ok(run) => partition.store(session, run, memory, watermark(mark)),
+            Ok(run) => partition.store(
+                session,
+                run,
+                RunPermits { memory, catch_up },
+                watermark(mark),
+            ),
             Err(error) => {
                 millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected frames from the leader");
                 refuse(&partition, session, memory);

@@ -49,10 +49,11 @@ mod wake_times;
 
 pub use catch_up_rate::ProducerLoad;
 pub use context::{ReplicaContext, ReplicaContextParts};
+pub(crate) use following::RunPermits;
 #[cfg(feature = "simulated")]
 pub use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
 pub use pull::Link;
 pub use sending::{FollowerStream, Job};
 pub use serve::{FindPartition, serve_replica_stream};
-pub use stream::{Incoming, Outgoing, StreamEnded};
+pub use stream::{Incoming, Outgoing, StreamClass, StreamEnded};
 pub use throttle::{ReplicationRates, Throttle};

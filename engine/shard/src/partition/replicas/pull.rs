@@ -1,23 +1,29 @@
-//! This shard's streams to the leaders that it follows. There is one stream per leader shard,
-//! opened on demand and reopened after a loss.
+//! This shard's streams to the leaders that it follows. There is one stream per leader shard
+//! and [`StreamClass`], opened on demand and reopened after a loss.
+//!
+//! **Invariant:** a session uses only one stream, so its frames arrive in order.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::rc::{Rc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millrace_model::{BrokerId, LogId, ShardId};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{FollowerInput, FollowerMessage, Input, SessionId};
-use millrace_runtime::{Class, spawn};
+use millrace_runtime::{Class, elapsed, now, sleep, spawn};
 use millrace_wire::{FollowerRecord, FollowerSaid};
 
 use super::context::ReplicaContext;
 use super::following::follow;
 use super::latest_messages::LatestMessages;
-use super::stream::{Incoming, Outgoing};
+use super::stream::{Incoming, Outgoing, StreamClass};
 use super::translate::follower_record;
 use crate::partition::Partition;
+
+/// How often subscriptions are extended while their stream is busy. It is well below their timeout.
+const EXTEND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Opens streams to other brokers.
 #[allow(
@@ -44,8 +50,8 @@ pub trait Link {
     ) -> Result<(Self::Outgoing, Self::Incoming), String>;
 }
 
-/// The pullers, one per leader shard.
-type Running = RefCell<HashMap<(BrokerId, ShardId), Rc<Puller>>>;
+/// The pullers, one per stream.
+type Running = RefCell<HashMap<(BrokerId, ShardId, StreamClass), Rc<Puller>>>;
 
 /// Routes followers' messages to the puller for their leader's shard.
 pub(crate) struct Pullers {
@@ -54,14 +60,15 @@ pub(crate) struct Pullers {
     running: Running,
 }
 
-/// The queued messages for one leader shard, and the partitions that follow it.
+/// The queued messages for one stream, and the partitions that use it.
 pub(super) struct Puller {
     pub(super) leader: BrokerId,
     pub(super) shard: ShardId,
+    pub(super) class: StreamClass,
     pub(super) latest_messages: LatestMessages<FollowerRecord>,
     pub(super) followed: RefCell<HashMap<LogId, Followed>>,
     /// When the subscriptions were last extended.
-    pub(super) extended: Cell<Instant>,
+    extended: Cell<Instant>,
 }
 
 /// A following partition and its current session.
@@ -92,6 +99,7 @@ impl Pullers {
     pub(super) fn say(
         &self,
         leader: BrokerId,
+        class: StreamClass,
         partition: &Weak<Partition>,
         log: LogId,
         message: FollowerMessage,
@@ -100,13 +108,14 @@ impl Pullers {
             return false;
         };
         let mut running = self.running.borrow_mut();
-        let puller = running.entry((leader, shard)).or_insert_with(|| {
+        let puller = running.entry((leader, shard, class)).or_insert_with(|| {
             let puller = Rc::new(Puller {
                 leader,
                 shard,
+                class,
                 latest_messages: LatestMessages::default(),
                 followed: RefCell::default(),
-                extended: Cell::new(millrace_runtime::now()),
+                extended: Cell::new(now()),
             });
             (self.start)(Rc::clone(&puller));
             puller
@@ -158,8 +167,18 @@ impl Puller {
         Some((partition, followed.session))
     }
 
+    /// Keeps subscriptions from timing out behind a snapshot or a full catch-up window. Each retry
+    /// would queue again, so that on a slow link or disk no response would arrive in time.
+    pub(super) async fn keep_subscriptions(&self) -> Infallible {
+        loop {
+            sleep(EXTEND_INTERVAL.saturating_sub(elapsed(self.extended.get()))).await;
+            self.extended.set(now());
+            self.extend_subscriptions();
+        }
+    }
+
     /// Restarts the timeout of each subscription that awaits its response.
-    pub(super) fn extend_subscriptions(&self) {
+    fn extend_subscriptions(&self) {
         let open = |it: &Followed| Some((it.partition.upgrade()?, it.session));
         let followed: Vec<_> = self.followed.borrow().values().filter_map(open).collect();
         for (partition, session) in followed {

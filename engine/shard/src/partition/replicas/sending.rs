@@ -7,6 +7,9 @@
 //! background, one run ahead. Each write carries the live frames first and then at most one such run,
 //! so neither kind can starve the other.
 //!
+//! A follower does not announce the [`StreamClass`], and earlier releases use one stream for both.
+//! A stream therefore has the lower priority while no producer depends on the frames that it writes.
+//!
 //! **Invariant:** a queued job has not started to read. Other readers wait for a block that is being
 //! loaded, so two streams with suspended reads could wait for each other forever.
 
@@ -31,7 +34,7 @@ use super::backlog::Backlogs;
 use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
-use super::stream::{Outgoing, StreamEnded, put_record};
+use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
 use super::throttle::{LOOK_AGAIN, Permission, Throttled};
 use super::translate::{leader_said, wire_mark};
 use crate::join::immediately;
@@ -224,6 +227,7 @@ impl FollowerStream {
         let mut records = BytesMut::new();
         let (mut chunks, mut sent) = (Vec::new(), Vec::new());
         let mut held_since = None;
+        let mut priority = StreamClass::Live;
         loop {
             let changed = self.said.changed().notified();
             if !self.said.is_empty() && !self.has_more_than_watermarks() {
@@ -256,6 +260,14 @@ impl FollowerStream {
             if chunks.is_empty() {
                 changed.await;
                 continue;
+            }
+            let class = match sent.iter().any(|(it, _)| it.depends_on(self.follower)) {
+                true => StreamClass::Live,
+                false => StreamClass::CatchUp,
+            };
+            if !sent.is_empty() && class != priority {
+                priority = class;
+                outgoing.prioritize(class);
             }
             outgoing.write(&mut chunks).await?;
             chunks.clear();

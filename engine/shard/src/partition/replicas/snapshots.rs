@@ -1,24 +1,17 @@
 //! Transfers producer state to a follower that must restart its log. The follower cannot rebuild
 //! the state of deleted batches, and as leader it would store a resent one again.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use bytes::Bytes;
 use millrace_model::Offset;
 use millrace_replication::cluster::QUEUES;
-use millrace_runtime::{blocking, elapsed, now, sleep};
+use millrace_runtime::blocking;
 use millrace_storage::{DecodeError, ProducerSnapshot};
 use millrace_wire::{LeaderSaid, MAX_RUN_LEN};
 
-use super::pull::Puller;
 use crate::partition::Partition;
 
 /// Maximum size of a snapshot that is validated on the shard instead of another thread.
 const ON_SHARD_BYTES: usize = 64 << 10;
-
-/// How often subscriptions are extended while snapshots arrive. It is well below their timeout.
-const EXTEND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the message that restarts a follower's log, and the bytes that follow it.
 pub(super) fn restart_message(partition: &Partition) -> (LeaderSaid, Option<Bytes>) {
@@ -48,15 +41,5 @@ pub(super) async fn check(
     match bytes.len() <= ON_SHARD_BYTES {
         true => ProducerSnapshot::check(offset, bytes),
         false => blocking(move || ProducerSnapshot::check(offset, bytes)).await,
-    }
-}
-
-/// Keeps a stream's subscriptions from timing out behind a snapshot. Each retry would request
-/// another one, so that on a slow link none would arrive in time.
-pub(super) async fn extend_subscriptions(puller: &Puller) -> Infallible {
-    loop {
-        sleep(EXTEND_INTERVAL.saturating_sub(elapsed(puller.extended.get()))).await;
-        puller.extended.set(now());
-        puller.extend_subscriptions();
     }
 }

@@ -17,6 +17,16 @@ const RECORDS_LEN: usize = 4096;
 /// Timeout for the next chunk of a partly received message. A 1 MiB run still passes at 35 KB/s.
 const STALL: Duration = Duration::from_secs(30);
 
+/// The two streams between a follower shard and a leader shard. They use the same protocol, and the
+/// follower chooses one for each session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum StreamClass {
+    /// Carries the replicas that are in the ISR.
+    Live,
+    /// Carries all other replicas, at a lower priority.
+    CatchUp,
+}
+
 /// The stream has ended, for any reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamEnded;
@@ -42,6 +52,9 @@ pub trait Outgoing {
 
     /// Ends the stream after the written data.
     fn finish(&mut self);
+
+    /// Sets the stream's priority within its connection, if the transport has priorities.
+    fn prioritize(&mut self, _class: StreamClass) {}
 }
 
 impl Incoming for RecvStream {
@@ -61,6 +74,14 @@ impl Outgoing for SendStream {
     fn finish(&mut self) {
         // An error means that the stream has ended already.
         let _ = SendStream::finish(self);
+    }
+
+    fn prioritize(&mut self, class: StreamClass) {
+        // An error means that the stream has ended, which the next write reports.
+        let _ = self.set_priority(match class {
+            StreamClass::Live => 0,
+            StreamClass::CatchUp => -1,
+        });
     }
 }
 

@@ -8,4 +8,5 @@ mod damaged;
 mod failing;
 mod hostile;
 mod replication;
+mod streams;
 mod world;
