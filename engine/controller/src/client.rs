@@ -162,16 +162,13 @@ impl ControllerClient {
     /// Applies new settings.
     pub async fn configure(&self, settings: ControllerSettings) {
         // The send fails only if the controller has stopped.
-        let _ = self
-            .submissions
-            .send_async(Submission::Configure(settings))
-            .await;
+        let _ = across(self.submissions.send_async(Submission::Configure(settings))).await;
     }
 
     /// Reports the progress of a probe write.
     pub async fn probed(&self, probe: DiskProbe) {
         // The send fails only if the controller has stopped.
-        let _ = self.submissions.send_async(Submission::Probed(probe)).await;
+        let _ = across(self.submissions.send_async(Submission::Probed(probe))).await;
     }
 
     /// Returns the counter of files that are out of disk space.
@@ -198,7 +195,7 @@ impl ControllerClient {
         submission: impl FnOnce(flume::Sender<T>) -> Submission,
     ) -> Result<T, Refusal> {
         let (reply, answer) = flume::bounded(1);
-        let sent = self.submissions.send_async(submission(reply)).await;
+        let sent = across(self.submissions.send_async(submission(reply))).await;
         sent.map_err(|_| stopping())?;
         across(answer.recv_async()).await.map_err(|_| stopping())
     }

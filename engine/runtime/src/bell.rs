@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Wake, Waker};
 
-use crate::home::waking;
+use crate::home::{signal, waking};
 use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
@@ -44,11 +44,21 @@ impl Bell {
 
     /// Signals the shard that it has work.
     pub(crate) fn ring(&self) {
-        self.rung.store(true, Ordering::SeqCst);
-        if self.naps.load(Ordering::SeqCst) && self.naps.swap(false, Ordering::SeqCst) {
-            // If the counter is full, the descriptor is already readable.
-            let _ = (&self.event).write(&1u64.to_ne_bytes());
+        if self.mark_rung() {
+            self.signal();
         }
+    }
+
+    /// Returns whether the caller must [`Bell::signal`] the shard.
+    fn mark_rung(&self) -> bool {
+        self.rung.store(true, Ordering::SeqCst);
+        self.naps.load(Ordering::SeqCst) && self.naps.swap(false, Ordering::SeqCst)
+    }
+
+    /// Ends the shard's nap.
+    pub(crate) fn signal(&self) {
+        // If the counter is full, the descriptor is already readable.
+        let _ = (&self.event).write(&1u64.to_ne_bytes());
     }
 
     /// Returns whether the bell was rung, and clears the flag.
@@ -163,7 +173,9 @@ impl Wake for RingingWaker {
         }
         if !is_home && let Some(bell) = self.bell.upgrade() {
             bell.posted().push(Waker::from(self));
-            bell.ring();
+            if bell.mark_rung() {
+                signal(bell);
+            }
         }
     }
 }

@@ -99,6 +99,14 @@ pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
     matches!(home.backend, Backend::Uring(_)).then(|| (Arc::downgrade(&home.bell), waking))
 }
 
+/// Signals another shard's bell, at the end of [`crate::wake_together`] if that is running.
+pub(crate) fn signal(bell: Arc<Bell>) {
+    match existing().as_ref().map(|home| &home.backend) {
+        Some(Backend::Uring(ring)) => ring.signal(bell),
+        _ => bell.signal(),
+    }
+}
+
 /// Installs `home` as this thread's runtime state until the guard is dropped.
 pub(crate) fn install(home: &Rc<Home>) -> impl Drop + use<> {
     struct Installed;

@@ -24,7 +24,8 @@
 //! - When a shard ends, the runtime waits until all buffers are returned.
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
-//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`] and [`fault_point`].
+//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`], [`fault_point`] and
+//! [`wake_together`].
 
 mod bell;
 mod clock;
@@ -62,5 +63,5 @@ pub use start::{Kind, Lacking, Running, Start, kind, probe, run, start};
 pub use stats::{Stats, take_stats};
 pub use task::{Class, Task, spawn};
 pub use timer::{Sleep, sleep};
-pub use uring::PREEMPTION_TIMER;
+pub use uring::{PREEMPTION_TIMER, wake_together};
 pub use yielding::{YieldToAll, stay_awake, yield_to_all};

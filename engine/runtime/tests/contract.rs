@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_lite::future::{or, poll_once};
 use millrace_runtime::{
     Access, Class, Handle, Kind, Start, across, blocking, is_over, now, place, quiesce, random,
-    readable, sleep, spawn, stay_awake, take_stats, wall, writable, yield_to_all,
+    readable, sleep, spawn, stay_awake, take_stats, wake_together, wall, writable, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -61,7 +61,7 @@ fn sockets_say_when_they_can_be_read_however_long_the_silence_before() {
     run(|| async {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = socket.local_addr().unwrap();
-        for pause in [0, 1, 3, 30] {
+        for pause in [0, 1, 3, 30, 150] {
             assert!(poll_once(readable(socket.as_raw_fd())).await.is_none());
             let sender = std::thread::spawn(move || {
                 std::thread::sleep(pause * MILLI);
@@ -147,7 +147,7 @@ fn what_is_wrong_with_a_descriptor_shows_when_it_is_used() {
 fn timers_fire_in_order_and_never_early() {
     run_everywhere(|| async {
         let fired = Rc::<RefCell<Vec<u32>>>::default();
-        let sleepers: Vec<_> = [40, 2, 0, 17, 9]
+        let sleepers: Vec<_> = [140, 2, 0, 17, 9]
             .into_iter()
             .map(|millis| {
                 let fired = Rc::clone(&fired);
@@ -162,7 +162,7 @@ fn timers_fire_in_order_and_never_early() {
         for sleeper in sleepers {
             sleeper.await;
         }
-        assert_eq!(fired.take(), [0, 2, 9, 17, 40]);
+        assert_eq!(fired.take(), [0, 2, 9, 17, 140]);
     });
 }
 
@@ -191,6 +191,43 @@ fn other_threads_are_heard() {
         }
         drop(ask);
         answering.join().unwrap();
+    });
+}
+
+#[test]
+fn shards_that_are_woken_together_all_run() {
+    run(|| async {
+        let (answer, answers) = flume::unbounded();
+        let others = [Kind::Uring, Kind::Uring, Kind::Uring, Kind::Portable].map(|kind| {
+            let ((ask, asked), answer) = (flume::unbounded::<u32>(), answer.clone());
+            let how = Start {
+                name: "woken".to_owned(),
+                core: None,
+                kind,
+            };
+            let echo = async move || {
+                while let Ok(number) = across(asked.recv_async()).await {
+                    answer.send(number).unwrap();
+                }
+            };
+            (ask, millrace_runtime::start(&how, echo).unwrap())
+        });
+        // After the long pauses the shards are parked, so a lost wake-up would hang the test.
+        for (pause, count) in [(0, 4), (1, 4), (150, 4), (150, 1), (150, 2)] {
+            sleep(pause * MILLI).await;
+            wake_together(|| {
+                others[..count]
+                    .iter()
+                    .for_each(|(ask, _)| ask.send(pause).unwrap())
+            });
+            for _ in 0..count {
+                assert_eq!(across(answers.recv_async()).await, Ok(pause));
+            }
+        }
+        for (ask, running) in others {
+            drop(ask);
+            running.join().unwrap();
+        }
     });
 }
 

@@ -28,6 +28,10 @@ pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
     Some((Arc::downgrade(&current().bell), Waking::ByDriver))
 }
 
+pub(crate) fn signal(bell: Arc<Bell>) {
+    bell.signal();
+}
+
 impl Home {
     pub(crate) fn run_beside(&self, job: Job) {
         self.pool.run(job);

@@ -10,20 +10,33 @@ use std::time::{Duration, Instant};
 use glommio::timer::Timer;
 use glommio::{Latency, Shares};
 
-use super::Ring;
+use super::{Ring, is_own_executor};
 use crate::home::{Backend, Home};
 use crate::spin::Spinning;
+use crate::task::Class;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
-pub(crate) const LOOK: Duration = Duration::from_millis(5);
+/// A shard does not depend on them, and each check costs several system calls.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Replaces [`LOOK`] in an application's executor, which may depend on them, and after a shard's
+/// main task has ended.
+pub(crate) const SHORT_LOOK: Duration = Duration::from_millis(5);
 
 /// How long the executor keeps napping after its last event before it parks. It is much longer than
 /// the gaps in a steady load.
-const BUSY: Duration = Duration::from_millis(10);
+const BUSY: Duration = Duration::from_millis(50);
+
+/// Replaces [`BUSY`] where [`SHORT_LOOK`] applies.
+const SHORT_BUSY: Duration = Duration::from_millis(10);
 
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
 /// expires during that iteration. See [`round`].
 const ROUND: Duration = Duration::from_nanos(500);
+
+/// The shares of the lowest task class. The driver's queue has one.
+const LEAST_SHARES: u32 = 50;
+const _: () = assert!(LEAST_SHARES as usize == Class::Background.shares());
 
 /// Starts the driver of a ring on the current executor.
 pub(crate) fn start(home: &Rc<Home>) {
@@ -50,6 +63,9 @@ struct Driver {
     looked: Instant,
     /// The time of the last event.
     busy: Instant,
+    /// Until this time, glommio ranks every other queue before the driver's. Afterwards, a queue
+    /// that glommio has preempted may still have ready tasks when the driver runs.
+    last_in_rank_until: Instant,
     spinning: Spinning,
     /// A reusable buffer for the wakers that other threads post.
     posted: Vec<Waker>,
@@ -63,11 +79,17 @@ async fn drive(home: Rc<Home>) {
     let mut driver = Driver {
         looked: now,
         busy: now,
+        last_in_rank_until: now,
         spinning: Spinning::default(),
         posted: Vec::new(),
     };
     loop {
-        let (next, now) = driver.step(&home, ring);
+        let begun = Instant::now();
+        let (next, now) = driver.step(&home, ring, begun);
+        driver.last_in_rank_until = match next {
+            Next::Yield => now + (now - begun) * LEAST_SHARES,
+            Next::Look | Next::Park => now,
+        };
         ring.submit();
         ring.backstop.set(now);
         match next {
@@ -119,13 +141,21 @@ async fn round(mut time: Duration) {
 
 impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
-    fn step(&mut self, home: &Home, ring: &Ring) -> (Next, Instant) {
+    fn step(&mut self, home: &Home, ring: &Ring, mut now: Instant) -> (Next, Instant) {
+        let (look, park) = match is_own_executor() {
+            true => (self.looked + LOOK, self.busy + BUSY),
+            false => (self.looked + SHORT_LOOK, self.busy + SHORT_BUSY),
+        };
+        let give_way = match now < self.last_in_rank_until {
+            true => look,
+            false => look.min(now + SHORT_LOOK),
+        };
+        ring.defers_writes.set(false);
         if home.is_turn_awaited() {
             // No nap will submit the entries, and their events must precede the task that yielded.
             ring.submit();
         }
         loop {
-            let now = Instant::now();
             let was_rung = home.bell.take_rung();
             if was_rung {
                 home.bell.wake_posted(&mut self.posted);
@@ -134,17 +164,17 @@ impl Driver {
             if woke {
                 self.busy = now;
             }
-            if now - self.looked >= LOOK {
+            if now >= look {
                 return (Next::Look, now);
             }
-            if woke {
+            if woke || now >= give_way {
                 return (Next::Yield, now);
             }
-            if ring.is_awaited_elsewhere() || now - self.busy >= BUSY {
+            if ring.is_awaited_elsewhere() || now >= park {
                 return (Next::Park, now);
             }
-            let look = self.looked + LOOK;
-            let until = home.timers().next().map_or(look, |next| next.min(look));
+            let until = give_way.min(park);
+            let until = home.timers().next().map_or(until, |next| next.min(until));
             match home.awake_until(now) {
                 Some(awake) if self.spinning.may_begin(now) => {
                     ring.submit();
@@ -153,7 +183,8 @@ impl Driver {
                 }
                 _ => ring.nap(&home.bell, until.saturating_duration_since(now)),
             }
-            home.count(|stats| stats.waited += now.elapsed());
+            let before = std::mem::replace(&mut now, Instant::now());
+            home.count(|stats| stats.waited += now - before);
         }
     }
 }

@@ -23,12 +23,14 @@ mod backstop;
 mod driver;
 mod executor;
 mod task;
+mod wake_ups;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, IntoRawFd as _, OwnedFd};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -41,10 +43,12 @@ use crate::bell::Bell;
 use crate::home::{Backend, Home, current};
 use crate::operation::{Operations, Request};
 use backstop::Backstop;
+use wake_ups::WakeUps;
 
 pub(crate) use driver::start as start_driver;
 pub(crate) use executor::{is_own_executor, run, start};
 pub(crate) use task::{Task, spawn};
+pub use wake_ups::wake_together;
 
 /// An executor's preemption timer and the latency of its task queues. It is long enough that the
 /// timer never fires, even if the thread is descheduled.
@@ -82,6 +86,9 @@ const BELL: u64 = IGNORED - 1;
 /// The user data of the parked driver's timeout.
 const DEADLINE: u64 = IGNORED - 2;
 
+/// The user data of a write to another shard's bell. Lower values are keys of operations.
+const WAKE_UP: u64 = IGNORED - 3;
+
 /// The shard's own ring.
 pub(crate) struct Ring {
     executor: usize,
@@ -96,8 +103,10 @@ pub(crate) struct Ring {
     /// The parked driver's timeout. The kernel reads it from this field.
     deadline: Cell<types::Timespec>,
     backstop: Backstop,
-    /// Whether a file operation was submitted since the driver's last pass.
-    has_submitted: Cell<bool>,
+    wake_ups: WakeUps,
+    /// Whether small writes wait for the end of the round: the device already has work from this
+    /// round, or the round follows a nap and is probably short.
+    defers_writes: Cell<bool>,
     /// Whether one poll can report every ring of the bell, which requires Linux 5.13.
     has_multishot: Cell<bool>,
 }
@@ -112,7 +121,8 @@ impl Ring {
             parked: RefCell::default(),
             deadline: Cell::default(),
             backstop: Backstop::default(),
-            has_submitted: Cell::new(false),
+            wake_ups: WakeUps::default(),
+            defers_writes: Cell::new(false),
             has_multishot: Cell::new(true),
         };
         ring.await_bell(bell);
@@ -128,14 +138,18 @@ impl Ring {
         self.push(&entry.user_data(key as u64));
         let can_wait = match request {
             Request::Poll { .. } => true,
-            Request::Write { len, .. } => len < SMALL_WRITE && self.has_submitted.get(),
+            Request::Write { len, .. } => len < SMALL_WRITE && self.defers_writes.get(),
             _ => false,
         };
         if !can_wait {
             // Submit immediately, so that the device works while the shard continues.
-            self.has_submitted.set(true);
+            self.defers_writes.set(true);
             self.submit();
         }
+    }
+
+    pub(crate) fn signal(&self, bell: Arc<Bell>) {
+        self.wake_ups.signal(bell);
     }
 
     pub(crate) fn cancel(&self, key: usize) {
@@ -174,7 +188,6 @@ impl Ring {
     /// Collects completions and wakes their tasks. Returns whether any task was woken.
     fn collect(&self, home: &Home, now: Instant) -> bool {
         let mut done = self.done.take();
-        self.has_submitted.set(false);
         if let Some(uring) = &mut *self.uring.borrow_mut() {
             if uring.submission().taskrun() {
                 submit(uring);
@@ -188,6 +201,10 @@ impl Ring {
         let mut bell_poll_ended = false;
         let operations = done.drain(..).filter_map(|(mark, result)| match mark {
             IGNORED | DEADLINE => None,
+            WAKE_UP => {
+                self.wake_ups.complete(result);
+                None
+            }
             BELL => {
                 bell_poll_ended = true;
                 if result == -libc::EINVAL {
@@ -229,6 +246,7 @@ impl Ring {
     /// is rung.
     fn nap(&self, bell: &Bell, time: Duration) {
         bell.heed(|| {
+            self.defers_writes.set(true);
             if let Some(uring) = &mut *self.uring.borrow_mut() {
                 let time = types::Timespec::from(time);
                 let until = types::SubmitArgs::new().timespec(&time);
@@ -287,7 +305,7 @@ impl Ring {
             }
             // No descriptor is available, so fall back to periodic polling.
             Err(_) => {
-                glommio::timer::sleep(driver::LOOK).await;
+                glommio::timer::sleep(driver::SHORT_LOOK).await;
             }
         }
     }
@@ -311,7 +329,7 @@ impl Ring {
         while operations.borrow().have_memory() {
             let _ = uring.submit_and_wait(1);
             let completions = uring.completion();
-            for done in completions.filter(|done| done.user_data() < DEADLINE) {
+            for done in completions.filter(|done| done.user_data() < WAKE_UP) {
                 let key = key_of(done.user_data());
                 let mut done = operations.borrow_mut().done(key, done.result());
                 std::mem::forget(done.waker.take());

@@ -1,0 +1,73 @@
+//! Wakes several sleeping shards with one system call, by writing to their bells through the ring.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use io_uring::{opcode, types};
+
+use super::{Ring, WAKE_UP};
+use crate::bell::Bell;
+use crate::home::{Backend, existing};
+
+static INCREMENT: [u8; 8] = 1u64.to_ne_bytes();
+
+/// The bells that a shard signals through its ring.
+#[derive(Default)]
+pub(super) struct WakeUps {
+    is_collecting: Cell<bool>,
+    collected: RefCell<Vec<Arc<Bell>>>,
+    /// Keeps the descriptors open until all writes have completed.
+    submitted: RefCell<Vec<Arc<Bell>>>,
+    in_flight: Cell<usize>,
+}
+
+/// Runs `wake`. On io_uring, the sleeping shards whose tasks it wakes through [`crate::across`] are
+/// woken when it returns, with one system call. `wake` must not wait for them.
+pub fn wake_together(wake: impl FnOnce()) {
+    let home = existing();
+    match home.as_ref().map(|home| &home.backend) {
+        Some(Backend::Uring(ring)) => {
+            let was_collecting = ring.wake_ups.is_collecting.replace(true);
+            wake();
+            ring.wake_ups.is_collecting.set(was_collecting);
+            ring.wake_ups.submit(ring);
+        }
+        _ => wake(),
+    }
+}
+
+impl WakeUps {
+    pub(super) fn signal(&self, bell: Arc<Bell>) {
+        match self.is_collecting.get() {
+            true => self.collected.borrow_mut().push(bell),
+            false => bell.signal(),
+        }
+    }
+
+    /// Records the result of a write. After a failure all bells are signalled directly, because a
+    /// spurious signal is harmless.
+    pub(super) fn complete(&self, result: i32) {
+        let mut submitted = self.submitted.borrow_mut();
+        if result < 0 {
+            submitted.iter().for_each(|bell| bell.signal());
+        }
+        self.in_flight.set(self.in_flight.get() - 1);
+        if self.in_flight.get() == 0 {
+            submitted.clear();
+        }
+    }
+
+    fn submit(&self, ring: &Ring) {
+        let mut collected = self.collected.borrow_mut();
+        if collected.len() < 2 {
+            return collected.drain(..).for_each(|bell| bell.signal());
+        }
+        for bell in &*collected {
+            let write = opcode::Write::new(types::Fd(bell.descriptor()), INCREMENT.as_ptr(), 8);
+            ring.push(&write.build().user_data(WAKE_UP));
+        }
+        self.in_flight.set(self.in_flight.get() + collected.len());
+        self.submitted.borrow_mut().append(&mut collected);
+        ring.submit();
+    }
+}
