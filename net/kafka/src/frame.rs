@@ -181,8 +181,21 @@ pub fn encode_response(
     correlation_id: i32,
     response: &Response,
 ) -> Result<Vec<Bytes>, EncodeError> {
-    let w = Writer::rope(version, false);
+    let w = match response {
+        Response::Fetch(fetch) => Writer::rope_with_capacity(len_without_records(fetch), version),
+        _ => Writer::rope(version, false),
+    };
     write_response(w, correlation_id, response)?.finish_frame()
+}
+
+/// Returns a length that fits the fixed fields of a Fetch response in every version.
+fn len_without_records(response: &crate::FetchResponse) -> usize {
+    const START_LEN: usize = 64;
+    const TOPIC_LEN: usize = 24;
+    const PARTITION_LEN: usize = 42;
+    let topics = response.responses.iter();
+    let lens = topics.map(|it| TOPIC_LEN + it.topic.len() + PARTITION_LEN * it.partitions.len());
+    START_LEN + lens.sum::<usize>()
 }
 
 /// Like [`encode_response`], but returns one contiguous buffer.

@@ -62,6 +62,14 @@ impl Writer {
         }
     }
 
+    /// Like [`Self::rope`], with room for `capacity` copied bytes.
+    pub(crate) fn rope_with_capacity(capacity: usize, version: i16) -> Self {
+        Self {
+            max_copied_len: MAX_COPIED_LEN,
+            ..Self::reusing(Vec::with_capacity(capacity), version, false)
+        }
+    }
+
     /// Creates a writer that copies everything into one buffer.
     pub(crate) fn contiguous(version: i16, flexible: bool) -> Self {
         Self::reusing(Vec::with_capacity(128), version, flexible)

@@ -268,7 +268,8 @@ impl<'a> Frames<'a> {
         }
         let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
         let here = self.pending.len().min(len);
-        body.extend_from_slice(&self.pending.split_to(here));
+        body.extend_from_slice(&self.pending[..here]);
+        self.pending.advance(here);
         self.watch.begin(millrace_runtime::now());
         self.watch.holds(HeldMemory::Budget(granted));
         while body.len() < len {
