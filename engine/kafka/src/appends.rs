@@ -31,7 +31,7 @@ use millrace_replication::partition::Acks;
 use millrace_storage::Guard;
 
 use super::connection::Memory;
-use super::produce::AppendResults;
+use super::produce::ResultSink;
 use crate::KafkaShard;
 
 /// Timing and acks of a Produce request.
@@ -59,8 +59,8 @@ pub(super) struct Append {
     /// partition.
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
-    /// Collects the results of the request's batches.
-    pub(super) batch_fates: Rc<AppendResults>,
+    /// Receives the result, under the key `place`.
+    pub(super) batch_fates: Rc<dyn ResultSink>,
     pub(super) place: LaneSlot,
     /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,

@@ -20,7 +20,8 @@
 //!
 //! Any shard accepts a connection. If its requests concern a single other shard, the connection
 //! moves there. Otherwise, work on other shards' partitions runs on those shards
-//! ([`Shard::on`](millrace_shard::shard::Shard::on)) and the results are gathered.
+//! ([`Shard::on`](millrace_shard::shard::Shard::on), or `produce/forwarding.rs` for batches) and the
+//! results are gathered.
 //!
 //! **Invariant:** the handlers of a connection are first polled in request order, so the work
 //! before a handler's first await keeps that order. Produce does all its appends in that poll. The
@@ -62,6 +63,7 @@ mod transactions;
 use millrace_operations::operations::logins;
 
 pub use listener::{ListenerUsage, serve};
+pub use produce::ProduceMailboxes;
 pub use share::ShareSessions;
 pub use state::KafkaShard;
 

@@ -19,6 +19,7 @@ use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
 use super::listener::{Connections, ListenerUsage, ServedListener};
+use super::produce::{Forwarder, ProduceMailboxes};
 use super::share::ShareSessions;
 use super::telemetry::Telemetry;
 
@@ -39,6 +40,7 @@ pub struct KafkaShard {
     connections: Rc<Connections>,
     overdraft: MemoryBudget,
     appends: Appends,
+    forwarder: Rc<Forwarder>,
     listings: Listings,
     fetch_sessions: Sessions,
     share_sessions: Arc<ShareSessions>,
@@ -57,6 +59,7 @@ impl KafkaShard {
         config: &Config,
         usages: &[Arc<ListenerUsage>],
         share_sessions: Arc<ShareSessions>,
+        mailboxes: ProduceMailboxes,
     ) -> Self {
         let listeners = config.kafka_listeners().into_iter().enumerate();
         let served = |(index, settings): (usize, _)| {
@@ -68,6 +71,7 @@ impl KafkaShard {
             connections: Rc::default(),
             overdraft: MemoryBudget::new(1, MAX_OVERDRAFT_WAITERS),
             appends: Appends::default(),
+            forwarder: Forwarder::new(mailboxes),
             listings: Listings::default(),
             fetch_sessions: Sessions::default(),
             share_sessions,
@@ -98,6 +102,18 @@ impl Service for KafkaShard {
 
     fn disconnect_clients(&self) {
         self.connections.end_used();
+    }
+
+    fn send_outbox(&self, shard: &Shard) {
+        self.forwarder.send(shard);
+    }
+
+    fn receive_mailbox(&self, shard: &Rc<Shard>) {
+        self.forwarder.receive(shard, None);
+    }
+
+    fn mailbox_len(&self, shard: &Shard) -> usize {
+        self.forwarder.queued(shard)
     }
 
     fn awaits_memory(&self) -> bool {
@@ -158,6 +174,10 @@ impl KafkaShard {
 
     pub(super) fn produce_buffers(&self) -> &ProduceBuffers {
         &self.produce_buffers
+    }
+
+    pub(super) fn forwarder(&self) -> &Rc<Forwarder> {
+        &self.forwarder
     }
 
     pub(super) fn listings(&self) -> &Listings {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millrace_config::config::Config;
 use millrace_controller::ControllerIdentity;
-use millrace_kafka_server::ListenerUsage;
+use millrace_kafka_server::{ListenerUsage, ProduceMailboxes};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
@@ -67,6 +67,7 @@ impl SharedShardInputs {
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
+        let produce_mailboxes = ProduceMailboxes::new(self.shards);
         let share_sessions = Arc::default();
         let share_session_count = ShareSessionCount::default();
         let usages: Vec<Arc<ListenerUsage>> = listeners.iter().map(|_| Arc::default()).collect();
@@ -83,6 +84,7 @@ impl SharedShardInputs {
                 identity: self.identity.server().clone(),
                 certificates: self.certificates.clone(),
                 usages: usages.clone(),
+                produce_mailboxes: produce_mailboxes.clone(),
                 share_sessions: Arc::clone(&share_sessions),
                 share_session_count: share_session_count.clone(),
                 peer: self.identity.peer().cloned(),

@@ -12,7 +12,9 @@ use millrace_controller::{
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
-use millrace_kafka_server::{self as kafka, KafkaShard, ListenerUsage, ShareSessions};
+use millrace_kafka_server::{
+    self as kafka, KafkaShard, ListenerUsage, ProduceMailboxes, ShareSessions,
+};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_native_server::{self as native, NativeConnections};
 use millrace_net::task_watch::{self, TaskWatch, Work, named};
@@ -27,7 +29,7 @@ use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_operations::queues::{self, Queues};
-use millrace_runtime::{quiesce, sleep};
+use millrace_runtime::{across, quiesce, sleep};
 use millrace_shard::audit::Trail;
 use millrace_shard::clock;
 use millrace_shard::partition::replicas::Throttle;
@@ -74,6 +76,7 @@ pub(crate) struct ShardInputs {
     pub(crate) certificates: LoadedCertificates,
     /// The connections of each Kafka listener, shared by all shards.
     pub(crate) usages: Vec<Arc<ListenerUsage>>,
+    pub(crate) produce_mailboxes: ProduceMailboxes,
     pub(crate) share_sessions: Arc<ShareSessions>,
     pub(crate) share_session_count: ShareSessionCount,
     /// The broker's identity towards its peers, if it is in a cluster.
@@ -205,6 +208,7 @@ fn compose(
         &inputs.config,
         &inputs.usages,
         Arc::clone(&inputs.share_sessions),
+        inputs.produce_mailboxes,
     );
     let shard = Shard::begin(ShardParts {
         id: inputs.id,
@@ -312,7 +316,7 @@ async fn found(
 ) -> Result<(InitialMetadata, Option<ShardController>), StartError> {
     match &inputs.founding {
         StartupRole::Member(founder) => {
-            let founding = founder.recv_async().await;
+            let founding = across(founder.recv_async()).await;
             Ok((founding.map_err(|_| StartError::FounderFailed)?, None))
         }
         StartupRole::Founder(identity, members) => {

@@ -37,12 +37,16 @@ macro_rules! thread_local {
 mod bell;
 #[path = "../../kafka/src/fetch/change_list.rs"]
 mod change_list;
+#[path = "../../kafka/src/produce/countdown.rs"]
+mod countdown;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/pages/lent.rs"]
 mod lent;
+#[path = "../../shard/src/shard/mailbox.rs"]
+mod mailbox;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/shard/mesh.rs"]
 mod mesh;

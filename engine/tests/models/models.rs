@@ -13,9 +13,11 @@ use millrace_model::ShardId;
 
 use crate::bell::Bell;
 use crate::change_list::{ChangeList, Inspected};
+use crate::countdown::Countdown;
 use crate::home::{await_ring, run};
 use crate::home_bytes::share;
 use crate::lent::Lender;
+use crate::mailbox::{Mailbox, Outbox};
 use crate::mesh::{Mesh, Message, Reply, mesh};
 use crate::metrics::ShardMetrics;
 use crate::pool::{Pool, blocking};
@@ -36,6 +38,8 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     pool_wakes_the_shard_after_a_cancelled_job,
     mesh_answers_after_a_cancelled_question,
     mesh_reports_a_shard_that_ends,
+    mailbox_keeps_order_and_loses_no_wake_up,
+    countdown_ends_once_and_returns_each_result_once,
     change_list_loses_no_change_to_a_cancelled_wait,
     lent_page_is_dropped_at_home_after_the_last_read,
     lent_page_is_never_dropped_abroad_when_its_shard_ends,
@@ -143,6 +147,49 @@ fn mesh_reports_a_shard_that_ends() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
     assert!(run(mesh.ask(ShardId(0), Message::Ping)).is_err());
+}
+
+/// One shard sends two rounds and another one round. The receiver also empties the mailbox outside
+/// of its task, as it does before a mesh message.
+fn mailbox_keeps_order_and_loses_no_wake_up() {
+    let mailboxes = Arc::new([Mailbox::<u8>::default()]);
+    for rounds in [vec![1..3, 3..4], vec![9..10, 0..0]] {
+        let (mailboxes, mut outbox) = (Arc::clone(&mailboxes), Outbox::new(1));
+        spawn(move || {
+            for round in rounds {
+                round.for_each(|item| outbox.push(ShardId(0), item));
+                assert!(outbox.receivers() <= 1);
+                outbox.send(&*mailboxes);
+            }
+        });
+    }
+    let (mut seen, mut buffer) = (Vec::new(), Vec::new());
+    run(across(poll_fn(|cx| {
+        for waker in [Some(cx.waker()), None] {
+            mailboxes[0].take(&mut buffer, waker);
+            seen.append(&mut buffer);
+        }
+        match seen.len() {
+            ..4 => Poll::Pending,
+            _ => Poll::Ready(()),
+        }
+    })));
+    seen.retain(|item| *item != 9);
+    assert_eq!((seen, mailboxes[0].queued()), (vec![1, 2, 3], 0));
+}
+
+/// The request times out while two shards add their results.
+fn countdown_ends_once_and_returns_each_result_once() {
+    let countdown = Arc::new(Countdown::new(2));
+    let owners = [1, 2].map(|result| {
+        let countdown = Arc::clone(&countdown);
+        spawn(move || countdown.add(result).then(|| countdown.take()))
+    });
+    let mut results = countdown.take();
+    let [first, second] = owners.map(|owner| owner.join().unwrap());
+    results.extend(first.xor(second).unwrap());
+    results.sort_unstable();
+    assert_eq!(results, [1, 2]);
 }
 
 /// One partition changes twice. The consumer learns of each change once, from an answer or the list.

@@ -69,6 +69,12 @@ impl From<Outcome> for AppendResult {
     }
 }
 
+/// Receives the results of batches, including rejections with their details.
+pub(crate) trait ResultSink: Settle {
+    /// Records the result of the batch at `place`.
+    fn set(&self, place: LaneSlot, fate: AppendResult);
+}
+
 /// The results of a request's batches, one slot per batch.
 pub(crate) struct AppendResults {
     /// `None` once the results are taken.
@@ -105,26 +111,6 @@ impl AppendResults {
         self.set(place, refusal.into());
     }
 
-    /// Records the result of the batch at `place`.
-    pub(crate) fn set(&self, place: LaneSlot, fate: AppendResult) {
-        if let Some((trace, due)) = fate.settled
-            && self.last.get().is_none_or(|last| last.due <= due)
-        {
-            self.last.set(Some(SlowestBatch { place, trace, due }));
-        }
-        let at = usize::try_from(place.0).expect("the batch index is small");
-        if let Some(fates) = &mut *self.fates.borrow_mut() {
-            let before = fates[at].replace(fate);
-            assert!(before.is_none(), "each batch has only one result");
-        }
-        self.missing.set(self.missing.get() - 1);
-        if self.is_complete()
-            && let Some(waiter) = self.waiter.take()
-        {
-            waiter.wake();
-        }
-    }
-
     /// Returns whether every batch has a result.
     pub(crate) fn is_complete(&self) -> bool {
         self.missing.get() == 0
@@ -151,6 +137,27 @@ impl AppendResults {
     /// Returns the batch that was stored last, on any shard.
     pub(super) fn last(&self) -> Option<SlowestBatch> {
         self.last.get()
+    }
+}
+
+impl ResultSink for AppendResults {
+    fn set(&self, place: LaneSlot, fate: AppendResult) {
+        if let Some((trace, due)) = fate.settled
+            && self.last.get().is_none_or(|last| last.due <= due)
+        {
+            self.last.set(Some(SlowestBatch { place, trace, due }));
+        }
+        let at = usize::try_from(place.0).expect("the batch index is small");
+        if let Some(fates) = &mut *self.fates.borrow_mut() {
+            let before = fates[at].replace(fate);
+            assert!(before.is_none(), "each batch has only one result");
+        }
+        self.missing.set(self.missing.get() - 1);
+        if self.is_complete()
+            && let Some(waiter) = self.waiter.take()
+        {
+            waiter.wake();
+        }
     }
 }
 

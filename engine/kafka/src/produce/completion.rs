@@ -2,6 +2,7 @@
 //! checking errors with the owning shards, and building the reply.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_kafka::ProduceRequest;
@@ -9,6 +10,7 @@ use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
+use super::forwarding::ForwardedRequest;
 use super::per_batch::PerBatch;
 use super::{AppendResult, AppendResults, Placed, account, response};
 use crate::connection::Memory;
@@ -23,6 +25,7 @@ pub(crate) struct PendingProduce {
     /// The request without its records.
     pub(super) request: ProduceRequest,
     pub(super) placed: PerBatch<Placed>,
+    pub(super) forwarded: Option<Arc<ForwardedRequest>>,
     pub(super) _memory: Rc<Memory>,
 }
 
@@ -35,6 +38,10 @@ pub(crate) struct CompletedProduce {
 impl PendingProduce {
     /// Stops waiting.
     pub(crate) fn complete(self) -> CompletedProduce {
+        if let Some(forwarded) = &self.forwarded {
+            // After a timeout, some batches on other shards may have results.
+            forwarded.collect_into(&self.results);
+        }
         CompletedProduce {
             fates: self.results.take(),
             produce: self,

@@ -2,7 +2,7 @@
 //! results into one response.
 //!
 //! All batches are dispatched before [`start`] returns: local ones are appended, and the
-//! others are in the inboxes of their shards. The logs therefore see a connection's requests in
+//! others are in this shard's outbox. The logs therefore see a connection's requests in
 //! order. A batch is copied once, into the append buffer, even if another shard owns the partition.
 //!
 //! A request's memory is held until the response is built, so data that waits for the device counts
@@ -12,14 +12,15 @@
 mod authorization;
 mod batch_fates;
 mod completion;
+mod countdown;
+mod forwarding;
 mod per_batch;
 mod transaction;
 mod unplaced;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,7 +32,7 @@ use millrace_kafka::{
 use millrace_model::batch::RecordFault;
 use millrace_model::{
     BatchError, BatchHeader, Compression, ErrorCode, LogId, MAX_BATCH_LEN, Offset, ProducerStamp,
-    RecordBatch, ShardId, TimestampType,
+    RecordBatch, TimestampType,
 };
 use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_operations::operations::names::{self, TopicRef};
@@ -40,7 +41,6 @@ use millrace_replication::Refusal;
 use millrace_replication::partition;
 use millrace_shard::clock;
 use millrace_shard::faults;
-use millrace_shard::join::{Together, immediately};
 use millrace_shard::lane::LaneSlot;
 use millrace_shard::metrics::{Counter, SlowBatch};
 use millrace_shard::partition::{ValidationLevel, nanos};
@@ -51,10 +51,14 @@ use super::appends::{Append, Arrival, append};
 use super::connection::Memory;
 use super::context::RequestContext;
 use super::leaders::Leaders;
+use crate::KafkaShard;
 pub(super) use authorization::authorize;
 use batch_fates::SlowestBatch;
-pub(crate) use batch_fates::{AppendResult, AppendResults};
+pub(crate) use batch_fates::{AppendResult, AppendResults, ResultSink};
 pub(crate) use completion::{CompletedProduce, PendingProduce};
+use forwarding::ForwardedRequest;
+pub(crate) use forwarding::Forwarder;
+pub use forwarding::ProduceMailboxes;
 use per_batch::PerBatch;
 
 /// The first version that supports zstd (KIP-110).
@@ -105,13 +109,6 @@ pub(super) fn start(
     topics
         .flat_map(|topic| &mut topic.partition_data)
         .for_each(|data| data.records = None);
-    if let Some(forwarded) = forwarded {
-        let mut forwarded = Box::pin(forwarded);
-        // The first poll hands the batches of other shards to their inboxes.
-        if immediately(forwarded.as_mut()).is_none() {
-            shard.spawn(forwarded);
-        }
-    }
     PendingProduce {
         results: batch_fates,
         deadline: match arrival.acks {
@@ -121,6 +118,7 @@ pub(super) fn start(
         },
         request,
         placed: plan.placed,
+        forwarded,
         _memory: memory,
     }
 }
@@ -153,11 +151,11 @@ struct PlacedBatch {
     behind: Option<(ProducerStamp, ErrorCode)>,
 }
 
-/// The batches of a request, grouped by owning shard.
+/// The batches of a request, divided into those of this shard and those of others.
 #[derive(Default)]
 struct Plan {
     here: PerBatch<Forward>,
-    elsewhere: BTreeMap<ShardId, Vec<Forward>>,
+    elsewhere: PerBatch<Forward>,
     placed: PerBatch<Placed>,
 }
 
@@ -227,43 +225,34 @@ impl Plan {
     }
 
     fn add(&mut self, shard: &Shard, forward: Forward) {
-        let owner = shard.owner(forward.placed.log);
-        if owner == shard.id() {
+        if shard.owns(forward.placed.log) {
             shard.metrics().count(Counter::KafkaPartitionsOwned);
             self.here.push(forward);
         } else {
             shard.metrics().count(Counter::KafkaPartitionsForeign);
-            self.elsewhere.entry(owner).or_default().push(forward);
+            self.elsewhere.push(forward);
         }
     }
 
-    /// Appends the local batches. If there are others, returns a future that sends them to their
-    /// owners on its first poll and completes when all have responded. The future holds the
-    /// request's memory.
+    /// Appends the local batches and forwards the others.
     fn begin(
         &mut self,
         shard: &Rc<Shard>,
         arrival: Arrival,
         batch_fates: &Rc<AppendResults>,
         memory: &Rc<Memory>,
-    ) -> Option<impl Future<Output = ()> + use<>> {
+    ) -> Option<Arc<ForwardedRequest>> {
+        // Forwarding comes first, so that its task runs before those that the appends wake.
+        let foreign = std::mem::take(&mut self.elsewhere);
+        let forwarded = (!foreign.is_empty()).then(|| {
+            let forwarder = shard.service::<KafkaShard>().forwarder();
+            forwarder.forward(shard, foreign, arrival, batch_fates, memory)
+        });
         for Forward { place, placed } in std::mem::take(&mut self.here).into_items() {
             let memory = Some(Rc::clone(memory));
             append_one(shard, placed, arrival, memory, batch_fates, place);
         }
-        if self.elsewhere.is_empty() {
-            return None;
-        }
-        let forwards = std::mem::take(&mut self.elsewhere).into_iter();
-        let forwarded = Together::new(forwards.map(|(owner, batches)| {
-            let (shard, batch_fates) = (Rc::clone(shard), Rc::clone(batch_fates));
-            async move { forward(&shard, owner, batches, arrival, &batch_fates).await }
-        }));
-        let memory = Rc::clone(memory);
-        Some(async move {
-            forwarded.await;
-            drop(memory);
-        })
+        forwarded
     }
 }
 
@@ -291,56 +280,12 @@ fn account(shard: &Shard, context: &RequestContext, placed: &[Placed], last: Slo
     });
 }
 
-/// Appends batches on their owning shard and records the results.
-async fn forward(
-    shard: &Rc<Shard>,
-    owner: ShardId,
-    batches: Vec<Forward>,
-    arrival: Arrival,
-    batch_fates: &AppendResults,
-) {
-    let places: Vec<LaneSlot> = batches.iter().map(|batch| batch.place).collect();
-    let batches: Vec<PlacedBatch> = batches.into_iter().map(|forward| forward.placed).collect();
-    let fates: Result<Vec<AppendResult>, Refusal> = shard
-        .on(owner, move |owner| append_all(&owner, batches, arrival))
-        .await;
-    match fates {
-        Ok(fates) => {
-            let fates = places.into_iter().zip(fates);
-            fates.for_each(|(place, fate)| batch_fates.set(place, fate));
-        }
-        Err(refusal) => {
-            let places = places.into_iter();
-            places.for_each(|place| batch_fates.refuse(place, refusal.clone()));
-        }
-    }
-}
-
-/// Appends immediately on the owning shard, and returns a future for the results.
-fn append_all(
-    shard: &Rc<Shard>,
-    batches: Vec<PlacedBatch>,
-    arrival: Arrival,
-) -> impl Future<Output = Vec<AppendResult>> + use<> {
-    let batch_fates = Rc::new(AppendResults::new(batches.len()));
-    for (place, placed) in (0..).map(LaneSlot).zip(batches) {
-        append_one(shard, placed, arrival, None, &batch_fates, place);
-    }
-    async move {
-        poll_fn(|cx| batch_fates.poll_complete(cx)).await;
-        let fates = batch_fates.take().into_items();
-        fates
-            .map(|fate| fate.expect("every batch has a result"))
-            .collect()
-    }
-}
-
 fn append_one(
     shard: &Rc<Shard>,
     placed: PlacedBatch,
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
-    batch_fates: &Rc<AppendResults>,
+    batch_fates: &Rc<impl ResultSink + 'static>,
     place: LaneSlot,
 ) {
     let batch_fates = Rc::clone(batch_fates);

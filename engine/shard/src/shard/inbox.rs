@@ -12,6 +12,10 @@ use super::mesh::Message;
 pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
     while let Ok(message) = across(inbox.recv_async()).await {
         let shard = Rc::clone(&shard);
+        // Batches in the mailbox may be for a topic that the new image adds.
+        if !matches!(message, Message::Image(..)) {
+            shard.receive_mailboxes();
+        }
         match message {
             Message::Work(work) => work(&shard),
             Message::Image(published, reply) => {
@@ -32,6 +36,7 @@ pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
                 let task = Rc::clone(&shard);
                 shard.spawn(async move {
                     task.drain().await;
+                    task.send_outboxes();
                     reply.send(());
                 });
             }

@@ -2,7 +2,8 @@
 //!
 //! Data never uses the mesh if the client is on the owning shard. The mesh carries control requests
 //! for partitions, the opening of forwarded streams (whose frames then use their own bounded
-//! channels), metadata broadcasts, and queries for metrics and health.
+//! channels), metadata broadcasts, and queries for metrics and health. Kafka batches use mailboxes
+//! instead (`mailbox.rs`). Only a metadata change can overtake a batch that was queued before it.
 //!
 //! # Why full inboxes cannot deadlock two shards
 //! - Each inbox is drained by one task that never awaits the mesh: it handles a message at once or

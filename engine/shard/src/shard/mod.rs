@@ -21,6 +21,7 @@ mod info;
 pub mod journal;
 mod leadership;
 mod life;
+pub mod mailbox;
 mod maintenance;
 mod membership;
 pub mod mesh;
@@ -44,7 +45,7 @@ use std::cell::OnceCell;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use millrace_config::config::Config;
@@ -295,6 +296,7 @@ impl Shard {
         shard: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, Refusal> {
+        self.send_outboxes();
         let answer = self.mesh.ask(shard, message).await;
         answer.map_err(|ended| {
             let code = ErrorCode::NotLeaderOrFollower;

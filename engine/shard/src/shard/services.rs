@@ -44,6 +44,22 @@ pub trait Service: Any {
     /// brokers.
     fn disconnect_clients(&self) {}
 
+    /// Sends the service's [outbox](super::mailbox), so that a mesh message cannot overtake it.
+    fn send_outbox(&self, shard: &Shard) {
+        let _ = shard;
+    }
+
+    /// Handles the items in the service's mailbox, so that a mesh message cannot overtake them.
+    fn receive_mailbox(&self, shard: &Rc<Shard>) {
+        let _ = shard;
+    }
+
+    /// Returns the number of items in the service's mailbox.
+    fn mailbox_len(&self, shard: &Shard) -> usize {
+        let _ = shard;
+        0
+    }
+
     /// Called after the clock has been advanced, which may make deadlines due.
     fn clock_turned(&self) {}
 
@@ -116,6 +132,14 @@ impl Shard {
     /// Returns the service of this type.
     pub fn service<S: Service>(&self) -> &S {
         self.services.get()
+    }
+
+    pub(super) fn send_outboxes(&self) {
+        self.services.iter().for_each(|it| it.send_outbox(self));
+    }
+
+    pub(super) fn receive_mailboxes(self: &Rc<Self>) {
+        self.services.iter().for_each(|it| it.receive_mailbox(self));
     }
 
     /// Returns all services.

@@ -157,8 +157,11 @@ impl Shard {
         self.metrics.set(Gauge::BudgetLimit, budget.limit() as u64);
         self.metrics
             .set(Gauge::BudgetWaiters, budget.waiters() as u64);
-        self.metrics
-            .set(Gauge::MeshQueued, self.mesh.queued(self.id()));
+        let in_mailboxes: usize = self.services.iter().map(|it| it.mailbox_len(self)).sum();
+        self.metrics.set(
+            Gauge::MeshQueued,
+            self.mesh.queued(self.id()) + in_mailboxes as u64,
+        );
     }
 }
 

@@ -12,7 +12,7 @@ use millrace_sim::brokers::costs::Scenario;
 const GOLDEN: &str = "tests/simulators/costs.txt";
 
 /// Brokers, shards of each, partitions and requests.
-const SCENARIOS: [(u8, u8, i32, Exchange); 11] = [
+const SCENARIOS: [(u8, u8, i32, Exchange); 13] = [
     (1, 1, 1, Produce(1)),
     (3, 1, 1, Produce(1)),
     (3, 1, 1, Produce(16)),
@@ -24,6 +24,8 @@ const SCENARIOS: [(u8, u8, i32, Exchange); 11] = [
     (1, 1, 1000, Fetch(Full)),
     (1, 32, 2, Fetch(Session)),
     (1, 32, 1000, Fetch(Session)),
+    (1, 32, 2, Fetch(Full)),
+    (1, 32, 1000, Fetch(Full)),
 ];
 
 struct Reporting;

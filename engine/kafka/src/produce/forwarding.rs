@@ -1,0 +1,210 @@
+//! Passes batches to the shards that own their partitions, and their results back.
+//!
+//! One task per shard sends and receives for all requests. It runs after the tasks that were ready
+//! before it, so the batches of a round share one message per owner. The owners add their results to
+//! the request's countdown, and the last one reports to the request's shard.
+//!
+//! **Invariant:** a request's memory stays charged until all its batches have results, even after a
+//! timeout or a disconnect. This bounds the mailboxes and both tables.
+//!
+//! Shards stop only after all have drained, so no connection depends on a shard that has ended.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use millrace_model::{ShardCount, ShardId};
+use millrace_runtime::{across, wake_together};
+use millrace_shard::lane::{LaneSlot, Outcome, Settle};
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mailbox::{Mailbox, Outbox};
+use slab::Slab;
+
+use super::countdown::Countdown;
+use super::per_batch::PerBatch;
+use super::{AppendResult, AppendResults, Forward, ResultSink, append_one};
+use crate::appends::Arrival;
+use crate::connection::Memory;
+
+/// An empty table is freed if it has room for more entries than this.
+const RETAINED_ENTRIES: usize = 1024;
+
+/// The mailboxes of all shards of a broker.
+#[derive(Clone)]
+pub struct ProduceMailboxes(Arc<[Mailbox<Item>]>);
+
+enum Item {
+    Batch(Forward, Arc<ForwardedRequest>),
+    /// All batches of the request with this key have results.
+    Complete(usize),
+}
+
+/// The part of a request that its shard shares with the owners of its partitions.
+pub(super) struct ForwardedRequest {
+    origin: ShardId,
+    /// Its key in the origin's table.
+    key: usize,
+    arrival: Arrival,
+    results: Countdown<(LaneSlot, AppendResult)>,
+}
+
+/// One shard's state for forwarding in both directions.
+pub(crate) struct Forwarder {
+    mailboxes: ProduceMailboxes,
+    outbox: RefCell<Outbox<Item>>,
+    /// A reusable buffer, empty outside of [`Self::receive`].
+    received: Cell<Vec<Item>>,
+    /// The task's waker, unless the task is running or the outbox has already woken it.
+    task: Cell<Option<Waker>>,
+    /// This shard's requests that wait for other shards.
+    requests: RefCell<Slab<WaitingRequest>>,
+    /// Other shards' batches that have no result yet, each with its index in its request.
+    batches: RefCell<Slab<(Arc<ForwardedRequest>, LaneSlot)>>,
+}
+
+struct WaitingRequest {
+    shared: Arc<ForwardedRequest>,
+    results: Rc<AppendResults>,
+    _memory: Rc<Memory>,
+}
+
+impl ProduceMailboxes {
+    pub fn new(shards: ShardCount) -> Self {
+        Self((0..shards.get()).map(|_| Mailbox::default()).collect())
+    }
+}
+
+impl ForwardedRequest {
+    /// Moves the results that the owners have added so far.
+    pub(super) fn collect_into(&self, results: &AppendResults) {
+        for (place, result) in self.results.take() {
+            results.set(place, result);
+        }
+    }
+}
+
+impl Forwarder {
+    pub(crate) fn new(mailboxes: ProduceMailboxes) -> Rc<Self> {
+        Rc::new(Self {
+            outbox: RefCell::new(Outbox::new(mailboxes.0.len())),
+            mailboxes,
+            received: Cell::default(),
+            task: Cell::default(),
+            requests: RefCell::default(),
+            batches: RefCell::default(),
+        })
+    }
+
+    /// Receives and sends until the shard ends. Each poll empties the mailbox only once, so other
+    /// shards cannot starve this shard's tasks.
+    pub(crate) async fn run(self: Rc<Self>, shard: Rc<Shard>) {
+        across(poll_fn(|cx| {
+            self.task.take();
+            self.receive(&shard, Some(cx.waker()));
+            self.send(&shard);
+            self.task.set(Some(cx.waker().clone()));
+            Poll::Pending
+        }))
+        .await
+    }
+
+    /// Queues the batches of a request for their owners.
+    pub(super) fn forward(
+        &self,
+        shard: &Shard,
+        batches: PerBatch<Forward>,
+        arrival: Arrival,
+        results: &Rc<AppendResults>,
+        memory: &Rc<Memory>,
+    ) -> Arc<ForwardedRequest> {
+        let mut requests = self.requests.borrow_mut();
+        let shared = Arc::new(ForwardedRequest {
+            origin: shard.id(),
+            key: requests.vacant_key(),
+            arrival,
+            results: Countdown::new(batches.len()),
+        });
+        requests.insert(WaitingRequest {
+            shared: Arc::clone(&shared),
+            results: Rc::clone(results),
+            _memory: Rc::clone(memory),
+        });
+        for batch in batches.into_items() {
+            let owner = shard.owner(batch.placed.log);
+            self.push(owner, Item::Batch(batch, Arc::clone(&shared)));
+        }
+        shared
+    }
+
+    /// Sends the outbox.
+    pub(crate) fn send(&self, shard: &Shard) {
+        let mut outbox = self.outbox.borrow_mut();
+        let messages = outbox.receivers() as u64;
+        if messages > 0 {
+            shard.metrics().add(Counter::MeshMessages, messages);
+            wake_together(|| outbox.send(&self.mailboxes.0));
+        }
+    }
+
+    /// Handles the items in the shard's mailbox.
+    pub(crate) fn receive(self: &Rc<Self>, shard: &Rc<Shard>, waker: Option<&Waker>) {
+        let mut items = self.received.take();
+        self.mailbox(shard).take(&mut items, waker);
+        for item in items.drain(..) {
+            match item {
+                Item::Batch(Forward { place, placed }, request) => {
+                    let arrival = request.arrival;
+                    let key = self.batches.borrow_mut().insert((request, place));
+                    append_one(shard, placed, arrival, None, self, LaneSlot(key as u64));
+                }
+                Item::Complete(key) => {
+                    let request = remove(&self.requests, key);
+                    request.shared.collect_into(&request.results);
+                }
+            }
+        }
+        self.received.set(items);
+    }
+
+    /// Returns the number of items in the shard's mailbox.
+    pub(crate) fn queued(&self, shard: &Shard) -> usize {
+        self.mailbox(shard).queued()
+    }
+
+    fn mailbox(&self, shard: &Shard) -> &Mailbox<Item> {
+        &self.mailboxes.0[usize::from(shard.id().0)]
+    }
+
+    fn push(&self, to: ShardId, item: Item) {
+        self.outbox.borrow_mut().push(to, item);
+        self.task.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl ResultSink for Forwarder {
+    fn set(&self, key: LaneSlot, result: AppendResult) {
+        let key = usize::try_from(key.0).expect("the key comes from the table");
+        let (request, place) = remove(&self.batches, key);
+        if request.results.add((place, result)) {
+            self.push(request.origin, Item::Complete(request.key));
+        }
+    }
+}
+
+impl Settle for Forwarder {
+    fn settle(&self, key: LaneSlot, outcome: Outcome) {
+        self.set(key, outcome.into());
+    }
+}
+
+fn remove<T>(table: &RefCell<Slab<T>>, key: usize) -> T {
+    let mut table = table.borrow_mut();
+    let entry = table.remove(key);
+    if table.is_empty() && table.capacity() > RETAINED_ENTRIES {
+        *table = Slab::new();
+    }
+    entry
+}
