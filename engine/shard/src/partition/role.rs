@@ -585,13 +585,15 @@ impl Partition {
     /// Sets the limits for retention and compaction, which must not touch uncommitted records. On a
     /// sole replica, all records are committed. A follower deletes only what its leader has
     /// deleted, so that consumers find the same records on both, but it compacts independently.
-    pub(super) fn bound_cleanup(&self) {
+    pub(crate) fn bound_cleanup(&self) {
         let high_watermark = self.role.high_watermark.get();
-        self.log.compact_below(match self.is_alone() {
+        let replica = self.role.replica.borrow();
+        // A log can be opened before the broker has registered. Its replicas are unknown until then.
+        let is_alone = replica.is_some() && self.is_alone();
+        self.log.compact_below(match is_alone {
             true => Offset(u64::MAX),
             false => high_watermark,
         });
-        let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
         let slowest = leader.and_then(Leader::slowest_end);
         let cursor = self.cursor_kept_from(high_watermark);
@@ -599,7 +601,7 @@ impl Partition {
             .keep_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
         self.log
             .keep_from(match replica.as_ref().map(Replica::role) {
-                _ if self.is_alone() => cursor,
+                _ if is_alone => cursor,
                 Some(Role::Follower(follower)) => follower.keeps_from().min(high_watermark),
                 _ => high_watermark.min(cursor),
             });

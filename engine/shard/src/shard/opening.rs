@@ -317,6 +317,9 @@ async fn recover(
                 skip_damage(&name, &log).await;
             }
             let partition = Partition::new(id, log, shard.replicas());
+            if !shard.has_the_only_copy(id) {
+                partition.bound_cleanup();
+            }
             shard.assign(&partition);
             partition.note_trouble();
             partition.note_held();

@@ -93,9 +93,18 @@ pub async fn fetch(
     if let Some(code) = partition.ended_with() {
         return Err(code);
     }
-    let (end, high_watermark) = (wanted.isolation.end(partition), partition.high_watermark());
-    let last_stable_offset = partition.log().last_stable_offset(high_watermark);
-    let portion = portion(shard, partition, wanted, end).await?;
+    let ends = || {
+        let (end, high_watermark) = (wanted.isolation.end(partition), partition.high_watermark());
+        let stable = partition.log().last_stable_offset(high_watermark);
+        (end, high_watermark, stable)
+    };
+    let before = ends();
+    let portion = portion(shard, partition, wanted, before.0).await?;
+    // A long read can include records that were committed after it began.
+    let (end, high_watermark, last_stable_offset) = match portion.end() > Some(before.0) {
+        true => ends(),
+        false => before,
+    };
     Ok(Fetched {
         log_start: partition.log().log_start(),
         last_stable_offset,
