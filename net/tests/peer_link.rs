@@ -32,6 +32,7 @@ const MAX_QUEUEING: Duration = Duration::from_millis(4);
 fn live_data_overtakes_a_saturated_catch_up_stream() {
     let link = Link::new(leader_transport(), Duration::from_millis(1), 0.0);
     let totals = link.saturate(Duration::from_millis(200));
+    assert!(!totals.was_blocked);
     assert!(totals.catch_up > 10 << 20, "{totals:?}");
     assert!(totals.catch_up / totals.live < 1 << 20, "{totals:?}");
 }
@@ -69,6 +70,8 @@ struct Totals {
     catch_up: usize,
     live: usize,
     lost: f64,
+    /// Whether the live stream ever found the send window full.
+    was_blocked: bool,
 }
 
 struct Link {
@@ -127,8 +130,10 @@ impl Link {
                 .is_ok()
             {}
             if live_sent == totals.live {
-                let written = leader.send_stream(live).write(&[0]);
-                live_sent += written.expect("catch-up leaves room in the send window");
+                match leader.send_stream(live).write(&[0]) {
+                    Ok(len) => live_sent += len,
+                    Err(_) => totals.was_blocked = true,
+                }
             }
             self.step();
             totals.catch_up += self.follower.read(catch_up);
