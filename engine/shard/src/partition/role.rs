@@ -51,8 +51,8 @@ pub(super) struct RoleState {
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leads: Cell<Option<LeaderEpoch>>,
-    /// The priority of this replica's fetches as a follower.
-    class: Cell<PullClass>,
+    /// Whether the log writes in bulk, because this follower is catching up.
+    in_bulk: Cell<bool>,
     /// As a follower: the stream of the latest session.
     stream: Cell<StreamClass>,
     /// The latest leader epoch in the metadata.
@@ -87,7 +87,7 @@ impl RoleState {
             is_cutting: Cell::new(false),
             high_watermark: Cell::new(high_watermark),
             leads: Cell::new(None),
-            class: Cell::new(PullClass::Live),
+            in_bulk: Cell::new(false),
             stream: Cell::new(StreamClass::Live),
             epoch: Cell::default(),
             alone: Cell::new(true),
@@ -541,23 +541,31 @@ impl Partition {
     /// Updates the cached role and high watermark from the state machine.
     fn follow_role(&self) {
         let role = &self.role;
-        let (leads, class, high_watermark) = {
+        let (leads, in_bulk, high_watermark) = {
             let replica = role.replica.borrow();
             let Some(replica) = replica.as_ref() else {
                 return;
             };
-            let (leads, class) = match replica.role() {
+            let (leads, in_bulk) = match replica.role() {
                 Role::Leader(leader) => {
                     let leads = leader.admit(Acks::Leader) != Admission::NotLeader;
-                    (leads.then_some(leader.epoch()), PullClass::Live)
+                    (leads.then_some(leader.epoch()), false)
                 }
-                Role::Follower(follower) => (None, follower.class()),
-                Role::Idle(_) => (None, PullClass::Live),
+                Role::Follower(follower) => {
+                    // A delayed write would occupy the catch-up window, and bulk writes are not delayed.
+                    let is_paced = role.stream.get() == StreamClass::CatchUp;
+                    let must_not_delay = is_paced && self.log.settings().write_caching;
+                    (
+                        None,
+                        must_not_delay || follower.class() == PullClass::CatchUp,
+                    )
+                }
+                Role::Idle(_) => (None, false),
             };
-            (leads, class, replica.high_watermark())
+            (leads, in_bulk, replica.high_watermark())
         };
-        if role.class.replace(class) != class {
-            self.log.write_in_bulk(class == PullClass::CatchUp);
+        if role.in_bulk.replace(in_bulk) != in_bulk {
+            self.log.write_in_bulk(in_bulk);
         }
         let moved = role.high_watermark.replace(high_watermark) != high_watermark;
         let turned = role.leads.replace(leads) != leads;
