@@ -17,6 +17,7 @@ use crate::frames::Run;
 use crate::planted::{Planted, checks_invariants, is_planted};
 use crate::position::Position;
 use millrace_model::{FRAME_HEADER_LEN, LeaderEpoch, Offset, Timestamp, WriteHeader};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -37,6 +38,8 @@ struct Buffer<B> {
     next: Offset,
     /// The offset and the position in `bytes` after the frames that the journal took last.
     given: (Offset, usize),
+    /// The same for the start of the last read. The next read usually starts there or later.
+    read: Cell<(Offset, usize)>,
 }
 
 impl<B> Buffer<B> {
@@ -46,6 +49,19 @@ impl<B> Buffer<B> {
 
     const fn end(&self) -> Position {
         self.start.plus(self.len)
+    }
+
+    /// Returns frames that include `from`, starting at the frame boundary `known` if possible.
+    fn frames(&self, from: Offset, known: (Offset, usize)) -> Run {
+        let (base, start) = match known.0 <= from {
+            true => known,
+            false => (self.base, self.header_at + FRAME_HEADER_LEN),
+        };
+        Run {
+            range: start..self.len,
+            base,
+            next: self.next,
+        }
     }
 }
 
@@ -115,6 +131,9 @@ pub(crate) struct Appender<D: Disk> {
     given: Offset,
     /// Bytes of frames that were handed to the journal but are not yet written to the log.
     given_bytes: usize,
+    /// Frames below may be read from the append buffers. They are acknowledged, so they are never
+    /// rolled back.
+    exposed: Offset,
     open: Option<Buffer<D::Buf>>,
     closed: VecDeque<Buffer<D::Buf>>,
     in_flight: Option<Write<D>>,
@@ -151,6 +170,7 @@ impl<D: Disk> Appender<D> {
             durable: end.offset,
             given: end.offset,
             given_bytes: 0,
+            exposed: end.offset,
             vouched: end.clone(),
             written: end.clone(),
             accepted: end,
@@ -342,15 +362,7 @@ impl<D: Disk> Appender<D> {
         let (mut next, limit) = (self.durable, out.len() + room);
         let waiting = self.closed.iter_mut().chain(&mut self.open);
         for buffer in waiting.filter(|buffer| buffer.next > self.durable) {
-            let (base, start) = match buffer.given {
-                (offset, at) if offset <= next => (offset, at),
-                _ => (buffer.base, buffer.header_at + FRAME_HEADER_LEN),
-            };
-            let whole = Run {
-                range: start..buffer.len,
-                base,
-                next: buffer.next,
-            };
+            let whole = buffer.frames(next, buffer.given);
             let (bytes, room) = (buffer.bytes.as_ref(), limit - out.len());
             let Some(part) = whole.part(bytes, next, Offset(u64::MAX), room, false) else {
                 break;
@@ -379,6 +391,34 @@ impl<D: Disk> Appender<D> {
     pub(crate) fn replayed(&mut self) {
         self.was_given(self.accepted.offset);
         self.given_bytes = self.pending_bytes;
+    }
+
+    /// Makes all accepted frames readable before they are submitted.
+    pub(crate) const fn expose(&mut self) {
+        self.exposed = self.accepted.offset;
+    }
+
+    /// Copies frames out of the append buffer that holds `from`. `select` chooses them.
+    pub(crate) fn copy_buffered(
+        &self,
+        from: Offset,
+        select: impl FnOnce(&[u8], &Run) -> Option<Run>,
+    ) -> Option<(D::Page, Run)> {
+        let mut buffers = self.closed.iter().chain(&self.open);
+        let buffer = buffers
+            .find(|it| from < it.next)
+            .filter(|it| it.base <= from)?;
+        let bytes = buffer.bytes.as_ref();
+        let part = select(bytes, &buffer.frames(from, buffer.read.get()))?;
+        buffer.read.set((part.base, part.range.start));
+        let page = self.disk.copy(&bytes[part.range.clone()]);
+        let range = 0..part.range.len();
+        Some((page, Run { range, ..part }))
+    }
+
+    /// End of the frames that are submitted or exposed.
+    pub(crate) fn readable(&self) -> Offset {
+        self.submitted().max(self.exposed)
     }
 
     /// Discards all unwritten frames.
@@ -434,6 +474,11 @@ impl<D: Disk> Appender<D> {
         self.accepted.offset > self.written.offset
     }
 
+    /// Returns the number of writes that the pending frames need.
+    pub(crate) fn pending_writes(&self) -> usize {
+        usize::from(self.in_flight.is_some()) + self.closed.len() + usize::from(self.open.is_some())
+    }
+
     /// Bytes of frames accepted and not written.
     pub(crate) const fn pending_bytes(&self) -> usize {
         self.pending_bytes
@@ -456,7 +501,7 @@ impl<D: Disk> Appender<D> {
     fn check(&self) {
         let (written, accepted) = (self.written.offset, self.accepted.offset);
         assert!(
-            self.in_log <= written && (written..=accepted).contains(&self.submitted()),
+            self.in_log <= written && (written..=accepted).contains(&self.readable()),
             "the write cursors must be in order"
         );
         assert!(
@@ -518,6 +563,7 @@ impl<D: Disk> Appender<D> {
             base: offset,
             next: offset,
             given: (offset, filled),
+            read: Cell::new((offset, filled)),
         }
     }
 

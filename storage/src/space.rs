@@ -9,8 +9,7 @@
 //!   end of a file to one of the ring's few worker threads, and a thousand new logs would queue for
 //!   them.
 //! - A segment that is written only once or twice gets nothing.
-//! - Nothing is zeroed for writes of data that is already durable in the journal. No client waits
-//!   for them, and their device is short of IOPS.
+//! - Nothing is zeroed for writes of journaled or cached data, because no client waits for them.
 //!
 //! Zeros are written in small steps as the log's writes consume them. A device flush waits for all
 //! earlier writes, so zeroing 4 MiB at once would delay the next acknowledgements by several
@@ -96,8 +95,8 @@ pub(crate) struct Space {
     writes: u32,
     /// Moving average of the lengths of writes.
     recent: usize,
-    /// Whether the last write contained data that was already in the journal.
-    is_destaged: bool,
+    /// Whether the last write contained data that was already acknowledged.
+    is_background: bool,
     /// Whether preparation has stopped for lack of space. The writes report a full disk themselves.
     paused: bool,
 }
@@ -142,9 +141,9 @@ impl Space {
         self.writes = self.writes.saturating_add(1);
     }
 
-    /// Records whether the last write contained data that was already in the journal.
-    pub(crate) const fn destaged(&mut self, is_destaged: bool) {
-        self.is_destaged = is_destaged;
+    /// Records whether the last write contained data that was already acknowledged.
+    pub(crate) const fn set_background(&mut self, is_background: bool) {
+        self.is_background = is_background;
     }
 
     fn extend(&mut self, end: Position) {
@@ -158,7 +157,7 @@ impl Space {
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
             return None;
         }
-        match self.recent < SMALL_WRITE && self.writes >= ZERO_AFTER_WRITES && !self.is_destaged {
+        match self.recent < SMALL_WRITE && self.writes >= ZERO_AFTER_WRITES && !self.is_background {
             true => self.zeros(),
             false => self.reservation(segment_bytes),
         }
@@ -380,10 +379,10 @@ mod tests {
     #[test]
     fn nothing_is_zeroed_for_what_a_journal_had() {
         let mut space = after(8, 4096);
-        space.destaged(true);
+        space.set_background(true);
         let plan = space.plan(SEGMENT);
         assert!(matches!(plan, Some(Prepare::Allocate { .. })), "{plan:?}");
-        space.destaged(false);
+        space.set_background(false);
         assert!(matches!(space.plan(SEGMENT), Some(Prepare::Zero { .. })));
     }
 

@@ -49,8 +49,6 @@ pub(crate) struct Watch {
     version: Cell<u64>,
     next_waiter: Cell<u64>,
     waiting: RefCell<Vec<(u64, Waker)>>,
-    /// The task that is waiting for a waiter to appear.
-    host: RefCell<Option<Waker>>,
     observer: OnceCell<Box<dyn Fn()>>,
 }
 
@@ -71,18 +69,6 @@ impl Watch {
     /// Sets the function that every [`Watch::notify`] calls.
     pub(crate) fn observe(&self, observer: Box<dyn Fn()>) {
         assert!(self.observer.set(observer).is_ok(), "there is one observer");
-    }
-
-    /// Resolves when a task is waiting for a change. Only one caller may use this at a time.
-    pub(crate) fn awaited(self: &Rc<Self>) -> impl Future<Output = ()> + use<> {
-        let watch = Rc::clone(self);
-        poll_fn(move |cx| match watch.waiting.borrow().is_empty() {
-            true => {
-                *watch.host.borrow_mut() = Some(cx.waker().clone());
-                Poll::Pending
-            }
-            false => Poll::Ready(()),
-        })
     }
 
     /// Resolves at the first [`Watch::notify`] after this call.
@@ -117,12 +103,7 @@ impl Future for Changed {
             .find(|(waiter, _)| *waiter == self.waiter)
         {
             Some((_, waker)) => waker.clone_from(cx.waker()),
-            None => {
-                waiting.push((self.waiter, cx.waker().clone()));
-                if let Some(host) = self.watch.host.take() {
-                    host.wake();
-                }
-            }
+            None => waiting.push((self.waiter, cx.waker().clone())),
         }
         Poll::Pending
     }
@@ -181,22 +162,6 @@ mod tests {
         watch.notify();
         assert_eq!(tasks.block_on(changed), Ok(()));
         assert!(tasks.block_on(watch.changed()).is_err());
-    }
-
-    #[test]
-    fn who_waits_for_a_waiter_is_told_of_one() {
-        let (tasks, watch) = (LocalTasks::new(4), Rc::new(Watch::default()));
-        let told = Rc::new(Cell::new(false));
-        let (awaited, tell) = (watch.awaited(), Rc::clone(&told));
-        tasks.spawn(async move {
-            awaited.await;
-            tell.set(true);
-        });
-        tasks.run_until_stalled();
-        assert!(!told.get(), "no task is waiting yet");
-        tasks.spawn(watch.changed());
-        tasks.run_until_stalled();
-        assert!(told.get());
     }
 
     #[test]

@@ -28,6 +28,11 @@ impl Buffer {
             len > 0 && len.is_multiple_of(BLOCK_LEN),
             "a buffer is made of whole blocks"
         );
+        Self::allocate(len)
+    }
+
+    fn allocate(len: usize) -> Self {
+        assert!(len > 0, "a buffer is not empty");
         let layout = layout(len);
         // SAFETY: the length is not zero.
         let memory = unsafe { alloc(layout) };
@@ -56,8 +61,13 @@ impl Buffer {
     }
 }
 
+/// Only whole blocks can be used for I/O, so other lengths need no more than a frame's alignment.
 fn layout(len: usize) -> Layout {
-    Layout::from_size_align(len, BLOCK_LEN).expect("the buffer can be allocated")
+    let align = match len.is_multiple_of(BLOCK_LEN) {
+        true => BLOCK_LEN,
+        false => millrace_model::FRAME_ALIGN,
+    };
+    Layout::from_size_align(len, align).expect("the buffer can be allocated")
 }
 
 impl Drop for Buffer {
@@ -69,7 +79,7 @@ impl Drop for Buffer {
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the buffer owns `len` bytes, which count as initialized; see `new`.
+        // SAFETY: the buffer owns `len` bytes, which count as initialized; see `allocate`.
         unsafe { slice::from_raw_parts(self.memory.as_ptr(), self.len) }
     }
 }
@@ -94,9 +104,8 @@ impl fmt::Debug for Buffer {
 pub struct Page(Rc<Buffer>);
 
 impl Page {
-    #[cfg(feature = "files")]
     pub(super) fn copy_of(bytes: &[u8]) -> Self {
-        let mut buffer = Buffer::new(bytes.len());
+        let mut buffer = Buffer::allocate(bytes.len());
         buffer.as_mut().copy_from_slice(bytes);
         buffer.freeze(bytes.len())
     }

@@ -120,6 +120,15 @@ pub trait Disk: Clone + 'static {
     /// it immutable and shareable.
     fn freeze(&self, buf: Self::Buf, len: usize) -> Self::Page;
 
+    /// Returns a page for readers that starts with `bytes`, which must not be empty. It need not
+    /// consist of whole blocks, so it must not be written to a file.
+    fn copy(&self, bytes: &[u8]) -> Self::Page {
+        let len = bytes.len().next_multiple_of(BLOCK_LEN);
+        let mut buffer = self.buffer(len);
+        buffer.as_mut()[..bytes.len()].copy_from_slice(bytes);
+        self.freeze(buffer, len)
+    }
+
     /// Returns the memory that a page holds, which exceeds its length if it was truncated from a
     /// longer buffer.
     fn memory_of(&self, page: &Self::Page) -> usize {

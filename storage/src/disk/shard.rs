@@ -97,6 +97,10 @@ mod either {
             on!(self, disk => disk.buffer(len))
         }
 
+        fn copy(&self, bytes: &[u8]) -> Page {
+            Page::copy_of(bytes)
+        }
+
         fn freeze(&self, buffer: Buffer, len: usize) -> Page {
             on!(self, disk => disk.freeze(buffer, len))
         }

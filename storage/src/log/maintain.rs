@@ -170,12 +170,18 @@ impl<D: Disk> Log<D> {
     async fn maintain_files(&self, round: Round, done: &mut Maintained) -> Result<(), DiskError> {
         if self.is_device_work_due(round) {
             let _alone = self.shared.device.enter().await;
-            self.drain().await;
+            if !self.may_delay_write() || self.is_seal_due(round) {
+                self.drain().await;
+            } else if self.is_flush_due() {
+                self.drain_accepted().await;
+            }
             if self.latched().is_none() {
                 self.flush_if_due(done).await?;
                 self.seal_if_due(round, done).await?;
             }
-            self.drain().await;
+            if !self.may_delay_write() {
+                self.drain().await;
+            }
         }
         Ok(())
     }
@@ -217,7 +223,7 @@ impl<D: Disk> Log<D> {
         retry || self.is_flush_due() || self.is_seal_due(round)
     }
 
-    fn is_flush_due(&self) -> bool {
+    pub(super) fn is_flush_due(&self) -> bool {
         let state = self.shared.state.borrow();
         let flush_ms = i64::try_from(state.settings.flush_ms).unwrap_or(i64::MAX);
         let since = state

@@ -5,6 +5,7 @@
 //! | `state` | synchronous state changes and cursors |
 //! | `sent` | a producer's input |
 //! | `write` | the writer: one write in flight, group commit, failure handling |
+//! | `cached` | delays the writes of a log with `write.caching` |
 //! | `prepare` | zeroes or reserves space ahead of the writes, concurrently |
 //! | `seal` | seals one segment and starts the next |
 //! | `read` | reads from the tail cache, the read cache and the files |
@@ -32,6 +33,7 @@
 //! is acquired before both.
 
 mod ahead;
+mod cached;
 mod compact;
 mod handles;
 mod hole;
@@ -414,11 +416,6 @@ impl<D: Disk> Log<D> {
     /// If the log already has an observer.
     pub fn observe(&self, observer: impl Fn() + 'static) {
         self.shared.watch.observe(Box::new(observer));
-    }
-
-    /// Resolves when a task waits for [`Log::changed`].
-    pub fn awaited(&self) -> impl Future<Output = ()> + use<D> {
-        self.shared.watch.awaited()
     }
 
     /// Bytes of frames that are accepted and not written.

@@ -1,4 +1,4 @@
-//! Reads from the tail cache, the read cache and the segment files.
+//! Reads from the append buffers, the tail cache, the read cache and the segment files.
 
 use super::state::State;
 use super::{FrameRun, Log};
@@ -218,7 +218,7 @@ impl<D: Disk> Log<D> {
                 end,
             });
         }
-        Ok(end.min(state.appender.submitted()))
+        Ok(end.min(state.appender.readable()))
     }
 
     fn damage_at_end(&self, latch: &Option<Latch>) -> ReadError {
@@ -329,6 +329,16 @@ impl<D: Disk> Log<D> {
         };
         if let Some((page, run)) = self.shared.tail.borrow().find(from) {
             return take(page, run);
+        }
+        if from >= self.written_end() {
+            let select =
+                |bytes: &[u8], run: &Run| run.part(bytes, from, below, max_bytes, at_least_one);
+            return self
+                .shared
+                .state
+                .borrow()
+                .appender
+                .copy_buffered(from, select);
         }
         let place = self.place(from)?;
         let cache = &self.shared.storage.cache;

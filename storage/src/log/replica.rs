@@ -122,11 +122,13 @@ impl<D: Disk> Log<D> {
         Ok(self.beginning_at(from, runs))
     }
 
-    /// Returns whether the frame that contains `offset` is in the tail cache, so that reading it
-    /// starts no I/O.
+    /// Returns whether the frame that contains `offset` is in the tail cache or an append buffer,
+    /// so that reading it starts no I/O.
     #[must_use]
     pub fn is_in_tail(&self, offset: Offset) -> bool {
-        self.shared.tail.borrow().find(offset).is_some()
+        let appender = &self.shared.state.borrow().appender;
+        (appender.written().offset..appender.readable()).contains(&offset)
+            || self.shared.tail.borrow().find(offset).is_some()
     }
 
     /// Returns the log's leader epoch cache.

@@ -451,6 +451,9 @@ impl<D: Disk> State<D> {
         self.producer_share.set(self.producers.len());
         self.in_use_since = Some(self.clock);
         self.unsynced_since.get_or_insert(self.told);
+        if self.caches_little() {
+            self.appender.expose();
+        }
     }
 
     /// Handles a full disk: rolls back unacknowledged frames and rejects appends for a while.
@@ -567,7 +570,9 @@ impl<D: Disk> State<D> {
         let write = self.appender.complete();
         self.space
             .wrote(write.at, write.end.block_ceil().since(write.at));
-        self.space.destaged(write.base < self.appender.given());
+        let is_journaled = write.base < self.appender.given();
+        self.space
+            .set_background(is_journaled || self.settings.write_caching);
         self.unsynced_bytes += write.frames.len() as u64;
         if durable {
             self.synced(write.next);
@@ -634,7 +639,7 @@ impl<D: Disk> State<D> {
     }
 
     pub(crate) fn readable_end(&self) -> Offset {
-        self.range_end().min(self.appender.submitted())
+        self.range_end().min(self.appender.readable())
     }
 
     /// See [`crate::LogEnds::streamable`].

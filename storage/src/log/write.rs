@@ -43,7 +43,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Performs at most `most` writes.
-    async fn drain_by(&self, most: usize) {
+    pub(super) async fn drain_by(&self, most: usize) {
         for _ in 0..most {
             let Some(write) = self.submit() else { break };
             let written = match self.carry_out(&write).await {

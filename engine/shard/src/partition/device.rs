@@ -15,6 +15,8 @@ pub struct DeviceWatch {
     spinner: Spinner,
     wait_estimate: WaitEstimate,
     totals: Cell<(u64, Duration)>,
+    /// The memory held by writes that are delayed on purpose.
+    pub(super) delayed_bytes: Cell<usize>,
 }
 
 /// Measures the consecutive writes of one log.
@@ -31,6 +33,7 @@ impl DeviceWatch {
             spinner,
             wait_estimate,
             totals: Cell::default(),
+            delayed_bytes: Cell::default(),
         }
     }
 

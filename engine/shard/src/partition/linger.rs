@@ -1,59 +1,73 @@
-//! Coalesces small writes that have no waiter.
+//! Coalesces the small writes of a partition with `write.caching`.
 //!
-//! With `write.caching`, a frame is acknowledged before it is written. Writing it immediately slows
-//! down the next produce request, because device interrupts and kernel threads compete for a core.
-//! The log's writer therefore waits briefly, unless a reader is waiting for the data or enough has
-//! accumulated.
-//!
-//! Acknowledged data is still durable within `flush.ms`, which counts from the time of acceptance.
+//! Its frames are acknowledged, replicated and consumed from memory, so only the flush settings and
+//! memory limit how long a write can wait.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_model::Offset;
 use millrace_runtime::sleep;
+use millrace_storage::disk::BLOCK_LEN;
 
-use super::PartitionLog;
-use crate::notice::Notice;
+use super::Partition;
+use crate::clock;
 
-/// Maximum delay of a write: a fraction of the shortest sensible `flush.ms`, and several round
-/// trips of a producer that sends one record at a time.
-const HOLD: Duration = Duration::from_millis(1);
+/// Maximum delay of a write if `flush.ms` is longer. It bounds what a killed process loses.
+const MAX_DELAY: Duration = Duration::from_millis(250);
 
-/// This many bytes are written without delay. A larger write would not be much more efficient.
-const ENOUGH_BYTES: usize = 128 << 10;
+/// Delayed writes may hold the shard's memory budget divided by this.
+const PART_OF_MEMORY: usize = 4;
 
-/// Delays a log's next write so that small appends can share it.
-#[derive(Default)]
-pub(super) struct WriteLinger {
-    is_held: Cell<bool>,
-    enough: Notice,
+/// One partition's part of the bytes in a shard's delayed writes.
+struct DelayedBytes<'a> {
+    total: &'a Cell<usize>,
+    own: usize,
 }
 
-impl WriteLinger {
-    /// Waits until enough data is pending, a reader waits for it, or the delay has expired.
-    pub(super) async fn hold(&self, log: &PartitionLog) {
-        if log.pending_bytes() >= ENOUGH_BYTES {
+impl DelayedBytes<'_> {
+    /// Sets the partition's part and returns the total.
+    fn set(&mut self, own: usize) -> usize {
+        self.total.set(self.total.get() - self.own + own);
+        self.own = own;
+        self.total.get()
+    }
+}
+
+impl Drop for DelayedBytes<'_> {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Partition {
+    /// Waits until the frames below `end` must be written, or another task has written them.
+    pub(super) async fn linger(&self, end: Offset) {
+        if !self.log.may_delay_write() {
             return;
         }
-        self.is_held.set(true);
-        let enough = self.enough.notified();
-        or(or(log.awaited(), enough), async {
-            sleep(HOLD).await;
-        })
-        .await;
-        self.is_held.set(false);
+        let delay = self.log.time_to_flush(clock::timestamp()).min(MAX_DELAY);
+        if delay.is_zero() {
+            return;
+        }
+        let ended = async {
+            self.ended().await;
+        };
+        or(self.settle_while_delayed(end), or(ended, sleep(delay))).await;
     }
 
-    /// Ends the delay, if there is one.
-    pub(super) fn stop(&self) {
-        self.enough.notify();
-    }
-
-    /// Ends the delay if an append has brought enough data.
-    pub(super) fn appended(&self, log: &PartitionLog) {
-        if self.is_held.get() && log.pending_bytes() >= ENOUGH_BYTES {
-            self.enough.notify();
+    async fn settle_while_delayed(&self, end: Offset) {
+        let limit = self.context.budget.limit() / PART_OF_MEMORY;
+        let total = &self.context.device.delayed_bytes;
+        let mut bytes = DelayedBytes { total, own: 0 };
+        while self.log.written_end() < end
+            && self.log.may_delay_write()
+            && bytes.set(self.log.pending_bytes() + BLOCK_LEN) <= limit
+        {
+            let changed = self.log.changed();
+            self.settle();
+            changed.await;
         }
     }
 }

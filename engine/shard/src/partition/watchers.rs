@@ -66,7 +66,6 @@ impl Partition {
             all.reserve(ids.len());
         }
         all.push(Rc::clone(watcher));
-        self.writer.stop_lingering();
     }
 
     /// Returns whether a consumer relies on being notified.

@@ -11,28 +11,19 @@ use millrace_runtime::{Class, spawn};
 use super::Partition;
 use super::device::Writes;
 use super::journaling::OwnWrite;
-use super::linger::WriteLinger;
+use crate::clock;
 use crate::metrics::Counter;
 
 /// The state of a partition's writer task. At most one such task runs.
 #[derive(Default)]
 pub(super) struct WriterState {
     is_running: Cell<bool>,
-    linger: WriteLinger,
-}
-
-impl WriterState {
-    /// Starts a delayed write now, because a consumer waits for its records.
-    pub(super) fn stop_lingering(&self) {
-        self.linger.stop();
-    }
 }
 
 impl Partition {
     /// Hands unwritten data to the journal or the writer task, unless one of them is at work.
     pub fn write(&self) {
         if self.writer.is_running.get() {
-            self.writer.linger.appended(&self.log);
             return;
         }
         if self.member.is_waiting() || !self.wants_writer() || self.join_journal() {
@@ -49,9 +40,9 @@ impl Partition {
 
     async fn run_writer(self: Rc<Self>) {
         while self.wants_writer() && !self.join_journal() {
-            let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
-            if is_acknowledged && self.is_alone() && !self.is_watched() {
-                self.writer.linger.hold(&self.log).await;
+            if self.log.settings().write_caching {
+                self.write_cached().await;
+                continue;
             }
             let Some(turn) = self.turn().await else {
                 continue;
@@ -60,14 +51,22 @@ impl Partition {
                 // The journal has become usable during the wait for the permit.
                 break;
             }
-            let own_write = (!is_acknowledged)
-                .then(|| self.context.journaling.own_write(self.log.volatile_bytes()));
+            let own_write = Some(self.context.journaling.own_write(self.log.volatile_bytes()));
             match turn.is_for_one_write {
                 true => self.write_to_log(own_write, self.log.write_next()).await,
                 false => self.write_to_log(own_write, self.log.write_pending()).await,
             }
         }
         self.writer.is_running.set(false);
+    }
+
+    async fn write_cached(&self) {
+        let end = self.log.accepted_end();
+        self.linger(end).await;
+        let turn = self.turn().await;
+        let writing = self.log.write_delayed(end, clock::timestamp());
+        self.write_to_log(None, writing).await;
+        drop(turn);
     }
 
     /// Runs a write to the log's own files and settles frames as it progresses.

@@ -99,6 +99,10 @@ impl Disk for FileDisk {
         Buffer::new(len)
     }
 
+    fn copy(&self, bytes: &[u8]) -> Page {
+        Page::copy_of(bytes)
+    }
+
     fn freeze(&self, buf: Buffer, len: usize) -> Page {
         assert!(
             len.is_multiple_of(BLOCK_LEN),

@@ -331,6 +331,10 @@ impl Disk for MemoryDisk {
         buffer
     }
 
+    fn copy(&self, bytes: &[u8]) -> Page {
+        Page::copy_of(bytes)
+    }
+
     fn freeze(&self, buffer: Buffer, len: usize) -> Page {
         assert!(
             len.is_multiple_of(BLOCK_LEN),

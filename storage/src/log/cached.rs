@@ -1,0 +1,73 @@
+//! Delays the writes of a log with `write.caching`, so that small batches reach its files in large
+//! writes. Readers copy the delayed frames from the append buffers.
+//!
+//! **Invariant:** a write is delayed only if all of its frames are acknowledged and readable.
+
+use super::Log;
+use super::state::State;
+use crate::disk::Disk;
+use millrace_model::{Offset, Timestamp};
+use std::time::Duration;
+
+/// This many bytes are written without delay. A larger write would not be much more efficient.
+const ENOUGH_BYTES: usize = 128 << 10;
+
+impl<D: Disk> Log<D> {
+    /// Whether the pending frames may stay unwritten for [`Log::time_to_flush`].
+    /// [`Log::changed`] resolves when this ends.
+    #[must_use]
+    pub fn may_delay_write(&self) -> bool {
+        let state = self.shared.state.borrow();
+        let (appender, settings) = (&state.appender, &state.settings);
+        let accepted = appender.accepted();
+        state.caches_little()
+            && state.latch.is_none()
+            && !state.needs_repair
+            && !state.writes_in_bulk
+            && appender.readable() == accepted.offset
+            && appender.written().segment == accepted.segment
+            && state.unsynced_bytes + (appender.pending_bytes() as u64) < settings.flush_bytes
+            && accepted.offset.0 - appender.in_log().0 < settings.flush_messages
+    }
+
+    /// Returns the time until `flush.ms` expires for the oldest frame that is not durable.
+    #[must_use]
+    pub fn time_to_flush(&self, now: Timestamp) -> Duration {
+        let state = self.shared.state.borrow();
+        let age = now.0.saturating_sub(state.unsynced_since.unwrap_or(now).0);
+        let age = u64::try_from(age).unwrap_or(0);
+        Duration::from_millis(state.settings.flush_ms.saturating_sub(age))
+    }
+
+    /// Writes the pending frames, unless another task has written those below `end`, and flushes
+    /// if `flush.ms` has expired. Frames that arrive meanwhile stay pending.
+    pub async fn write_delayed(&self, end: Offset, now: Timestamp) {
+        self.shared.state.borrow_mut().pass_to(now);
+        let _alone = self.shared.device.enter().await;
+        if self.written_end() >= end {
+            return;
+        }
+        self.drain_accepted().await;
+        let is_due = self.is_flush_due() && self.shared.state.borrow().has_unsynced_writes();
+        if is_due
+            && !self.is_latched()
+            && let Err(error) = self.sync_written().await
+        {
+            self.on_error(&error);
+        }
+    }
+
+    /// Writes the frames that are pending now. The caller holds the device gate.
+    pub(super) async fn drain_accepted(&self) {
+        let writes = self.shared.state.borrow().appender.pending_writes();
+        self.drain_by(writes).await;
+    }
+}
+
+impl<D: Disk> State<D> {
+    /// Whether the pending frames are acknowledged from memory and too few for a large write.
+    pub(super) fn caches_little(&self) -> bool {
+        let enough = ENOUGH_BYTES.min(self.pending_limit / 2);
+        self.settings.write_caching && self.appender.pending_bytes() < enough
+    }
+}
