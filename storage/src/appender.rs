@@ -351,17 +351,23 @@ impl<D: Disk> Appender<D> {
 
     /// Whether there are non-durable frames that no log write or journal write is already handling.
     pub(crate) fn may_give(&self) -> bool {
-        let is_idle = self.given <= self.durable && self.in_log == self.written.offset;
+        let from = self.next_to_give();
         let flying = self.in_flight.as_ref().map_or(Offset::ZERO, |w| w.next);
-        is_idle && flying <= self.durable && self.durable < self.accepted.offset
+        self.in_log == self.written.offset && flying <= from && from < self.accepted.offset
     }
 
-    /// Appends up to `room` bytes of whole frames to `out` for the journal, starting at the durable
-    /// end. These frames can no longer be rolled back. Returns the offset after them.
+    /// Returns the first offset that is neither durable nor handed to the journal.
+    pub(crate) fn next_to_give(&self) -> Offset {
+        self.durable.max(self.given)
+    }
+
+    /// Appends up to `room` bytes of whole frames to `out` for the journal. These frames can no
+    /// longer be rolled back. Returns the offset after them.
     pub(crate) fn give(&mut self, room: usize, out: &mut Vec<u8>) -> Offset {
-        let (mut next, limit) = (self.durable, out.len() + room);
+        let from = self.next_to_give();
+        let (mut next, limit) = (from, out.len() + room);
         let waiting = self.closed.iter_mut().chain(&mut self.open);
-        for buffer in waiting.filter(|buffer| buffer.next > self.durable) {
+        for buffer in waiting.filter(|buffer| buffer.next > from) {
             let whole = buffer.frames(next, buffer.given);
             let (bytes, room) = (buffer.bytes.as_ref(), limit - out.len());
             let Some(part) = whole.part(bytes, next, Offset(u64::MAX), room, false) else {

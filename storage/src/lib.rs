@@ -37,6 +37,7 @@ mod segment;
 mod space;
 mod start_file;
 mod storage;
+mod sync;
 mod tail;
 mod watch;
 
@@ -45,7 +46,7 @@ pub use compaction::{Compacted, Due};
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, OpenError, ReadError, Trouble};
 pub use index::IndexEntry;
-pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats};
+pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
 pub use layout::LOGS_DIR;
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{Appended, Block, FrameRun, Log, LogEnds, LogStats, Maintained};

@@ -38,6 +38,8 @@ millrace_model::planted_faults! {
     JournalNotSynced,
     /// Journal runs are overwritten before their logs have them.
     JournalForgetsEarly,
+    /// The tail of a journal write ignores earlier writes that are still queued.
+    JournalForgetsQueued,
     /// A truncation does not invalidate the log's journal runs.
     JournalOutlivesCut,
     /// A log's write headers confirm data that is durable only in the journal.

@@ -7,7 +7,9 @@ mod support;
 use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
-use millrace_storage::{JournalDrained, JournalPlan, Latch, Log, Storage};
+use millrace_storage::{
+    JournalDrained, JournalPlan, Latch, Log, SharedJournal, Storage, StorageLimits,
+};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use support::{ID, Machine, append, expected, now, small};
@@ -730,5 +732,69 @@ fn what_a_killed_broker_left_is_durable_before_anybody_is_told() {
         let is_noticed = (0..100).any(|seed| !killed_and_powered_off(seed).1);
         plant(None);
         assert!(is_noticed, "a journal that is not synced loses it");
+    }
+}
+
+/// Returns the storages of two shards that share a journal, with the logs [`ID`] and [`OTHER`].
+fn two_shards(machine: &Machine) -> [(Storage<MemoryDisk>, Log<MemoryDisk>); 2] {
+    let shared = Rc::new(SharedJournal::default());
+    [ID, OTHER].map(|id| {
+        let limits = StorageLimits::default();
+        let storage = Storage::new(machine.disk.clone(), PathBuf::from("/data"), limits);
+        let (shared, settings) = (Rc::clone(&shared), machine.settings.clone());
+        machine.run(async move {
+            let sharing = storage.share_journal(0, &PLAN, &shared, |log| log == id);
+            sharing.await.unwrap();
+            assert!(storage.journal_logs().iter().all(|log| *log == id));
+            let opening = storage.open_log(id, settings, LeaderEpoch(1), now());
+            let (log, _) = opening.await.unwrap();
+            log.use_journal().await.unwrap();
+            (storage, log)
+        })
+    })
+}
+
+#[test]
+fn shards_share_a_paced_write_and_replicate_before_it() {
+    for fails in [false, true] {
+        let machine = Machine::new(36, small());
+        let shards = two_shards(&machine);
+        // A change of this log ends the pause.
+        let (signal, _) = Machine::new(37, small()).open();
+        for (first, (storage, log)) in [0, 10]
+            .into_iter()
+            .flat_map(|first| shards.clone().map(|it| (first, it)))
+        {
+            log.stream_writes(true);
+            log.append_batch(now(), &[support::batch(first, None)])
+                .unwrap();
+            assert!(log.join_journal());
+            let signal = signal.clone();
+            let pause = async move |_| signal.changed().await;
+            machine
+                .tasks
+                .spawn(async move { storage.write_journal_paced(now(), pause).await });
+            machine.tasks.run_until_stalled();
+            assert_eq!(
+                (log.ends().streamable, log.ack_end()),
+                (Offset(first + 10), Offset(0))
+            );
+        }
+        if fails {
+            machine.disk.fail(Operation::Write, 0);
+        }
+        signal.notify();
+        machine.tasks.run_until_stalled();
+        for (storage, log) in &shards {
+            assert_eq!(storage.journal_stats().unwrap().has_failed, fails);
+            assert_eq!((log.has_volatile(), log.awaits_journal()), (fails, false));
+            if fails {
+                machine.write(log);
+            }
+        }
+        let machine = after_crash(&machine, 38);
+        for (_, log) in two_shards(&machine) {
+            assert_eq!(log.durable_end(), Offset(20));
+        }
     }
 }

@@ -9,6 +9,7 @@ use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_shard::audit::Trail;
+use millrace_shard::partition::Journals;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
@@ -64,6 +65,7 @@ impl SharedShardInputs {
         let throttle = Throttle::new(None, None);
         bound(&throttle, &self.config);
         let throttle = Arc::new(throttle);
+        let journals = Journals::new(self.config.journal, self.shards);
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
@@ -90,6 +92,7 @@ impl SharedShardInputs {
                 peer: self.identity.peer().cloned(),
                 founding: founding.remove(0),
                 throttle: Arc::clone(&throttle),
+                journal: journals.of(ShardId(id)),
                 rules: Arc::clone(&rules),
                 accounts: Arc::clone(&accounts),
                 trail: Arc::clone(&self.trail),

@@ -32,6 +32,7 @@ use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{across, quiesce, sleep};
 use millrace_shard::audit::Trail;
 use millrace_shard::clock;
+use millrace_shard::partition::JournalGroup;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
@@ -85,6 +86,8 @@ pub(crate) struct ShardInputs {
     pub(crate) founding: StartupRole,
     /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
+    /// The shard's journal in the data directory.
+    pub(crate) journal: Arc<JournalGroup>,
     /// The access rules, shared by all shards.
     pub(crate) rules: Arc<SharedRules>,
     /// Client quota usage, shared by all shards.
@@ -171,7 +174,7 @@ async fn start(
     };
     let storage = storage(disk.clone(), &inputs.config, inputs.shards);
     let (founding, controller) = found(&inputs, disk.clone(), &storage).await?;
-    journal::open(&storage, inputs.id, inputs.shards, inputs.epoch).await?;
+    journal::open(&storage, inputs.id, &inputs.journal, inputs.epoch).await?;
     let identity = inputs.identity.clone();
     let dev = inputs.dev.clone();
     let (shard, entrance) = compose(inputs, founding, storage);
@@ -220,6 +223,7 @@ fn compose(
         certificates: inputs.certificates,
         peer: inputs.peer,
         throttle: inputs.throttle,
+        journal: inputs.journal,
         rules: inputs.rules,
         accounts: inputs.accounts,
         trail: inputs.trail,
@@ -336,7 +340,7 @@ async fn found(
             };
             bootstrap::check(&inputs.config, &founding.published.cluster).await?;
             // No shard has opened a log yet.
-            journal::drain_others(storage, inputs.shards).await?;
+            journal::drain_others(storage, &inputs.journal).await?;
             for member in members {
                 // A failed shard reports its own error.
                 let _ = member.send(founding.clone());

@@ -148,7 +148,7 @@ fn journals(directory: &Path) -> Vec<String> {
 fn a_kill_keeps_what_the_journal_has_whatever_the_cores() {
     let directory = tempfile::tempdir().unwrap();
     let mut told = Told::default();
-    for cores in [1, 1, 2, 1, 3] {
+    for cores in [1, 1, 2, 1, 5, 5, 3] {
         let broker = Broker::start(directory.path(), cores);
         let mut kafka = Kafka::connect(broker.kafka);
         kafka.topic("t");

@@ -40,6 +40,9 @@ mod change_list;
 #[path = "../../kafka/src/produce/countdown.rs"]
 mod countdown;
 #[allow(unused, reason = "the models use a part")]
+#[path = "../../../storage/src/journal/commit.rs"]
+mod commit;
+#[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
 #[allow(unused, reason = "the models use a part")]

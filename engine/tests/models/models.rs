@@ -13,6 +13,7 @@ use millrace_model::ShardId;
 
 use crate::bell::Bell;
 use crate::change_list::{ChangeList, Inspected};
+use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::home::{await_ring, run};
 use crate::home_bytes::share;
@@ -31,6 +32,8 @@ macro_rules! named {
 
 pub(crate) const ALL: &[(&str, fn())] = named![
     bell_publishes_each_of_two_writes,
+    journal_writes_the_runs_of_each_shard,
+    journal_reports_a_writer_that_ends,
     pool_runs_jobs_side_by_side,
     pool_loses_no_job_to_a_thread_that_times_out,
     pool_finishes_its_jobs_when_dropped,
@@ -67,6 +70,44 @@ fn bell_publishes_each_of_two_writes() {
     while value.load(Relaxed) < 2 {
         await_ring(&bell);
     }
+}
+
+/// A write that is queued just after the writer has found the queue empty must not be left there.
+fn journal_writes_the_runs_of_each_shard() {
+    let shared = Arc::new((GroupCommit::default(), AtomicUsize::new(0)));
+    for _ in 0..2 {
+        let shared = Arc::clone(&shared);
+        spawn(move || run(commit_one_write(&shared.0, &shared.1)));
+    }
+}
+
+async fn commit_one_write(commit: &GroupCommit, queued: &AtomicUsize) {
+    let serial = queued.fetch_add(1, AcqRel) as u64 + 1;
+    while commit.progress().durable < serial {
+        match commit.try_turn() {
+            Ok(turn) => {
+                for next in commit.progress().durable + 1..=queued.load(Relaxed) as u64 {
+                    assert_eq!(commit.progress().durable + 1, next, "two writers");
+                    turn.completed(next);
+                }
+                turn.end();
+            }
+            Err(seen) => {
+                cancel(across(commit.wait(seen, serial))).await;
+                across(commit.wait(seen, serial)).await;
+            }
+        }
+    }
+}
+
+fn journal_reports_a_writer_that_ends() {
+    let commit = Arc::new(GroupCommit::default());
+    let (turn, theirs) = (commit.try_turn().unwrap(), Arc::clone(&commit));
+    spawn(move || {
+        assert!(run(across(theirs.turn())).is_none());
+        assert_eq!(theirs.progress().durable, 1);
+    });
+    turn.completed(1);
 }
 
 /// The second job must get a thread while the first blocks, even if both see the same idle thread.

@@ -193,6 +193,12 @@ pub trait File: 'static {
         Ok(())
     }
 
+    /// Like [`File::lock`], but other handles can hold the same lock. Replaces this handle's
+    /// exclusive lock.
+    async fn lock_shared(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
     /// Makes all completed writes durable, with the file's length.
     async fn sync(&self) -> Result<(), DiskError>;
 

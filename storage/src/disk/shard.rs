@@ -2,7 +2,7 @@
 //! and latency.
 
 #[cfg(feature = "simulated")]
-pub use either::{Pace, ShardDisk, ShardFile};
+pub use either::{Pace, ShardDisk, ShardFile, WriteTotals};
 
 /// The disk of a broker's shard.
 #[cfg(not(feature = "simulated"))]
@@ -32,9 +32,28 @@ mod either {
     pub struct Pace {
         slower_by: Rc<Cell<Duration>>,
         hangs: Rc<Cell<bool>>,
+        totals: Rc<Cell<WriteTotals>>,
+        /// Whether this clone belongs to an open journal file.
+        is_journal: bool,
+    }
+
+    /// The writes that a simulated disk has received.
+    #[derive(Clone, Copy, Debug, Default)]
+    pub struct WriteTotals {
+        /// Writes to all files.
+        pub writes: u64,
+        /// Their total length.
+        pub bytes: u64,
+        /// Writes to journals.
+        pub journal_writes: u64,
     }
 
     impl Pace {
+        /// Returns the writes since the last call.
+        pub fn take_totals(&self) -> WriteTotals {
+            self.totals.take()
+        }
+
         /// Increases the maximum write latency by `by`.
         pub fn slow_down(&self, by: Duration) {
             self.slower_by.set(by);
@@ -43,6 +62,14 @@ mod either {
         /// Sets whether the disk hangs. Writes block while it does.
         pub fn hang(&self, hangs: bool) {
             self.hangs.set(hangs);
+        }
+
+        fn count_write(&self, page: &Page) {
+            let mut totals = self.totals.get();
+            totals.writes += 1;
+            totals.bytes += page.as_ref().len() as u64;
+            totals.journal_writes += u64::from(self.is_journal);
+            self.totals.set(totals);
         }
 
         async fn pass(&self) {
@@ -114,7 +141,14 @@ mod either {
                 Self::Files(disk) => disk.open(path, mode).await.map(ShardFile::File),
                 Self::Memory(disk, pace) => {
                     let file = disk.open(path, mode).await?;
-                    Ok(ShardFile::Memory(file, pace.clone()))
+                    let is_journal = path.parent().is_some_and(|it| it.ends_with("journal"));
+                    Ok(ShardFile::Memory(
+                        file,
+                        Pace {
+                            is_journal,
+                            ..pace.clone()
+                        },
+                    ))
                 }
             }
         }
@@ -164,6 +198,7 @@ mod either {
                 Self::File(file) => file.write_at(page, pos).await,
                 Self::Memory(file, pace) => {
                     count(Cost::DeviceWrite);
+                    pace.count_write(page);
                     let mut writing = pin!(async {
                         pace.pass().await;
                         file.write_at(page, pos).await
@@ -177,6 +212,13 @@ mod either {
             match self {
                 Self::File(file) => file.lock().await,
                 Self::Memory(file, _) => file.lock().await,
+            }
+        }
+
+        async fn lock_shared(&self) -> Result<(), DiskError> {
+            match self {
+                Self::File(file) => file.lock_shared().await,
+                Self::Memory(file, _) => file.lock_shared().await,
             }
         }
 

@@ -1,13 +1,14 @@
 //! Rewrites runs at the journal's head when their logs cannot flush them, so that one broken log
-//! does not block a chunk for all the others. [`Journal::next`] reserves space for this.
+//! does not block a chunk for all the others. The queue reserves space for this.
 
 use super::codec::{HEADER_LEN, JournalWrite};
+use super::commit::Turn;
 use super::file::position;
+use super::handle::Journal;
 use super::held::HeldRun;
 use super::reader::FoundRun;
 use super::ring::Next;
-use super::writer::Journal;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
+use crate::disk::{BLOCK_LEN, Disk, DiskError};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use millrace_model::Timestamp;
@@ -18,34 +19,48 @@ type ToCarry = (Next, (u64, u32), u64, Vec<HeldRun>);
 
 impl<D: Disk> Journal<D> {
     /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `least`
-    /// blocks. Returns whether anything was moved. The caller must hold the gate.
-    pub(super) async fn carry(&self, least: u32, storage: &Shared<D>, now: Timestamp) -> bool {
-        let (begin, mut has_moved) = (self.ring.borrow().serial(), false);
-        while let Some(next) = self.next_to_carry(least, begin) {
-            if let Err(error) = self.carry_write(storage, now, next).await {
-                self.fail(&error);
-                return false;
+    /// blocks. Returns whether another attempt at that write is worthwhile.
+    pub(super) async fn carry(
+        &self,
+        turn: &Turn<'_>,
+        least: u32,
+        storage: &Shared<D>,
+        now: Timestamp,
+    ) -> Result<bool, DiskError> {
+        let begin = {
+            let mut queue = self.core.queue();
+            if !queue.is_empty() {
+                return Ok(true);
             }
-            has_moved = true;
+            queue.is_suspended = true;
+            queue.ring.serial()
+        };
+        let mut serial = begin;
+        while let Some(next) = self.next_to_carry(least, begin) {
+            self.carry_write(storage, now, serial, next).await?;
+            turn.completed(serial);
+            serial += 1;
         }
-        has_moved
+        self.core.queue().is_suspended = false;
+        Ok(serial > begin)
     }
 
     /// Returns the next runs to move and their destination. Writes from serial `begin` on are
     /// excluded because they have just been moved.
     fn next_to_carry(&self, least: u32, begin: u64) -> Option<ToCarry> {
-        let (mut held, shape) = (self.held.borrow_mut(), self.label.shape);
-        let tail = held.oldest()?;
-        if self.has_failed.get() || !held.is_due() || is_planted(Planted::JournalKeepsStuck) {
+        let (queue, shape) = (&mut *self.core.queue(), self.core.label.shape);
+        let (held, ring) = (&mut queue.held, &queue.ring);
+        // Clear the flag before the search, because another thread can set it at any time.
+        if !held.set_due(false) || is_planted(Planted::JournalKeepsStuck) {
             return None;
         }
+        let tail = held.oldest()?;
         let is_much = held.stuck_blocks() > shape.blocks() / 4;
         let stuck = held.stuck(shape);
         let stuck = stuck.filter(|(serial, _)| !is_much && *serial < begin);
         let next = stuck.and_then(|(serial, runs)| {
             let len = runs.iter().map(|(run, _)| HEADER_LEN + run.len());
             let blocks = (HEADER_LEN + len.sum::<usize>()).div_ceil(BLOCK_LEN) as u32;
-            let ring = self.ring.borrow();
             let next = match ring.next(blocks.max(least), tail.0) {
                 Next::Full => ring.next(blocks, tail.0),
                 next => next,
@@ -59,8 +74,10 @@ impl<D: Disk> Journal<D> {
             let is_in_the_way = shape.after(target) == shape.chunk_of(tail.1);
             is_in_the_way.then_some((next, tail, serial, runs))
         });
-        if next.is_none() {
-            held.set_due(false);
+        if let Some((.., runs)) = &next {
+            held.set_due(true);
+            // A task that opens one of these logs waits for this write.
+            queue.carried = runs.iter().map(|(run, _)| run.run.log).collect();
         }
         next
     }
@@ -70,17 +87,14 @@ impl<D: Disk> Journal<D> {
         &self,
         storage: &Shared<D>,
         now: Timestamp,
+        serial: u64,
         (next, tail, from, runs): ToCarry,
     ) -> Result<(), DiskError> {
         let (block, runs) = match next {
             Next::Runs { block, .. } => (block, runs),
             Next::Statement { block } => (block, Vec::new()),
-            Next::Full => return Ok(()),
+            Next::Full => unreachable!("the write was placed"),
         };
-        let serial = self.ring.borrow().serial();
-        // A task that opens one of these logs waits for this write.
-        let logs = runs.iter().map(|(run, _)| run.run.log);
-        self.flying.replace(logs.collect());
         let (mut bytes, mut run_at, mut moved) = (vec![0; HEADER_LEN], Vec::new(), Vec::new());
         let (mut start, mut old) = (0, Vec::new());
         if let Some(((first, _), (last, _))) = runs.first().zip(runs.last()) {
@@ -98,17 +112,18 @@ impl<D: Disk> Journal<D> {
             let run = found.run;
             moved.push((FoundRun { run, frames }, mark));
         }
-        let header = JournalWrite::new(serial, tail, self.epoch, now);
-        header.seal(&mut bytes, run_at.iter().copied(), self.label.seed());
+        let header = JournalWrite::new(serial, tail, self.core.epoch, now);
+        header.seal(&mut bytes, run_at.iter().copied(), self.core.label.seed());
         let page = storage.page_of(&bytes);
-        self.file.write_at(&page, position(block)).await?;
+        self.write_page(&page, block).await?;
+        let (mut queue, len) = (self.core.queue(), page.as_ref().len());
         if !moved.is_empty() {
-            self.held.borrow_mut().moved(from);
-            self.count_carried(page.as_ref().len());
+            queue.held.moved(from);
+            self.done.borrow_mut().carried_bytes += len as u64;
         }
-        let blocks = (page.as_ref().len() / BLOCK_LEN) as u32;
-        self.wrote(block, blocks, tail.0, moved);
-        self.land();
+        queue.advance(block, (len / BLOCK_LEN) as u32, tail.0);
+        queue.held.add(serial, block, moved);
+        queue.carried.clear();
         Ok(())
     }
 }

@@ -73,6 +73,7 @@ pub(super) async fn open<D: Disk>(
     // A killed process may still have a write in flight. The data directory's lock does not cover
     // this, because it is on another file, which is closed earlier.
     file.lock().await?;
+    file.lock_shared().await?;
     // Make the file's name, and any data that a killed process left in the device cache, durable
     // before relying on them.
     if !is_planted(Planted::JournalNotSynced) {
@@ -90,8 +91,43 @@ pub(super) async fn open<D: Disk>(
     Ok(Some(Opened { file, label, found }))
 }
 
+/// Like [`open`], but creates the journal if necessary.
+pub(super) async fn open_or_make<D: Disk>(
+    storage: &Shared<D>,
+    name: u32,
+    plan: &JournalPlan,
+) -> Result<Opened<D>, DiskError> {
+    if let Some(opened) = open(storage, name).await? {
+        return Ok(opened);
+    }
+    make(storage, name, plan).await?;
+    let opened = open(storage, name).await?;
+    Ok(opened.expect("the journal was just created"))
+}
+
+/// Opens a journal that another shard has read. Every handle holds the lock, because any of them
+/// can have the last write of a killed process in flight.
+pub(super) async fn open_again<D: Disk>(
+    storage: &Shared<D>,
+    name: u32,
+) -> Result<D::File, DiskError> {
+    let mode = OpenMode::Write(Durability::EachWrite);
+    let file = storage.disk.open(&path(storage, name), mode).await?;
+    file.lock_shared().await?;
+    Ok(file)
+}
+
+/// Returns the error for a journal that another shard did not finish opening.
+pub(super) fn abandoned<D: Disk>(storage: &Shared<D>, name: u32) -> DiskError {
+    DiskError {
+        operation: "open the journal",
+        path: path(storage, name),
+        source: io::Error::other("the shard that was opening it has stopped"),
+    }
+}
+
 /// Creates an empty journal. The file gets its final name only after it is fully durable.
-pub(super) async fn make<D: Disk>(
+async fn make<D: Disk>(
     storage: &Shared<D>,
     name: u32,
     plan: &JournalPlan,

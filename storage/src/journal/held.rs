@@ -11,53 +11,94 @@ use super::reader::{FoundRun, FoundWrite};
 use crate::disk::BLOCK_LEN;
 use crate::planted::{Planted, is_planted};
 use millrace_model::{LogId, Offset};
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The life of a log that has not been opened. All of its runs are needed.
+const UNOPENED: u64 = u64::MAX;
+
+/// The capacity that a log's list of runs keeps after a flush.
+const KEPT_RUNS: usize = 16;
 
 /// A log's progress, which determines which of its runs are still needed.
+///
+/// Only the log's shard changes it. It holds the journal's lock to change the life or to add a
+/// reader. For all other changes, an outdated value only keeps a run in its place for longer.
 #[derive(Debug)]
 pub(crate) struct LogProgress {
-    /// `None` until the log is opened. Until then, all of its runs are needed.
-    life: Cell<Option<u32>>,
-    in_log: Cell<Offset>,
-    is_stuck: Cell<bool>,
+    life: AtomicU64,
+    in_log: AtomicU64,
+    is_stuck: AtomicBool,
     /// The number of tasks that are reading the log's runs in place.
-    readers: Cell<u32>,
+    readers: AtomicU32,
     /// See [`PendingRuns::is_due`].
-    is_due: Rc<Cell<bool>>,
+    is_due: Arc<AtomicBool>,
+    /// The needed runs, so that a shard can count its own without the journal's lock.
+    runs: Mutex<Vec<RunSize>>,
+}
+
+#[derive(Debug)]
+struct RunSize {
+    life: u32,
+    len: u32,
+    next: Offset,
 }
 
 impl LogProgress {
     /// Records that everything below `end` is durable in the log's own files.
     pub(crate) fn reached(&self, end: Offset) {
-        self.in_log.set(end);
+        self.in_log.store(end.0, SeqCst);
+        let mut runs = self.runs();
+        runs.retain(|run| self.needs(run.life, run.next));
+        runs.shrink_to(KEPT_RUNS);
     }
 
     /// Records that the log is closed or no longer accepts writes.
     pub(crate) fn stuck(&self) {
-        self.is_stuck.set(true);
-        self.is_due.set(true);
+        self.is_stuck.store(true, SeqCst);
+        self.is_due.store(true, SeqCst);
     }
 
-    fn needs(&self, run: &JournalRun) -> bool {
-        let life = self.life.get();
-        life.is_none_or(|life| life == run.life && self.in_log.get() < run.next)
+    /// Counts a new run of the log.
+    pub(super) fn hold(&self, found: &FoundRun) {
+        let (JournalRun { life, next, .. }, len) = (found.run, found.len() as u32);
+        self.runs().push(RunSize { life, len, next });
+    }
+
+    /// Returns the size of the needed frames in bytes.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.runs().iter().map(|run| u64::from(run.len)).sum()
+    }
+
+    /// Whether the log was opened since the journal was.
+    pub(super) fn was_opened(&self) -> bool {
+        self.life.load(SeqCst) != UNOPENED
+    }
+
+    fn needs(&self, life: u32, next: Offset) -> bool {
+        let own = self.life.load(SeqCst);
+        own == UNOPENED || own == u64::from(life) && self.in_log.load(SeqCst) < next.0
+    }
+
+    fn runs(&self) -> MutexGuard<'_, Vec<RunSize>> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A guard that prevents a log's runs from being moved while they are read.
-pub(crate) struct Reading(Rc<LogProgress>);
+pub(crate) struct Reading(Arc<LogProgress>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        self.0.readers.set(self.0.readers.get() - 1);
-        self.0.is_due.set(true);
+        self.0.readers.fetch_sub(1, SeqCst);
+        self.0.is_due.store(true, SeqCst);
     }
 }
 
 /// A run and the progress of its log.
-pub(super) type HeldRun = (FoundRun, Rc<LogProgress>);
+pub(super) type HeldRun = (FoundRun, Arc<LogProgress>);
 
 /// A write that may contain needed runs.
 struct PendingWrite {
@@ -69,7 +110,7 @@ struct PendingWrite {
 impl PendingWrite {
     fn needed(&self) -> impl Iterator<Item = &HeldRun> {
         let runs = self.runs.iter();
-        runs.filter(|(run, mark)| mark.needs(&run.run))
+        runs.filter(|(run, mark)| mark.needs(run.run.life, run.run.next))
     }
 
     /// Returns the blocks required to rewrite the needed runs of this write.
@@ -86,9 +127,9 @@ impl PendingWrite {
 #[derive(Default)]
 pub(super) struct PendingRuns {
     writes: VecDeque<PendingWrite>,
-    marks: BTreeMap<LogId, Rc<LogProgress>>,
+    marks: BTreeMap<LogId, Arc<LogProgress>>,
     /// Whether a chunk that is due for reuse may contain unhandled stuck runs.
-    is_due: Rc<Cell<bool>>,
+    is_due: Arc<AtomicBool>,
 }
 
 impl PendingRuns {
@@ -97,11 +138,12 @@ impl PendingRuns {
     pub(super) fn new(mut found: Vec<FoundWrite>) -> Self {
         drop_carried(&mut found);
         let mut held = Self::default();
-        held.is_due.set(true);
+        held.set_due(true);
         for write in found {
             let runs = write.runs.into_iter();
             let runs = runs.map(|run| {
                 let mark = held.mark(run.run.log);
+                mark.hold(&run);
                 (run, mark)
             });
             let runs = runs.collect();
@@ -110,45 +152,46 @@ impl PendingRuns {
         held
     }
 
-    fn mark(&mut self, id: LogId) -> Rc<LogProgress> {
+    fn mark(&mut self, id: LogId) -> Arc<LogProgress> {
         let mark = self.marks.entry(id).or_insert_with(|| {
-            Rc::new(LogProgress {
-                life: Cell::new(None),
-                in_log: Cell::new(Offset::ZERO),
-                is_stuck: Cell::new(true),
-                readers: Cell::new(0),
-                is_due: Rc::clone(&self.is_due),
+            Arc::new(LogProgress {
+                life: AtomicU64::new(UNOPENED),
+                in_log: AtomicU64::new(0),
+                is_stuck: AtomicBool::new(true),
+                readers: AtomicU32::new(0),
+                runs: Mutex::default(),
+                is_due: Arc::clone(&self.is_due),
             })
         });
-        Rc::clone(mark)
+        Arc::clone(mark)
     }
 
     /// Prevents the runs of the log `id` from being moved until the guard is dropped.
     pub(super) fn reading(&mut self, id: LogId) -> Reading {
         let mark = self.mark(id);
-        mark.readers.set(mark.readers.get() + 1);
+        mark.readers.fetch_add(1, SeqCst);
         Reading(mark)
     }
 
     /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
-    pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Rc<LogProgress> {
+    pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Arc<LogProgress> {
         let mark = self.mark(id);
-        mark.life.set(Some(life));
-        mark.in_log.set(in_log);
-        mark.is_stuck.set(false);
+        mark.life.store(life.into(), SeqCst);
+        mark.reached(in_log);
+        mark.is_stuck.store(false, SeqCst);
         mark
     }
 
-    /// Whether the log was opened since the journal was.
-    pub(super) fn was_opened(&self, id: LogId) -> bool {
-        let mark = self.marks.get(&id);
-        mark.is_some_and(|mark| mark.life.get().is_some())
+    /// Returns the progress of the known logs that `owns` selects.
+    pub(super) fn marks(&self, owns: impl Fn(LogId) -> bool) -> BTreeMap<LogId, Arc<LogProgress>> {
+        let own = self.marks.iter().filter(|(id, _)| owns(**id));
+        own.map(|(id, mark)| (*id, Arc::clone(mark))).collect()
     }
 
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
         if let Some(mark) = self.marks.remove(&id) {
-            mark.life.set(Some(0));
+            mark.life.store(0, SeqCst);
         }
     }
 
@@ -178,11 +221,6 @@ impl PendingRuns {
         writes.flat_map(|write| write.needed().map(|(run, _)| (write.block, run)))
     }
 
-    /// Returns the size of the needed frames in bytes.
-    pub(super) fn bytes(&self) -> u64 {
-        self.needed().map(|(_, run)| run.len() as u64).sum()
-    }
-
     /// Returns the blocks required to rewrite all needed runs, write by write.
     pub(super) fn blocks(&self) -> u32 {
         self.writes.iter().map(PendingWrite::blocks).sum()
@@ -200,11 +238,12 @@ impl PendingRuns {
 
     /// Whether the result of [`PendingRuns::stuck`] may have changed.
     pub(super) fn is_due(&self) -> bool {
-        self.is_due.get()
+        self.is_due.load(SeqCst)
     }
 
-    pub(super) fn set_due(&self, is_due: bool) {
-        self.is_due.set(is_due);
+    /// Returns the previous value.
+    pub(super) fn set_due(&self, is_due: bool) -> bool {
+        self.is_due.swap(is_due, SeqCst)
     }
 
     /// Returns the serial and needed runs of the first write in the oldest chunk that has a stuck
@@ -212,8 +251,10 @@ impl PendingRuns {
     pub(super) fn stuck(&self, shape: Shape) -> Option<(u64, Vec<HeldRun>)> {
         let chunk = shape.chunk_of(self.writes.front()?.block);
         let is_stuck = |write: &&PendingWrite| {
-            let is_read = write.needed().any(|(_, mark)| mark.readers.get() > 0);
-            !is_read && write.needed().any(|(_, mark)| mark.is_stuck.get())
+            let is_read = write
+                .needed()
+                .any(|(_, mark)| mark.readers.load(SeqCst) > 0);
+            !is_read && write.needed().any(|(_, mark)| mark.is_stuck.load(SeqCst))
         };
         let write = self.in_chunk(shape, chunk).find(is_stuck)?;
         Some((write.serial, write.needed().cloned().collect()))
@@ -221,7 +262,8 @@ impl PendingRuns {
 
     /// Returns the blocks required to rewrite all writes that have a stuck run.
     pub(super) fn stuck_blocks(&self) -> u32 {
-        let is_stuck = |write: &&PendingWrite| write.needed().any(|(_, mark)| mark.is_stuck.get());
+        let is_stuck =
+            |write: &&PendingWrite| write.needed().any(|(_, mark)| mark.is_stuck.load(SeqCst));
         self.writes
             .iter()
             .filter(is_stuck)
@@ -234,11 +276,6 @@ impl PendingRuns {
         if let Ok(at) = self.writes.binary_search_by_key(&serial, |w| w.serial) {
             self.writes[at].runs.clear();
         }
-    }
-
-    /// Returns all logs that have needed runs.
-    pub(super) fn logs(&self) -> Vec<LogId> {
-        distinct(self.needed().map(|(_, run)| run.run.log), usize::MAX)
     }
 
     /// Returns up to `count` logs that have needed runs in the oldest chunk, oldest first.

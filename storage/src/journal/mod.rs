@@ -7,21 +7,29 @@
 //! | `reader` | recovers the contents after a crash |
 //! | `ring` | places the next write and decides when old writes may be overwritten |
 //! | `held` | tracks which runs are still needed |
+//! | `queue` | the writes that are placed and not yet durable |
+//! | `commit` | decides which shard writes, and wakes the others |
+//! | `handle` | a shard's handle on the journal |
+//! | `submit` | moves a shard's frames into the queue |
 //! | `file` | creates and opens the file |
 //! | `carry` | rewrites runs that would block a chunk indefinitely |
 //! | `writer` | performs the writes |
 //! | `shared` | the journal methods of `Storage` |
 //!
-//! The first four do no I/O. The log's side is in `log/journal.rs`. `storage/FORMAT.md` specifies
+//! The first six do no I/O. The log's side is in `log/journal.rs`. `storage/FORMAT.md` specifies
 //! the format and explains why each crash point is safe.
 
 mod carry;
 mod codec;
+mod commit;
 mod file;
+mod handle;
 mod held;
+mod queue;
 mod reader;
 mod ring;
 mod shared;
+mod submit;
 mod writer;
 
 #[cfg(test)]
@@ -31,6 +39,8 @@ use crate::disk::BLOCK_LEN;
 pub(crate) use codec::JournalRun;
 use codec::{HEADER_LEN, JournalWrite, LABEL_BLOCKS, Label, Shape};
 pub use file::JournalPlan;
+pub(crate) use handle::Journal;
+pub use handle::{JournalReport, SharedJournal};
 pub(crate) use held::LogProgress;
 use reader::{Blocks, RecoveredJournal};
 pub use shared::{JournalDrained, JournalStats};
@@ -39,8 +49,6 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
-pub(crate) use writer::Journal;
-pub use writer::JournalReport;
 
 /// An in-memory journal file.
 struct Image<'a> {

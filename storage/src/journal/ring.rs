@@ -32,7 +32,7 @@ pub(crate) struct Ring {
     head: u32,
     /// Serial of the last write in each chunk.
     last: Vec<u64>,
-    /// The tail recorded by the last durable write.
+    /// The tail recorded by the last write.
     stated: u64,
 }
 
@@ -129,8 +129,8 @@ impl Ring {
         rest + free.count() as u32 * self.shape.most_blocks()
     }
 
-    /// Records that a write of `blocks` blocks at `block` is durable, along with its `tail`.
-    /// Returns whether it starts a chunk.
+    /// Records that a write of `blocks` blocks at `block` will be durable, along with its `tail`,
+    /// before the next one starts. Returns whether it starts a chunk.
     pub(crate) fn wrote(&mut self, block: u32, blocks: u32, tail: u64) -> bool {
         let chunk = self.shape.chunk_of(block);
         self.last[chunk as usize] = self.serial;

@@ -1,7 +1,7 @@
 //! The `Storage` methods that manage a shard's journal.
 
 use super::file;
-use super::writer::Journal;
+use super::handle::{Journal, SharedJournal};
 use super::{JournalPlan, JournalReport};
 use crate::disk::{Disk, DiskError};
 use crate::layout::log_dir;
@@ -12,7 +12,8 @@ use crate::{ChangeError, Latch, OpenError};
 use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
 use std::rc::Rc;
 
-/// Journal statistics. Counters start when the journal is opened.
+/// Journal statistics. Counters start when the journal is opened. In a shared journal, they and
+/// the held bytes cover one storage's logs and the writes that it performed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
     /// Blocks of 4 KiB in the file.
@@ -21,10 +22,6 @@ pub struct JournalStats {
     pub free_blocks: u32,
     /// Bytes of frames that are not in their logs' own files yet.
     pub held_bytes: u64,
-    /// Blocks required to rewrite those frames. Runs of broken or closed logs are rewritten when
-    /// their space is needed, up to a quarter of the file. Beyond that, the journal accepts no new
-    /// runs.
-    pub held_blocks: u32,
     /// Completed writes.
     pub writes: u64,
     /// Runs in those writes. Each run belongs to one log.
@@ -53,7 +50,7 @@ pub struct JournalDrained {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Opens the shared journal `name`, or creates it from `plan`. Must be called before any log is
+    /// Opens the journal `name`, or creates it from `plan`. Must be called before any log is
     /// opened, because the journal may hold their records from the previous run.
     ///
     /// # Errors
@@ -64,7 +61,24 @@ impl<D: Disk> Storage<D> {
         name: u32,
         plan: &JournalPlan,
     ) -> Result<JournalReport, DiskError> {
-        let (journal, report) = Journal::open(&self.shared, name, plan).await?;
+        self.share_journal(name, plan, &SharedJournal::default(), |_| true)
+            .await
+    }
+
+    /// Like [`Storage::open_journal`], for one of several storages that pass the same `shared`.
+    /// `owns` must select exactly the logs that this storage may open. Only the first storage reads
+    /// the file and gets a report.
+    ///
+    /// # Errors
+    /// Same as [`Storage::open_journal`].
+    pub async fn share_journal(
+        &self,
+        name: u32,
+        plan: &JournalPlan,
+        shared: &SharedJournal,
+        owns: impl Fn(LogId) -> bool,
+    ) -> Result<JournalReport, DiskError> {
+        let (journal, report) = Journal::open(&self.shared, name, plan, shared, owns).await?;
         self.shared.set_journal(Rc::new(journal));
         Ok(report)
     }
@@ -74,8 +88,8 @@ impl<D: Disk> Storage<D> {
         self.write_journal_paced(now, async |_| {}).await;
     }
 
-    /// Like [`Storage::write_journal`], but awaits `pause` before gathering each write. `pause`
-    /// receives the length of the previous write in this call, or 0.
+    /// Like [`Storage::write_journal`], but awaits `pause` before each write that this storage
+    /// performs. `pause` receives the length of the previous write in this call, or 0.
     pub async fn write_journal_paced(&self, now: Timestamp, pause: impl AsyncFn(usize)) {
         if let Some(journal) = self.shared.journal() {
             journal.write(&self.shared, now, pause).await;
@@ -107,6 +121,14 @@ impl<D: Disk> Storage<D> {
         self.shared.journal().map(|journal| journal.stats())
     }
 
+    /// Returns the blocks required to rewrite all needed runs. Runs of broken or closed logs are
+    /// rewritten when their space is needed, up to a quarter of the file.
+    #[must_use]
+    pub fn journal_held_blocks(&self) -> u32 {
+        let journal = self.shared.journal();
+        journal.map_or(0, |journal| journal.core.queue().held.blocks())
+    }
+
     /// Returns up to `count` logs whose runs block reuse of the oldest chunk, oldest first. This
     /// includes closed logs, until they are opened with `open_log` and [flushed](Log::flush).
     #[must_use]
@@ -115,8 +137,8 @@ impl<D: Disk> Storage<D> {
         journal.map_or_else(Vec::new, |journal| journal.oldest_logs(count))
     }
 
-    /// Returns all logs, open or not, that have journal records that are not yet in their own
-    /// files.
+    /// Returns this storage's logs, open or not, that have journal records that are not yet in
+    /// their own files.
     #[must_use]
     pub fn journal_logs(&self) -> Vec<LogId> {
         let journal = self.shared.journal();

@@ -5,7 +5,8 @@
 //!
 //! **Invariant:** frames handed to the journal are never rolled back within one life of the log,
 //! because the write may be complete on disk.
-//! **Invariant:** everything before the start of a run is durable.
+//! **Invariant:** everything before the start of a run is durable, or in an earlier run that
+//! becomes durable no later.
 
 use super::Log;
 use super::recover::write_lost_file;
@@ -24,7 +25,7 @@ use crate::{ChangeError, Latch};
 use bytes::Bytes;
 use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The overhead of one write header and one run header.
 const HEADERS_LEN: usize = 2 * FRAME_HEADER_LEN;
@@ -120,6 +121,11 @@ impl<D: Disk> Log<D> {
         self.shared.waits.replace(waits)
     }
 
+    /// See [`Log::stream_writes`].
+    pub(crate) fn streams_writes(&self) -> bool {
+        self.shared.state.borrow().streams_writes
+    }
+
     /// Bytes of frames that are accepted, not written and not in the journal.
     #[must_use]
     pub fn volatile_bytes(&self) -> usize {
@@ -147,10 +153,10 @@ impl<D: Disk> Log<D> {
         &self,
         room: usize,
         out: &mut Vec<u8>,
-    ) -> Option<(JournalRun, Rc<LogProgress>)> {
+    ) -> Option<(JournalRun, Arc<LogProgress>)> {
         let mut state = self.shared.state.borrow_mut();
         let mark = state.mark.clone()?;
-        let base = state.appender.durable();
+        let base = state.appender.next_to_give();
         let next = state.appender.give(room, out);
         let run = JournalRun {
             log: self.shared.id,
@@ -162,7 +168,7 @@ impl<D: Disk> Log<D> {
         (base < next).then_some((run, mark))
     }
 
-    /// Notifies the log that a run, whose frames are at `range` in `page`, is being written.
+    /// Notifies the log that a run, whose frames are at `range` in `page`, has a place in a write.
     /// Followers may fetch the frames from now on, because the write cannot run out of space and,
     /// if it fails, they are written to the log unchanged. `memory` is the run's share of the
     /// page's memory.
@@ -202,8 +208,7 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
         let (id, life) = (self.shared.id, self.life());
-        journal.quiesced(id).await;
-        let _reading = journal.reading(id);
+        let _reading = journal.reading(id).await;
         let has_lost_life = self.shared.state.borrow().has_lost_life;
         if has_lost_life && !self.is_latched() && journal.has(id) {
             // Without the life, it is unknown whether the runs continue the log. Leave them in the
@@ -270,7 +275,7 @@ impl<D: Disk> Log<D> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
-        let was_open = journal.quiesced(self.shared.id).await;
+        let was_open = journal.was_opened(self.shared.id);
         self.replay(false).await?;
         if was_open && self.life() != 0 && !self.is_latched() {
             let _alone = self.shared.device.enter().await;

@@ -23,6 +23,7 @@ use millrace_model::{
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// While the disk is full, one append per this many milliseconds is admitted to test for free
 /// space. The interval is short enough not to delay recovery and long enough that failing writes do
@@ -60,7 +61,7 @@ pub(crate) struct State<D: Disk> {
     /// See [`StartFile::life`](crate::start_file::StartFile::life).
     pub(crate) life: u32,
     /// Reports the log's progress to the journal, so that it can release runs.
-    pub(crate) mark: Option<Rc<LogProgress>>,
+    pub(crate) mark: Option<Arc<LogProgress>>,
     /// Whether the life is unknown because the log-start file is damaged.
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,

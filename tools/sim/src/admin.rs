@@ -28,7 +28,7 @@ pub(super) async fn run(subject: &Subject, times: u64) -> Result<(), Violation> 
     Ok(())
 }
 
-async fn delete_records(subject: &Subject) -> Result<(), Violation> {
+pub(super) async fn delete_records(subject: &Subject) -> Result<(), Violation> {
     let (start, end) = (subject.log.log_start(), subject.log.durable_end());
     let to = start.plus(subject.world.below(end.0.saturating_sub(start.0) + 1));
     trace!(subject.world, "{} deletes records below {to}", subject.name);

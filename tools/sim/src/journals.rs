@@ -1,12 +1,13 @@
-//! Simulates the shared journals, one per core. The number of cores changes between lives, and the
-//! journal files suffer bit rot.
+//! Simulates the journals, each of which several cores can share. The number of journals changes
+//! between lives, and their files suffer bit rot.
 
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
+use millrace_model::LogId;
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{ChangeError, JournalPlan, Latch, Storage};
+use millrace_storage::{ChangeError, JournalPlan, Latch, SharedJournal, Storage};
 
 use super::history::{LogFixture, ROOT};
 use super::life::Life;
@@ -21,7 +22,7 @@ type MemoryStorage = Storage<MemoryDisk>;
 
 /// The journal state that persists across lives.
 pub(super) struct Journals {
-    /// The number of cores in the last run. Each log belongs to one of them.
+    /// The number of journals in the last run. Each log belongs to one of them.
     cores: Cell<u32>,
     /// Whether the number of cores is fixed and every log is used in each life.
     is_steady: bool,
@@ -65,10 +66,17 @@ impl Journals {
         if cores != self.cores.get() && !self.change_cores(life, cores).await? {
             return Ok(None);
         }
+        let files = self.cores.get();
+        let shared: Vec<_> = (0..files).map(|_| SharedJournal::default()).collect();
+        let all = files * (1 + life.world.below(3) as u32);
         let mut storages = Vec::new();
-        for name in 0..self.cores.get() {
-            let storage = life.storage();
-            if !self.open_one(life, &storage, name).await? {
+        for core in 0..all {
+            let (storage, name) = (life.storage(), core % files);
+            let owns = |log: LogId| log.partition.0 % all == core;
+            if !self
+                .open_one(life, &storage, name, &shared[name as usize], owns)
+                .await?
+            {
                 return Ok(None);
             }
             storages.push(storage);
@@ -81,6 +89,8 @@ impl Journals {
         life: &Life,
         storage: &MemoryStorage,
         name: u32,
+        shared: &SharedJournal,
+        owns: impl Fn(LogId) -> bool,
     ) -> Result<bool, Violation> {
         let plan = JournalPlan {
             chunk_blocks: self.chunk_blocks,
@@ -88,7 +98,7 @@ impl Journals {
             id: life.world.below(u64::MAX),
             epoch: life.epoch.0 + 1,
         };
-        match storage.open_journal(name, &plan).await {
+        match storage.share_journal(name, &plan, shared, owns).await {
             Ok(report) => {
                 trace!(life.world, "journal {name}: {report:?}");
                 ensure!(
@@ -215,7 +225,8 @@ impl Journals {
         let before = stats();
         // Space is not guaranteed if more than this is held permanently, or if the chunks are
         // small.
-        let is_roomy = self.chunk_blocks >= 8 && self.chunks >= 3 && before.held_blocks <= 2;
+        let is_roomy =
+            self.chunk_blocks >= 8 && self.chunks >= 3 && storage.journal_held_blocks() <= 2;
         if !is_roomy || subject.log.use_journal().await.is_err() {
             return Ok(());
         }

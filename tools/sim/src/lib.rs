@@ -25,7 +25,7 @@
 //!
 //! Histories with shared journals are run separately. There, a log alternates between writing
 //! directly and through its core's journal, and the number of cores changes ([`journals`]). Bit rot
-//! affects only the journals.
+//! affects only the journals. Every fourth of these histories consists of [`short_lives`].
 //!
 //! Real disks are not covered. [`brokers`] simulates whole clusters, with replication and a network.
 //!
@@ -47,6 +47,7 @@ mod prefix;
 mod producer;
 mod reader;
 mod runner;
+mod short_lives;
 mod trace;
 mod world;
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::trace::{Trace, Violation};
-use super::{compaction, history, prefix};
+use super::{compaction, history, prefix, short_lives};
 
 /// The result of a completed history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +41,9 @@ impl fmt::Display for Failure {
 /// One in this many histories uses a compacted log.
 const COMPACTED: u64 = 4;
 
+/// One in this many histories with journals has short lives.
+const SHORT_LIVED: u64 = 4;
+
 /// Runs the history of `seed`. `keep_all` keeps its whole trace.
 ///
 /// # Errors
@@ -63,7 +66,10 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
 /// Same as [`run_history`].
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     let trace = Rc::new(Trace::new(keep_all));
-    caught(seed, &trace, history::run_journaled)?;
+    match seed % SHORT_LIVED {
+        0 => caught(seed, &trace, short_lives::run)?,
+        _ => caught(seed, &trace, history::run_journaled)?,
+    }
     Ok(Report {
         hash: trace.hash(),
         lines: trace.lines(),

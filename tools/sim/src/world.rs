@@ -129,11 +129,17 @@ impl Subject {
         }
         if self.log.join_journal() {
             let (storage, now) = (storage.clone(), self.world.now());
+            let world = self.world.clone();
+            let pace = async move |_| {
+                if world.one_in(3) {
+                    world.pause().await;
+                }
+            };
             self.tasks
-                .spawn(async move { storage.write_journal(now).await });
+                .spawn(async move { storage.write_journal_paced(now, pace).await });
             return true;
         }
-        !self.log.has_volatile()
+        !self.log.has_volatile() || self.log.awaits_journal()
     }
 
     /// Checks the log's reported positions and state against the ledger.

@@ -65,7 +65,7 @@ table! {
         "Writes to the device." DeviceWrites = "device_writes", Count;
         "Bytes written to the device." DeviceWriteBytes = "device_write", Bytes;
         "Durable writes of logs to their own files, for batches that await acknowledgement." LogWrites = "log_writes", Count;
-        "Writes to the journal that the logs of a shard share." JournalWrites = "journal_writes", Count;
+        "Journal writes that the shard performed, also for other shards." JournalWrites = "journal_writes", Count;
         "Runs of one or more batches of a log that became durable in the journal." JournalRuns = "journal_runs", Count;
         "Bytes written to the journal." JournalWriteBytes = "journal_write", Bytes;
         "Bytes written to the journal again, for logs that cannot be written." JournalCarriedBytes = "journal_carried", Bytes;

@@ -26,7 +26,10 @@ impl Partition {
         if self.writer.is_running.get() {
             return;
         }
-        if self.member.is_waiting() || !self.wants_writer() || self.join_journal() {
+        if self.member.is_waiting() {
+            return self.rejoin_journal();
+        }
+        if !self.wants_writer() || self.join_journal() {
             return;
         }
         let Some(partition) = self.me.upgrade() else {

@@ -3,7 +3,7 @@
 //! The file is created when it is first needed. From then on it is read at every start, before any
 //! log is opened. `partition/journaling` decides which batches go to the journal.
 //!
-//! **Invariant:** a journal's contents belong to the shard that owns the logs. The journal's name
+//! **Invariant:** a journal's contents belong to the shards that own the logs. The journal's name
 //! therefore includes the shard count, and journals for another count are drained and removed
 //! before any log is opened.
 
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_config::data_dir::admit_journals;
-use millrace_model::{LeaderEpoch, LogId, ShardCount, ShardId};
+use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{JournalPlan, Storage};
@@ -21,15 +21,15 @@ use super::opening::remove_files;
 use super::partitions::RETRY_AFTER;
 use crate::clock;
 use crate::join::Together;
-use crate::partition::Journaling;
+use crate::partition::{JournalGroup, Journaling};
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
 /// `shard.memory.bytes` divided by `PART_OF_MEMORY`.
 const MOST_HELD: usize = 24 << 20;
 const PART_OF_MEMORY: usize = 4;
 
-/// Chunks per file. Three of them fit all held data, which leaves room for headers and padding and
-/// keeps more than half free. The file is 64 MiB, or smaller with less memory.
+/// Chunks per shard. Three of them fit all held data, which leaves room for headers and padding and
+/// keeps more than half free. They have 64 MiB, or less with less memory.
 const CHUNKS: u32 = 8;
 const CHUNKS_HELD: usize = 3;
 
@@ -52,8 +52,9 @@ const COUNT_AGAIN: Duration = Duration::from_millis(100);
 /// Retry delay after the journal could not be created.
 const MAKE_AGAIN: Duration = Duration::from_secs(60);
 
-/// Journals are numbered `1000 * shards + shard`.
-const NAMES: u32 = 1000;
+/// A file has chunks for each shard that shares it, up to this many. It is written in full when it
+/// is created, and read after a crash.
+const MOST_SHARES: u8 = 4;
 
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -68,21 +69,16 @@ impl JournalError {
     }
 }
 
-/// Returns the number of a shard's journal for this shard count.
-fn name(shard: ShardId, shards: ShardCount) -> u32 {
-    NAMES * u32::from(shards.get()) + u32::from(shard.0)
-}
-
 /// Returns the maximum held bytes for a shard with this much producer memory.
 fn most_held(memory: usize) -> usize {
     MOST_HELD.min(memory / PART_OF_MEMORY)
 }
 
-fn plan(epoch: LeaderEpoch, memory: usize) -> JournalPlan {
+fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan {
     let chunk_blocks = (most_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(LEAST_CHUNK_BLOCKS);
     JournalPlan {
         chunk_blocks: u32::try_from(chunk_blocks).expect("the value is bounded"),
-        chunks: CHUNKS,
+        chunks: CHUNKS * u32::from(group.members().min(MOST_SHARES)),
         id: random(),
         epoch: epoch.0,
     }
@@ -92,17 +88,17 @@ fn plan(epoch: LeaderEpoch, memory: usize) -> JournalPlan {
 /// log is opened.
 pub async fn drain_others(
     storage: &Storage<ShardDisk>,
-    shards: ShardCount,
+    group: &JournalGroup,
 ) -> Result<(), JournalError> {
     let journals = storage.journals().await.map_err(JournalError::of)?;
-    let is_other = |journal: &u32| journal / NAMES != u32::from(shards.get());
+    let is_other = |journal: &u32| !group.is_current(*journal);
     for journal in journals.into_iter().filter(is_other) {
         let drained = storage.drain_journal(journal, clock::timestamp()).await;
         let drained = drained.map_err(JournalError::of)?;
         millrace_log::info!(
             journal,
             logs = drained.logs,
-            "moved the records of a journal for another core count to their logs"
+            "moved the records of a journal for another core count or release to their logs"
         );
         if drained.is_damaged {
             millrace_log::error!(
@@ -128,16 +124,17 @@ pub async fn drain_others(
 pub async fn open(
     storage: &Storage<ShardDisk>,
     shard: ShardId,
-    shards: ShardCount,
+    group: &JournalGroup,
     epoch: LeaderEpoch,
 ) -> Result<(), JournalError> {
-    let plan = plan(epoch, 0);
-    let name = name(shard, shards);
+    let plan = plan(group, epoch, 0);
+    let name = group.name();
     let journals = storage.journals().await.map_err(JournalError::of)?;
     if !journals.contains(&name) {
         return Ok(());
     }
-    let found = storage.open_journal(name, &plan).await;
+    let owns = |log: LogId| log.shard(group.shards()) == shard;
+    let found = storage.share_journal(name, &plan, &group.file, owns).await;
     let found = found.map_err(JournalError::of)?;
     if found.is_damaged {
         millrace_log::error!(
@@ -186,9 +183,12 @@ async fn make_now(shard: &Shard) -> Result<(), String> {
     let directory = shard.config().data_dir.clone();
     let admitted = blocking(move || admit_journals(&directory)).await;
     admitted.map_err(|error| error.to_string())?;
-    let name = name(shard.id(), shard.shards());
-    let plan = plan(shard.info.epoch(), shard.budget().limit());
-    let made = shard.storage.open_journal(name, &plan).await;
+    let (group, storage) = (&shard.journal, &shard.storage);
+    let owns = |log: LogId| log.shard(group.shards()) == shard.id();
+    let plan = plan(group, shard.info.epoch(), shard.budget().limit());
+    let made = storage
+        .share_journal(group.name(), &plan, &group.file, owns)
+        .await;
     made.map(drop).map_err(|error| error.to_string())
 }
 

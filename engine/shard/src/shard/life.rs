@@ -34,6 +34,7 @@ use crate::audit::{Audit, Trail};
 use crate::join::Together;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
+use crate::partition::JournalGroup;
 use crate::partition::replicas::Throttle;
 use crate::peers::Peers;
 use crate::tasks;
@@ -51,6 +52,8 @@ pub struct ShardParts {
     pub peer: Option<PeerIdentity>,
     /// The limit on follower catch-up.
     pub throttle: Arc<Throttle>,
+    /// The shard's journal in the data directory.
+    pub journal: Arc<JournalGroup>,
     /// The ACL index shared by all shards.
     pub rules: Arc<SharedRules>,
     /// The quota accounts shared by all shards.
@@ -127,6 +130,7 @@ impl Shard {
             openings: Openings::new(config.shard_memory_bytes.as_usize()),
             replicas: OnceCell::new(),
             throttle: parts.throttle,
+            journal: parts.journal,
             membership: Membership::new(parts.published.broker_epoch),
             metadata: MetadataImage::new(
                 parts.broker,

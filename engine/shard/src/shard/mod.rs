@@ -105,6 +105,7 @@ pub struct Shard {
     replicas: OnceCell<Rc<ReplicaContext>>,
     /// The limit on follower catch-up.
     throttle: Arc<Throttle>,
+    journal: Arc<crate::partition::JournalGroup>,
     metadata: MetadataImage,
     access: Access,
     quotas: ShardQuotas,

@@ -74,8 +74,7 @@ impl Shard {
             device: DeviceWatch::new(self.spinner),
             journaling: Rc::new(Journaling::new(
                 self.storage.clone(),
-                self.config().journal,
-                self.shards(),
+                Arc::clone(&self.journal),
             )),
             budget: match is_planted(Planted::SharedMemory) {
                 true => self.budget().clone(),

@@ -188,6 +188,18 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
+    async fn lock_with(&self, lock: fn(&fs::File) -> io::Result<()>) -> Result<(), DiskError> {
+        // The lock belongs to the open file description, which both descriptors share.
+        let locked = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
+            Ok(file) => blocking(move || lock(&file)).await,
+            Err(source) => Err(source),
+        };
+        match locked {
+            Err(source) if source.kind() == io::ErrorKind::Unsupported => Ok(()),
+            locked => locked.map_err(|source| self.error("lock", source)),
+        }
+    }
+
     /// Writes all of `page`, continuing after a short write. The kernel reports a device that fills
     /// up mid-write as a short write; the next attempt returns the error.
     async fn write_all(&self, page: &Page, pos: u64) -> io::Result<()> {
@@ -255,15 +267,11 @@ impl File for OpenFile {
     }
 
     async fn lock(&self) -> Result<(), DiskError> {
-        // The lock belongs to the open file description, which both descriptors share.
-        let locked = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
-            Ok(file) => blocking(move || file.lock()).await,
-            Err(source) => Err(source),
-        };
-        match locked {
-            Err(source) if source.kind() == io::ErrorKind::Unsupported => Ok(()),
-            locked => locked.map_err(|source| self.error("lock", source)),
-        }
+        self.lock_with(fs::File::lock).await
+    }
+
+    async fn lock_shared(&self) -> Result<(), DiskError> {
+        self.lock_with(fs::File::lock_shared).await
     }
 
     async fn sync(&self) -> Result<(), DiskError> {

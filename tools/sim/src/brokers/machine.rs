@@ -118,8 +118,9 @@ impl Machine {
         let own = at(self.id.0);
         let cluster = identities::CLUSTER;
         let journal = match self.seed.is_multiple_of(2) {
-            true => "on",
-            false => "off",
+            _ if self.settings.contains("journal =") => "",
+            true => "journal = \"on\"",
+            false => "journal = \"off\"",
         };
         let text = format!(
             "data.dir = \"/data\"\nnode.id = {}\ncluster.id = \"{cluster}\"\ncontroller.quorum.voters = \"{}\"\n\
@@ -127,7 +128,7 @@ impl Machine {
              tls.certificate.file = \"cert\"\ntls.key.file = \"key\"\ntls.ca.file = \"ca\"\n\
              shard.cache.bytes = \"1MiB\"\nshard.tail.bytes = \"1MiB\"\n\
              log.segment.bytes = \"1MiB\"\n\
-             transaction.state.log.num.partitions = 2\nlog.level = \"trace\"\njournal = \"{journal}\"\n{}\n",
+             transaction.state.log.num.partitions = 2\nlog.level = \"trace\"\n{journal}\n{}\n",
             self.id,
             voters.join(","),
             self.settings,

@@ -49,6 +49,7 @@ mod committer;
 mod consumer;
 mod coordinator;
 pub mod costs;
+pub mod device_writes;
 mod faults;
 mod fetched;
 mod groups;

@@ -8,6 +8,7 @@ mod broker_simulator;
 mod catch_up;
 #[cfg(debug_assertions)]
 mod costs;
+mod device_writes;
 mod log_simulator;
 #[cfg(debug_assertions)]
 mod planted_broker_faults;

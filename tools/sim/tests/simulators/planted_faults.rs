@@ -100,15 +100,7 @@ fn a_journal_that_is_broken_is_caught() {
         Planted::JournalHolesPassed,
         Planted::JournalKeepsStuck,
         Planted::JournalLifeRepeats,
-    ] {
-        caught_in(millrace_sim::run_journaled_history, fault);
-    }
-}
-
-#[test]
-#[ignore = "these were not noticed in the first 1,000 histories; the first is by storage/tests/journal.rs"]
-fn a_journal_that_seldom_fails_is_caught() {
-    for fault in [
+        Planted::JournalForgetsQueued,
         Planted::JournalNotSynced,
         Planted::JournalReleasedUnsynced,
         Planted::StartAboveLog,

@@ -1,19 +1,21 @@
 //! The partitions' side of the journal that a shard's logs share: which batches go to the journal,
 //! which task writes it, and which logs still have to receive journaled batches.
 //!
-//! `policy` makes the decisions and `partition` applies them to a partition. The shard owns the
-//! file and schedules the destaging of each log (`shard/journal.rs`).
+//! `policy` makes the decisions and `partition` applies them to a partition. `group` shares both
+//! the policy and the journal between shards. The shard opens the file and schedules
+//! the destaging of each log (`shard/journal.rs`).
 
+mod group;
 mod partition;
 mod policy;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_config::config::JournalUse;
-use millrace_model::ShardCount;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::Storage;
@@ -23,8 +25,9 @@ use crate::budget::MemoryBudget;
 use crate::clock;
 use crate::notice::{Notice, Notified};
 use crate::partition::Partition;
+pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
-use policy::Policy;
+use policy::{Decisions, Policy};
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
 const MOST_JOINING: usize = 64;
@@ -32,6 +35,9 @@ const MOST_JOINING: usize = 64;
 /// Maximum number of logs that write directly while the device is out of IOPS. This keeps the
 /// device busy without queueing the journal's own writes behind a thousand others.
 const MOST_WRITING: usize = 32;
+
+/// A shard that performs no writes itself reports to the policy after this many runs.
+const REPORT_RUNS: u32 = 16;
 
 /// The state of the journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,16 +53,16 @@ enum File {
 /// Coordinates the use of a shard's journal by its partitions.
 pub struct Journaling {
     storage: Storage<ShardDisk>,
-    policy: RefCell<Policy>,
+    group: Arc<JournalGroup>,
+    /// The decisions as of the last report to the policy.
+    decisions: Cell<Decisions>,
+    unreported_runs: Cell<u32>,
     file: Cell<File>,
     wanted: Notice,
-    is_writing: Cell<bool>,
-    /// Start time of the last journal write.
-    written: Cell<Instant>,
-    /// Whether the policy has yet to learn how long that write took.
-    is_write_unreported: Cell<bool>,
-    /// Number of shards, whose journals share the device.
-    shards: ShardCount,
+    has_writer: Cell<bool>,
+    joined: Notice,
+    /// Start time of a journal write whose duration the policy has yet to learn.
+    unreported_write: Cell<Option<Instant>>,
     /// Permits for direct writes, one byte each.
     turns: MemoryBudget,
     /// Permits for joining the journal, one byte each.
@@ -69,20 +75,22 @@ pub struct Journaling {
 }
 
 impl Journaling {
-    pub fn new(storage: Storage<ShardDisk>, mode: JournalUse, shards: ShardCount) -> Self {
+    pub fn new(storage: Storage<ShardDisk>, group: Arc<JournalGroup>) -> Self {
+        let decisions = Cell::new(group.policy().decisions());
         let file = match storage.journal_stats() {
             Some(_) => File::Open,
             None => File::Missing,
         };
         Self {
             storage,
-            policy: RefCell::new(Policy::new(mode, millrace_runtime::now())),
+            group,
+            decisions,
+            unreported_runs: Cell::new(0),
             file: Cell::new(file),
             wanted: Notice::default(),
-            is_writing: Cell::new(false),
-            written: Cell::new(millrace_runtime::now()),
-            is_write_unreported: Cell::new(false),
-            shards,
+            has_writer: Cell::new(false),
+            joined: Notice::default(),
+            unreported_write: Cell::new(None),
             turns: MemoryBudget::new(MOST_WRITING, usize::MAX),
             joins: MemoryBudget::new(MOST_JOINING, usize::MAX),
             is_full: Cell::new(false),
@@ -145,57 +153,84 @@ impl Journaling {
 
     /// See [`Policy::pause`].
     pub fn pause(&self, filled: f64) -> Duration {
-        self.policy.borrow().pause(self.held_logs(), filled)
+        self.group
+            .policy()
+            .pause(self.group.members(), self.held_logs(), filled)
     }
 
     /// Returns whether a log's next write should go through the journal. The log has `new` bytes
     /// that are not durable yet, and `pending` bytes in total to write to its own files.
     fn takes(&self, new: usize, pending: usize) -> bool {
-        let policy = self.policy.borrow();
+        let decisions = self.decisions.get();
         if self.file.get() != File::Open {
-            if self.file.get() == File::Missing && policy.wants_journal() {
+            if self.file.get() == File::Missing && decisions.wants_journal {
                 self.file.set(File::Wanted);
                 self.wanted.notify();
             }
             return false;
         }
-        !self.is_full.get() && policy.takes(new, pending)
+        !self.is_full.get() && decisions.takes(new, pending)
     }
 
-    /// Starts the journal's writer task unless it is running.
+    /// Wakes the shard's journal task, or starts it on first use.
     fn write(self: &Rc<Self>) {
-        if self.is_writing.replace(true) {
-            return;
+        if self.has_writer.replace(true) {
+            return self.joined.notify();
         }
         let journaling = Rc::clone(self);
         let writing = async move {
-            let pace = async |last_len| journaling.pace(last_len).await;
-            let now = clock::timestamp();
-            journaling.storage.write_journal_paced(now, pace).await;
-            journaling.note_write_ended();
-            journaling.is_writing.set(false);
+            loop {
+                let pace = async |last_len| journaling.pace(last_len).await;
+                let now = clock::timestamp();
+                journaling.storage.write_journal_paced(now, pace).await;
+                journaling.note_write_ended();
+                journaling.joined.notified().await;
+            }
         };
         spawn(Class::Foreground, named(Work::WriteJournal, writing)).detach();
     }
 
-    /// Waits until the journal's next write may begin. See [`Policy::gap`].
+    /// Waits until the journal's next write may begin. See [`Policy::next_write`].
     async fn pace(&self, last_len: usize) {
-        self.note_write_ended();
-        let gap = self.policy.borrow().gap(self.shards, last_len);
-        let left = gap.saturating_sub(millrace_runtime::elapsed(self.written.get()));
-        if !left.is_zero() {
-            sleep(left).await;
+        if self.group.mode != JournalUse::Auto {
+            return;
         }
-        self.written.set(millrace_runtime::now());
-        self.is_write_unreported.set(true);
+        self.note_write_ended();
+        let start = self
+            .group
+            .policy()
+            .next_write(self.group.journals(), last_len);
+        let mut now = millrace_runtime::now();
+        if now < start {
+            sleep(start - now).await;
+            now = millrace_runtime::now();
+        }
+        self.unreported_write.set(Some(now));
     }
 
     fn note_write_ended(&self) {
-        if self.is_write_unreported.take() {
+        if let Some(start) = self.unreported_write.take() {
             let now = millrace_runtime::now();
-            self.policy
-                .borrow_mut()
-                .journal_wrote(now, now - self.written.get());
+            self.report(|policy| policy.journal_wrote(now, now - start));
+        }
+    }
+
+    /// Records that the journal has made a log's data durable.
+    fn note_journaled(&self) {
+        self.unreported_runs.set(self.unreported_runs.get() + 1);
+        if self.unreported_runs.get() >= REPORT_RUNS {
+            self.report(|_| {});
+        }
+    }
+
+    /// Passes an observation to the policy, and adopts its decisions.
+    fn report(&self, observe: impl FnOnce(&mut Policy)) {
+        let runs = self.unreported_runs.take();
+        if self.group.mode == JournalUse::Auto {
+            let mut policy = self.group.policy();
+            policy.journaled(runs);
+            observe(&mut policy);
+            self.decisions.set(policy.decisions());
         }
     }
 
@@ -210,19 +245,17 @@ impl Journaling {
 
     /// Returns whether logs need a permit to write directly.
     fn has_turns(&self) -> bool {
-        self.policy.borrow().is_short()
+        self.decisions.get().is_short
     }
 
     /// Returns whether logs may soon need a permit.
     fn is_crowded(&self) -> bool {
-        self.policy.borrow().is_crowded()
+        self.decisions.get().is_crowded
     }
 
     /// Records that a log starts writing `len` new bytes directly.
     pub(super) fn own_write(self: &Rc<Self>, len: usize) -> OwnWrite {
-        self.policy
-            .borrow_mut()
-            .begins(millrace_runtime::now(), len);
+        self.report(|policy| policy.begins(millrace_runtime::now(), len));
         OwnWrite(Rc::clone(self))
     }
 }
@@ -233,13 +266,13 @@ pub(super) struct OwnWrite(Rc<Journaling>);
 impl OwnWrite {
     /// Records a completed write, with `waiting` bytes queued for the next one.
     pub(super) fn done(&self, waiting: usize) {
-        let mut policy = self.0.policy.borrow_mut();
-        policy.wrote(millrace_runtime::now(), waiting);
+        self.0
+            .report(|policy| policy.wrote(millrace_runtime::now(), waiting));
     }
 }
 
 impl Drop for OwnWrite {
     fn drop(&mut self) {
-        self.0.policy.borrow_mut().ends(millrace_runtime::now());
+        self.0.report(|policy| policy.ends(millrace_runtime::now()));
     }
 }

@@ -89,6 +89,15 @@ impl Partition {
         }
     }
 
+    /// Adds the new frames of a log that already waits for the journal to the next journal write.
+    /// If they are too large, the log writes them when that wait ends.
+    pub(in crate::partition) fn rejoin_journal(&self) {
+        let journaling = &self.context.journaling;
+        if journaling.takes(self.log.volatile_bytes(), 0) && self.log.join_journal() {
+            journaling.write();
+        }
+    }
+
     /// Waits for a permit to write directly. Returns `None` if the log has joined the journal
     /// meanwhile or has nothing left to write.
     pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
@@ -153,7 +162,7 @@ impl Partition {
         };
         let end = self.log.durable_end();
         if self.member.durable.replace(end) < end {
-            self.context.journaling.policy.borrow_mut().journaled();
+            self.context.journaling.note_journaled();
             self.note_held();
         }
         self.settle();

@@ -1,4 +1,4 @@
-//! Decides when small batches go through the shard's shared journal, and how soon they are destaged
+//! Decides when small batches go through a shared journal, and how soon they are destaged
 //! to their own logs. Performs no I/O.
 //!
 //! The journal is used in two cases. If small writes of different logs overlap, one shared write
@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use millrace_config::config::JournalUse;
-use millrace_model::ShardCount;
 
 /// Length of one observation slot. Slots are evaluated when an event arrives; there is no timer.
 const SLOT: Duration = Duration::from_millis(100);
@@ -24,8 +23,8 @@ const SLOTS_IN_A_SECOND: f64 = 10.0;
 const CROWD: u32 = 16;
 
 /// This smaller number suffices if writes average `SLOW_WRITE` or longer and more than one in
-/// `FOLLOWED_PART` has further data waiting. A shard may own only a few of the logs that saturate a
-/// device, or be the last shard whose logs write directly.
+/// `FOLLOWED_PART` has further data waiting. A group may own only a few of the logs that saturate a
+/// device, or be the last group whose logs write directly.
 const FEW: u32 = 4;
 const SLOW_WRITE: Duration = Duration::from_millis(4);
 const FOLLOWED_PART: u64 = 10;
@@ -75,13 +74,10 @@ const ENOUGH: usize = 128 << 10;
 /// Fraction of the device's IOPS used for destaging.
 const DESTAGING_PART: f64 = 0.1;
 
-/// Fraction of the device's IOPS used by the journals of all shards. A cloud volume allows its
+/// Fraction of the device's IOPS used by all journals. A cloud volume allows its
 /// budget to be spent in a burst and then stalls until it is renewed, so paced journals have lower
 /// latency than unpaced ones.
 const JOURNAL_PART: f64 = 1.0 / 3.0;
-
-/// Maximum delay that pacing adds to a batch, regardless of the number of shards.
-const LONGEST_GAP: Duration = Duration::from_millis(5);
 
 /// Bounds, in seconds, of one destaging round over all logs.
 const SHORTEST_ROUND: f64 = 1.0;
@@ -132,7 +128,27 @@ impl Activation {
     }
 }
 
-/// Observes a shard's writes and decides when to use the journal.
+/// The policy's current decisions. A shard keeps a copy, so that a batch takes no lock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decisions {
+    pub(super) wants_journal: bool,
+    /// Whether the device has run out of IOPS.
+    pub(super) is_short: bool,
+    /// Whether so many logs are writing that it soon may.
+    pub(super) is_crowded: bool,
+    /// The size from which a log's new data is written directly.
+    large: f64,
+}
+
+impl Decisions {
+    /// Returns whether to journal `new` bytes of a log that has `pending` bytes in total to write
+    /// to its own files.
+    pub(super) fn takes(self, new: usize, pending: usize) -> bool {
+        self.wants_journal && (new as f64) < self.large && pending < ENOUGH
+    }
+}
+
+/// Observes the writes of the shards that share a journal, and decides when to use it.
 #[derive(Debug)]
 pub(super) struct Policy {
     mode: JournalUse,
@@ -148,6 +164,8 @@ pub(super) struct Policy {
     sharing: Option<Activation>,
     /// The duration of the next shortage that is inferred from stalled journal writes.
     paced_slots: u32,
+    /// Start time of the last journal write.
+    last_write: Instant,
 }
 
 impl Policy {
@@ -162,6 +180,7 @@ impl Policy {
             shortage: None,
             sharing: None,
             paced_slots: FIRST_PACED_SLOTS,
+            last_write: now,
         }
     }
 
@@ -191,9 +210,9 @@ impl Policy {
         self.slot.waiting += waiting as u64;
     }
 
-    /// Records that the journal has made a log's data durable.
-    pub(super) fn journaled(&mut self) {
-        self.slot.runs += u32::from(self.mode == JournalUse::Auto);
+    /// Records that the journal has made a log's data durable `runs` times.
+    pub(super) fn journaled(&mut self, runs: u32) {
+        self.slot.runs += runs;
     }
 
     /// Records a completed journal write and its duration.
@@ -202,22 +221,18 @@ impl Policy {
             return;
         }
         self.pass_to(now);
+        self.last_write = now - took;
         self.slot.journal_writes += 1;
         self.slot.has_stalled |= took >= STALLED_WRITE;
     }
 
-    /// Returns whether so many logs are writing that the device may soon run out of IOPS.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.mode == JournalUse::Auto && self.writing >= CROWD
-    }
-
     /// Returns whether the device has run out of IOPS.
-    pub(super) const fn is_short(&self) -> bool {
+    const fn is_short(&self) -> bool {
         self.shortage.is_some()
     }
 
     /// Returns whether the journal should be used.
-    pub(super) const fn wants_journal(&self) -> bool {
+    const fn wants_journal(&self) -> bool {
         match self.mode {
             JournalUse::On => true,
             JournalUse::Off => false,
@@ -225,39 +240,47 @@ impl Policy {
         }
     }
 
-    /// Returns whether to journal `new` bytes of a log that has `pending` bytes in total to write
-    /// to its own files.
-    pub(super) fn takes(&self, new: usize, pending: usize) -> bool {
+    pub(super) fn decisions(&self) -> Decisions {
         let large = DEVICE_BYTES / (2.0 * self.operations());
         let large = match self.mode == JournalUse::Auto && !self.is_short() {
             true => SMALL_WRITE as f64,
             false => large.clamp(LEAST_LARGE, MOST_LARGE),
         };
-        self.wants_journal() && (new as f64) < large && pending < ENOUGH
+        Decisions {
+            wants_journal: self.wants_journal(),
+            is_short: self.is_short(),
+            is_crowded: self.mode == JournalUse::Auto && self.writing >= CROWD,
+            large,
+        }
     }
 
-    /// Returns the pause between destaging two logs, given the number of logs with journaled
-    /// batches and the journal's fill level. [`Duration::ZERO`] means no pause.
-    pub(super) fn pause(&self, logs: usize, filled: f64) -> Duration {
+    /// Returns the pause between destaging two logs on one of `members` shards, given its number of
+    /// logs with journaled batches and the fill level. [`Duration::ZERO`] means no pause.
+    pub(super) fn pause(&self, members: u8, logs: usize, filled: f64) -> Duration {
         let logs = logs.max(1) as f64;
-        let round = logs / (DESTAGING_PART * self.operations());
+        let round = f64::from(members) * logs / (DESTAGING_PART * self.operations());
         let round = round.clamp(SHORTEST_ROUND, LONGEST_ROUND);
         let left = (FASTEST_FROM - filled) / (FASTEST_FROM - FASTER_FROM);
         Duration::from_secs_f64(round / logs * left.clamp(0.0, 1.0))
     }
 
+    /// Returns the earliest start of the next journal write, on a device with `journals` journals.
+    pub(super) fn next_write(&self, journals: u8, last_len: usize) -> Instant {
+        self.last_write + self.gap(journals, last_len)
+    }
+
     /// Returns the minimum time between the starts of two journal writes, the first of `last_len`
     /// bytes. It is zero if the device has IOPS to spare, and after a large write, because as much
     /// data may be waiting again.
-    pub(super) fn gap(&self, shards: ShardCount, last_len: usize) -> Duration {
+    fn gap(&self, journals: u8, last_len: usize) -> Duration {
         let Some(shortage) = self.shortage.filter(|_| last_len < ENOUGH) else {
             return Duration::ZERO;
         };
         // The measurement is too low while logs are being created, which also takes IOPS. A device
         // that really is this slow paces itself.
-        let usual = USUAL_OPERATIONS / f64::from(shards.get());
+        let usual = USUAL_OPERATIONS / f64::from(journals);
         let writes = JOURNAL_PART * shortage.operations.max(usual);
-        Duration::from_secs_f64(1.0 / writes).min(LONGEST_GAP)
+        Duration::from_secs_f64(1.0 / writes)
     }
 
     fn operations(&self) -> f64 {
@@ -376,7 +399,7 @@ mod tests {
 
         fn journal_write(&mut self, took: Duration) {
             self.policy.journal_wrote(self.now, took);
-            self.policy.journaled();
+            self.policy.journaled(1);
         }
 
         /// Simulates direct writes until the policy finds the device out of IOPS or `time` has
@@ -436,9 +459,15 @@ mod tests {
     fn a_device_out_of_operations_gets_a_journal_and_loses_it_when_it_is_quiet() {
         let mut world = World::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
-        assert!(world.policy.takes(1_100, 50_000));
-        assert!(!world.policy.takes(100_000, 100_000), "a large batch");
-        assert!(!world.policy.takes(1_100, 200_000), "enough for a write");
+        assert!(world.policy.decisions().takes(1_100, 50_000));
+        assert!(
+            !world.policy.decisions().takes(100_000, 100_000),
+            "a large batch"
+        );
+        assert!(
+            !world.policy.decisions().takes(1_100, 200_000),
+            "enough for a write"
+        );
         for _ in 0..50_000 {
             world.now += Duration::from_micros(200);
             world.journal_write(Duration::ZERO);
@@ -452,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn so_does_one_of_many_shards_that_share_it() {
+    fn so_does_a_group_with_a_small_part_of_the_load() {
         let mut world = World::new(JournalUse::Auto);
         let part = Load {
             operations: VOLUME.operations / 64,
@@ -461,20 +490,18 @@ mod tests {
             ..VOLUME
         };
         assert!(world.run(&part, Duration::from_secs(5)));
-        let shards = ShardCount::new(64).expect("it is not zero");
-        assert_eq!(world.policy.gap(shards, 0), LONGEST_GAP);
+        assert!(world.policy.gap(2, 0) <= Duration::from_millis(2));
     }
 
     #[test]
     fn journals_keep_a_pace_where_operations_are_short() {
-        let shards = ShardCount::new(2).expect("it is not zero");
         let forced = World::new(JournalUse::On);
-        assert_eq!(forced.policy.gap(shards, 4096), Duration::ZERO);
+        assert_eq!(forced.policy.gap(2, 4096), Duration::ZERO);
         let mut world = World::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
-        let gap = world.policy.gap(shards, 4096).as_secs_f64();
+        let gap = world.policy.gap(2, 4096).as_secs_f64();
         assert!((0.0019..=0.0021).contains(&gap), "a third of 3,000: {gap}");
-        assert_eq!(world.policy.gap(shards, ENOUGH), Duration::ZERO);
+        assert_eq!(world.policy.gap(2, ENOUGH), Duration::ZERO);
     }
 
     #[test]
@@ -549,8 +576,8 @@ mod tests {
             let mut world = World::new(JournalUse::Auto);
             world.run(&load, Duration::from_secs(2));
             assert_eq!(world.policy.wants_journal(), is_shared);
-            assert_eq!(world.policy.takes(1_100, 50_000), is_shared);
-            assert!(!world.policy.takes(16 << 10, 16 << 10));
+            assert_eq!(world.policy.decisions().takes(1_100, 50_000), is_shared);
+            assert!(!world.policy.decisions().takes(16 << 10, 16 << 10));
         }
     }
 
@@ -584,7 +611,7 @@ mod tests {
     #[test]
     fn logs_take_turns_and_faster_when_the_journal_fills() {
         let world = World::new(JournalUse::On);
-        let pause = |logs, filled| world.policy.pause(logs, filled).as_secs_f64();
+        let pause = |logs, filled| world.policy.pause(1, logs, filled).as_secs_f64();
         assert!((pause(1_000, 0.1) - 1.0 / 300.0).abs() < 1e-6);
         assert!((pause(10, 0.1) - 0.1).abs() < 1e-6, "a round of a second");
         assert!((pause(1_000_000, 0.0) - 3e-5).abs() < 1e-6, "and of thirty");

@@ -38,7 +38,7 @@ use super::super::{
 use crate::budget::MemoryBudget;
 use crate::lane::{LaneSlot, Outcome, Settle};
 use crate::metrics::ShardMetrics;
-use crate::partition::{BatchInput, DeviceWatch, Journaling, Partition, ProducedBatch};
+use crate::partition::{BatchInput, DeviceWatch, Journaling, Journals, Partition, ProducedBatch};
 
 pub(super) const LOG: LogId = LogId {
     topic: TopicId([9; 16]),
@@ -251,8 +251,7 @@ impl World {
             device: DeviceWatch::new(Spinner::new(Duration::ZERO)),
             journaling: Rc::new(Journaling::new(
                 storage,
-                JournalUse::Auto,
-                millrace_model::ShardCount::MIN,
+                Journals::new(JournalUse::Auto, millrace_model::ShardCount::MIN).of(ShardId(0)),
             )),
             budget: MemoryBudget::new(BUDGET, 100),
             wake_for: Box::new(|_, _| {}),

@@ -1,0 +1,90 @@
+//! The journals of a data directory, and the shards that share each of them.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use millrace_config::config::JournalUse;
+use millrace_model::{ShardCount, ShardId};
+use millrace_storage::SharedJournal;
+
+use super::policy::Policy;
+
+/// A data directory has this many journals, whatever the number of shards. A journal has one write
+/// in flight, so a second one doubles the bandwidth, and two shards need not share anything.
+const JOURNALS: u8 = 2;
+
+/// Journals are numbered `1000 * shards + index`.
+const NAMES: u32 = 1000;
+
+/// Added to the number if shards share journals. A release with a journal for each shard takes such
+/// a number for another shard count, and drains the file.
+const SHARED_NAMES: u32 = 1_000_000;
+
+/// The journals of a data directory.
+pub struct Journals(Vec<Arc<JournalGroup>>);
+
+/// One journal, and what the shards that share it have observed of the device.
+pub struct JournalGroup {
+    index: u8,
+    shards: ShardCount,
+    pub(super) mode: JournalUse,
+    pub(crate) file: SharedJournal,
+    /// Created by a shard, because it needs the runtime's clock.
+    policy: OnceLock<Mutex<Policy>>,
+}
+
+impl Journals {
+    pub fn new(mode: JournalUse, shards: ShardCount) -> Self {
+        let group = |index| JournalGroup {
+            index,
+            shards,
+            mode,
+            file: SharedJournal::default(),
+            policy: OnceLock::new(),
+        };
+        Self(
+            (0..JOURNALS.min(shards.get()))
+                .map(group)
+                .map(Arc::new)
+                .collect(),
+        )
+    }
+
+    /// Returns the group that a shard belongs to.
+    pub fn of(&self, shard: ShardId) -> Arc<JournalGroup> {
+        Arc::clone(&self.0[usize::from(shard.0 % JOURNALS)])
+    }
+}
+
+impl JournalGroup {
+    /// Returns the number of the journal's file.
+    pub(crate) fn name(&self) -> u32 {
+        let shared = SHARED_NAMES * u32::from(self.shards.get() > JOURNALS);
+        shared + NAMES * u32::from(self.shards.get()) + u32::from(self.index)
+    }
+
+    /// Returns whether the journal `name` belongs to any group of this broker.
+    pub(crate) fn is_current(&self, name: u32) -> bool {
+        name / NAMES == self.name() / NAMES
+    }
+
+    /// Returns the number of shards of the broker.
+    pub(crate) const fn shards(&self) -> ShardCount {
+        self.shards
+    }
+
+    /// Returns the number of shards in this group.
+    pub(crate) fn members(&self) -> u8 {
+        (self.shards.get() - self.index).div_ceil(JOURNALS)
+    }
+
+    /// Returns the number of journals on the device.
+    pub(super) fn journals(&self) -> u8 {
+        JOURNALS.min(self.shards.get())
+    }
+
+    pub(super) fn policy(&self) -> MutexGuard<'_, Policy> {
+        let new = || Mutex::new(Policy::new(self.mode, millrace_runtime::now()));
+        let policy = self.policy.get_or_init(new);
+        policy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,250 @@
+//! A shard's handle on a journal, which other shards may share.
+
+use super::codec::Label;
+use super::commit::GroupCommit;
+use super::file::{self, JournalPlan, Opened};
+use super::held::{LogProgress, Reading};
+use super::queue::WriteQueue;
+use super::reader::FoundRun;
+use super::shared::JournalStats;
+use super::submit::SubmittedRun;
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
+use crate::log::LogShared;
+use crate::storage::Shared;
+use crate::sync::across;
+use crate::watch::{Gate, Watch};
+use millrace_model::{LogId, Offset};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::rc::{Rc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+
+/// The result of opening a journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct JournalReport {
+    /// Runs of frames that may not be in their logs yet.
+    pub runs: usize,
+    /// Whether acknowledged records are missing from the journal. A log with later records in it is
+    /// latched when opened; for other logs the loss cannot be detected.
+    pub is_damaged: bool,
+}
+
+/// Lets storages on different threads use one journal; see
+/// [`Storage::share_journal`](crate::Storage::share_journal).
+#[derive(Default)]
+pub struct SharedJournal {
+    /// Lets one storage at a time try to create or recover the file.
+    opening: GroupCommit,
+    core: OnceLock<Arc<Core>>,
+}
+
+/// The part of an open journal that its shards share.
+pub(super) struct Core {
+    pub(super) label: Label,
+    pub(super) epoch: u32,
+    pub(super) commit: GroupCommit,
+    queue: Mutex<WriteQueue>,
+}
+
+/// An open journal.
+pub(crate) struct Journal<D: Disk> {
+    pub(super) file: D::File,
+    pub(super) core: Arc<Core>,
+    /// The progress of this shard's logs.
+    logs: RefCell<BTreeMap<LogId, Arc<LogProgress>>>,
+    /// The logs with frames to submit.
+    pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
+    pub(super) joined: Rc<Watch>,
+    /// Whether followers are waiting for the frames of one of those logs.
+    pub(super) has_followers: Cell<bool>,
+    /// This shard's runs that are not known to be durable, oldest first.
+    pub(super) submitted: RefCell<VecDeque<SubmittedRun<D>>>,
+    pub(super) settled: Rc<Watch>,
+    /// Held by the task that submits this shard's runs.
+    pub(super) gate: Rc<Gate>,
+    /// The counter fields of the statistics, and whether this shard has seen a failure.
+    pub(super) done: RefCell<JournalStats>,
+}
+
+impl Core {
+    /// Resumes from the recovered state, with a start epoch that is later than the recovered one
+    /// and at least `epoch`.
+    fn new<D: Disk>(opened: Opened<D>, epoch: u32) -> (D::File, Arc<Self>, JournalReport) {
+        let Opened { file, label, found } = opened;
+        let report = JournalReport {
+            runs: found.writes.iter().map(|write| write.runs.len()).sum(),
+            is_damaged: found.is_damaged,
+        };
+        let core = Self {
+            label,
+            epoch: epoch.max(found.epoch.saturating_add(1)),
+            commit: GroupCommit::default(),
+            queue: Mutex::new(WriteQueue::new(label.shape, found)),
+        };
+        (file, Arc::new(core), report)
+    }
+
+    pub(super) fn queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue
+            .lock()
+            .expect("no shard has panicked in the journal")
+    }
+}
+
+impl<D: Disk> Journal<D> {
+    /// See [`Storage::share_journal`](crate::Storage::share_journal).
+    pub(super) async fn open(
+        storage: &Shared<D>,
+        name: u32,
+        plan: &JournalPlan,
+        shared: &SharedJournal,
+        owns: impl Fn(LogId) -> bool,
+    ) -> Result<(Self, JournalReport), DiskError> {
+        let turn = across(shared.opening.turn()).await;
+        let turn = turn.ok_or_else(|| file::abandoned(storage, name))?;
+        if let Some(core) = shared.core.get() {
+            turn.end();
+            let file = file::open_again(storage, name).await?;
+            return Ok((
+                Self::new(file, Arc::clone(core), owns),
+                JournalReport::default(),
+            ));
+        }
+        let opened = file::open_or_make(storage, name, plan).await.map(|opened| {
+            let (file, core, report) = Core::new(opened, plan.epoch);
+            shared.core.get_or_init(|| Arc::clone(&core));
+            (Self::new(file, core, owns), report)
+        });
+        turn.end();
+        opened
+    }
+
+    /// Opens the journal `name` for one storage, if there is one.
+    pub(super) async fn open_existing(
+        storage: &Shared<D>,
+        name: u32,
+    ) -> Result<Option<(Self, JournalReport)>, DiskError> {
+        let opened = file::open(storage, name).await?;
+        let opened = opened.map(|opened| Core::new(opened, 0));
+        Ok(opened.map(|(file, core, report)| (Self::new(file, core, |_| true), report)))
+    }
+
+    fn new(file: D::File, core: Arc<Core>, owns: impl Fn(LogId) -> bool) -> Self {
+        let logs = RefCell::new(core.queue().held.marks(owns));
+        Self {
+            file,
+            core,
+            logs,
+            waiting: RefCell::default(),
+            joined: Rc::default(),
+            has_followers: Cell::default(),
+            submitted: RefCell::default(),
+            settled: Rc::default(),
+            gate: Rc::default(),
+            done: RefCell::default(),
+        }
+    }
+
+    /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
+    pub(crate) fn opened(&self, id: LogId, life: u32, in_log: Offset) -> Arc<LogProgress> {
+        let mark = self.core.queue().held.opened(id, life, in_log);
+        self.logs.borrow_mut().insert(id, Arc::clone(&mark));
+        mark
+    }
+
+    /// Whether the log was opened before in this broker run. If so, a failed write may have left
+    /// frames whose offsets the log would otherwise reuse.
+    pub(crate) fn was_opened(&self, id: LogId) -> bool {
+        self.logs
+            .borrow()
+            .get(&id)
+            .is_some_and(|it| it.was_opened())
+    }
+
+    /// Waits until no unfinished write contains runs of the log `id`, and prevents its runs from
+    /// being moved until the guard is dropped.
+    pub(crate) async fn reading(&self, id: LogId) -> Reading {
+        let reading = self.core.queue().held.reading(id);
+        while self.submitted.borrow().iter().any(|it| it.run.log == id) {
+            self.settled.changed().await;
+        }
+        loop {
+            let seen = self.core.commit.progress();
+            if seen.has_failed || !self.core.queue().carried.contains(&id) {
+                return reading;
+            }
+            across(self.core.commit.wait(seen, seen.durable + 1)).await;
+        }
+    }
+
+    /// Whether the log has needed runs from any life.
+    pub(crate) fn has(&self, id: LogId) -> bool {
+        self.core.queue().held.has(id)
+    }
+
+    /// Returns this shard's logs that have needed runs.
+    pub(super) fn logs(&self) -> Vec<LogId> {
+        let logs = self.logs.borrow();
+        let held = logs.iter().filter(|(_, mark)| mark.held_bytes() > 0);
+        held.map(|(id, _)| *id).collect()
+    }
+
+    /// See [`Storage::journal_oldest`](crate::Storage::journal_oldest).
+    pub(super) fn oldest_logs(&self, count: usize) -> Vec<LogId> {
+        self.core
+            .queue()
+            .held
+            .in_oldest_chunk(self.core.label.shape, count)
+    }
+
+    /// Records that the log `id` was deleted. A later log with the same id is treated as new.
+    pub(crate) fn forget(&self, id: LogId) {
+        self.core.queue().held.forget(id);
+        self.logs.borrow_mut().remove(&id);
+    }
+
+    /// Returns the runs of a log in `life`, sorted by offset.
+    pub(crate) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
+        // The search blocks other shards, and a log without an entry has no runs.
+        match self.logs.borrow().contains_key(&id) {
+            true => self.core.queue().held.runs_of(id, life),
+            false => Vec::new(),
+        }
+    }
+
+    /// Returns the journal's statistics.
+    pub(super) fn stats(&self) -> JournalStats {
+        let held_bytes = self.logs.borrow().values().map(|it| it.held_bytes()).sum();
+        let has_failed = self.core.commit.progress().has_failed;
+        let mut queue = self.core.queue();
+        let tail = queue.tail();
+        JournalStats {
+            blocks: self.core.label.shape.blocks(),
+            free_blocks: queue.ring.free_blocks(tail),
+            held_bytes,
+            has_failed,
+            ..*self.done.borrow()
+        }
+    }
+
+    /// Reads a byte range of the file. Returns a page and the range's location in it.
+    pub(crate) async fn read(
+        &self,
+        bytes: &Range<u64>,
+    ) -> Result<(D::Page, Range<usize>), DiskError> {
+        let block = BLOCK_LEN as u64;
+        let start = bytes.start / block * block;
+        let len = (bytes.end.next_multiple_of(block) - start) as usize;
+        let page = self.file.read_at(start, len).await?;
+        Ok((
+            page,
+            (bytes.start - start) as usize..(bytes.end - start) as usize,
+        ))
+    }
+
+    /// Whether this shard has learned that a failed write has disabled the journal.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.done.borrow().has_failed
+    }
+}

@@ -1,0 +1,202 @@
+//! The writes that are placed in the journal and not yet durable. Shards add runs to the last one,
+//! and the writer takes the first. Does no I/O.
+//!
+//! **Invariant:** a write starts only when all earlier ones are durable. It can therefore be placed
+//! as if they already were.
+
+use super::codec::{HEADER_LEN, Shape};
+use super::held::{HeldRun, PendingRuns};
+use super::reader::RecoveredJournal;
+use super::ring::{Next, Ring};
+use crate::disk::BLOCK_LEN;
+use crate::planted::{Planted, is_planted};
+use millrace_model::LogId;
+use std::collections::VecDeque;
+
+/// The maximum write size in blocks, which a cloud volume still counts as one operation.
+pub(super) const MAX_WRITE_BLOCKS: u32 = 64;
+
+/// With this many writes queued, the journal is the bottleneck, and logs write directly.
+const MAX_QUEUED: usize = 16;
+
+/// The state of a journal that its shards share.
+pub(super) struct WriteQueue {
+    shape: Shape,
+    /// Accounts for all writes except `open`.
+    pub(super) ring: Ring,
+    /// The runs of durable writes.
+    pub(super) held: PendingRuns,
+    /// Whether the writer is carrying runs or closing the journal, so that nothing can be queued.
+    pub(super) is_suspended: bool,
+    /// The logs whose runs are being carried.
+    pub(super) carried: Vec<LogId>,
+    /// The writes that accept no more runs. The first may be in flight.
+    closed: VecDeque<QueuedWrite>,
+    open: Option<QueuedWrite>,
+    /// The buffer of the last completed write.
+    spare: Vec<u8>,
+}
+
+/// A write with its place in the file.
+pub(super) struct QueuedWrite {
+    pub(super) serial: u64,
+    pub(super) block: u32,
+    /// Its capacity while it is open, and its length afterwards.
+    pub(super) blocks: u32,
+    /// The serial and block of the oldest write that was needed when this one was placed.
+    pub(super) tail: (u64, u32),
+    /// Room for the header, followed by the runs.
+    pub(super) bytes: Vec<u8>,
+    pub(super) runs: Vec<HeldRun>,
+}
+
+/// The reason why a run cannot be queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoRoom {
+    /// The writer may be able to make room.
+    NotYet,
+    /// The log must write directly.
+    Full,
+}
+
+impl WriteQueue {
+    pub(super) fn new(shape: Shape, found: RecoveredJournal) -> Self {
+        Self {
+            shape,
+            ring: Ring::new(shape, &found),
+            held: PendingRuns::new(found.writes),
+            is_suspended: false,
+            carried: Vec::new(),
+            closed: VecDeque::new(),
+            open: None,
+            spare: Vec::new(),
+        }
+    }
+
+    /// Returns a write with room for a run that would need `blocks` blocks on its own.
+    pub(super) fn with_room(&mut self, blocks: u32) -> Result<&mut QueuedWrite, NoRoom> {
+        let fits = |write: &QueuedWrite| {
+            write.bytes.len() - HEADER_LEN + blocks as usize * BLOCK_LEN <= write.capacity()
+        };
+        while !self.open.as_ref().is_some_and(fits) {
+            self.close_open();
+            let (block, blocks) = self.place(blocks)?;
+            let serial = self.ring.serial();
+            let mut bytes = std::mem::take(&mut self.spare);
+            bytes.clear();
+            bytes.resize(HEADER_LEN, 0);
+            let tail = self.oldest().unwrap_or((serial, block));
+            self.open = Some(QueuedWrite {
+                serial,
+                block,
+                blocks,
+                tail,
+                bytes,
+                runs: Vec::new(),
+            });
+        }
+        Ok(self.open.as_mut().expect("the loop has opened a write"))
+    }
+
+    /// Whether [`WriteQueue::with_room`] is certain to return [`NoRoom::Full`].
+    pub(super) fn is_full(&mut self, blocks: u32) -> bool {
+        self.open.is_none() && self.place(blocks) == Err(NoRoom::Full)
+    }
+
+    /// Takes the contents of the first write, which keeps its place until it is completed.
+    pub(super) fn start(&mut self) -> Option<QueuedWrite> {
+        if self.closed.is_empty() {
+            self.close_open();
+        }
+        let first = self.closed.front_mut()?;
+        Some(QueuedWrite {
+            bytes: std::mem::take(&mut first.bytes),
+            runs: std::mem::take(&mut first.runs),
+            ..*first
+        })
+    }
+
+    /// Records that the first write is durable.
+    pub(super) fn complete(&mut self, write: QueuedWrite) {
+        self.closed.pop_front();
+        self.held.add(write.serial, write.block, write.runs);
+        self.spare = write.bytes;
+    }
+
+    /// Moves the head past a write of `blocks` blocks at `block` that records `tail`.
+    pub(super) fn advance(&mut self, block: u32, blocks: u32, tail: u64) {
+        if self.ring.wrote(block, blocks, tail) {
+            self.held.set_due(true);
+        }
+    }
+
+    /// Returns the serial of the oldest needed write, or of the next write.
+    pub(super) fn tail(&mut self) -> u64 {
+        self.oldest()
+            .map_or(self.ring.serial(), |(serial, _)| serial)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.closed.len() + usize::from(self.open.is_some())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn oldest(&mut self) -> Option<(u64, u32)> {
+        let queued = self.closed.front().map(|it| (it.serial, it.block));
+        let queued = queued.filter(|_| !is_planted(Planted::JournalForgetsQueued));
+        self.held.oldest().or(queued)
+    }
+
+    fn close_open(&mut self) {
+        if let Some(mut write) = self.open.take() {
+            write.blocks = write.bytes.len().div_ceil(BLOCK_LEN) as u32;
+            self.advance(write.block, write.blocks, write.tail.0);
+            self.closed.push_back(write);
+        }
+    }
+
+    /// Returns the first block and the capacity of a new write of at least `least` blocks. The
+    /// capacity is 0 if a write without runs must first record the tail.
+    fn place(&mut self, least: u32) -> Result<(u32, u32), NoRoom> {
+        if self.is_suspended {
+            return Err(NoRoom::NotYet);
+        }
+        if self.len() >= MAX_QUEUED {
+            return Err(NoRoom::Full);
+        }
+        let tail = self.tail();
+        let place = match self.ring.next(least, tail) {
+            Next::Runs { block, room } => {
+                let room = room.saturating_sub(self.reserved(block));
+                (room >= least).then_some((block, room.min(MAX_WRITE_BLOCKS)))
+            }
+            Next::Statement { block } => Some((block, 0)),
+            Next::Full => None,
+        };
+        place.ok_or(match self.held.is_due() {
+            true => NoRoom::NotYet,
+            false => NoRoom::Full,
+        })
+    }
+
+    /// Returns the blocks that the chunk of `block` reserves for carrying the next chunk's runs.
+    fn reserved(&self, block: u32) -> u32 {
+        let shape = self.shape;
+        let next = shape.after(shape.chunk_of(block));
+        let queued = self
+            .closed
+            .iter()
+            .filter(|it| shape.chunk_of(it.block) == next);
+        self.held.blocks_in(shape, next) + queued.map(|it| it.blocks).sum::<u32>()
+    }
+}
+
+impl QueuedWrite {
+    /// Returns the maximum length in bytes.
+    pub(super) const fn capacity(&self) -> usize {
+        self.blocks as usize * BLOCK_LEN
+    }
+}

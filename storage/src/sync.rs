@@ -1,0 +1,16 @@
+//! The primitives of `journal/commit.rs`. The models in `engine/tests/models` compile that file
+//! against loom's versions of these names.
+
+pub(crate) use std::sync::{Mutex, MutexGuard};
+
+#[cfg(feature = "files")]
+pub(crate) use millrace_runtime::{across, wake_together};
+
+/// Without the runtime, wakers need no help to cross threads.
+#[cfg(not(feature = "files"))]
+pub(crate) use std::convert::identity as across;
+
+#[cfg(not(feature = "files"))]
+pub(crate) fn wake_together(wake: impl FnOnce()) {
+    wake();
+}

@@ -1,0 +1,106 @@
+//! Tests how many device writes and bytes small keyed batches cost. All times are virtual.
+
+use millrace_sim::brokers::device_writes::{DeviceUse, KeyedLoad};
+
+/// 20,000 records a second.
+const BUSY: KeyedLoad = KeyedLoad {
+    brokers: 1,
+    shards: 2,
+    journal: "auto",
+    partitions: 100,
+    settings: &[],
+    producers: 40,
+    batches: 10,
+};
+
+const CACHING: (&str, &str) = ("write.caching", "true");
+
+#[allow(clippy::print_stdout, reason = "the docs quote these figures")]
+fn measure(load: KeyedLoad) -> DeviceUse {
+    let used = load.measure();
+    println!("{load:?}\n    {used:?}");
+    let offered = u64::from(50 * load.producers * load.batches);
+    assert!(
+        used.records * 100 >= offered * 97,
+        "the broker falls behind"
+    );
+    used
+}
+
+#[test]
+fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
+    let [two, more @ ..] = [2, 8, 64].map(|shards| {
+        measure(KeyedLoad {
+            shards,
+            partitions: 256,
+            producers: 100,
+            batches: 1,
+            ..BUSY
+        })
+    });
+    assert!(two.writes * 2 < two.records);
+    for more in more {
+        assert!(more.journal_writes.abs_diff(two.journal_writes) * 10 <= two.journal_writes);
+        assert!(more.writes * 10 <= two.writes * 11);
+        assert!(more.latency * 10 <= two.latency * 11);
+    }
+}
+
+#[test]
+fn a_lone_batch_does_not_wait_for_others() {
+    let [direct, journaled] = ["off", "on"].map(|journal| {
+        measure(KeyedLoad {
+            shards: 8,
+            journal,
+            partitions: 8,
+            producers: 1,
+            batches: 1,
+            ..BUSY
+        })
+    });
+    assert!(journaled.journal_writes.abs_diff(journaled.records) <= 1);
+    assert!(journaled.latency * 10 <= direct.latency * 12);
+}
+
+#[test]
+fn durable_records_are_written_little_more_than_twice() {
+    assert!(measure(BUSY).amplification <= 2.5);
+}
+
+/// Headers add 14 % to these batches, and each flush of a log adds a block.
+#[test]
+fn cached_records_are_written_once_for_each_flush() {
+    let usual = measure(KeyedLoad {
+        settings: &[CACHING],
+        ..BUSY
+    });
+    assert!((900..=1_000).contains(&usual.writes));
+    assert!(usual.amplification <= 1.35);
+    let rare = measure(KeyedLoad {
+        settings: &[CACHING, ("flush.ms", "60000")],
+        ..BUSY
+    });
+    assert!(rare.writes >= 380, "a write waits at most 250 ms");
+    assert!(rare.amplification <= 1.3);
+}
+
+#[test]
+fn replication_does_not_wait_for_delayed_writes() {
+    let load = KeyedLoad {
+        brokers: 3,
+        partitions: 1,
+        producers: 4,
+        batches: 1,
+        ..BUSY
+    };
+    let delayed = measure(KeyedLoad {
+        settings: &[CACHING],
+        ..load
+    });
+    let prompt = measure(KeyedLoad {
+        settings: &[CACHING, ("flush.messages", "1")],
+        ..load
+    });
+    assert!(delayed.writes * 8 < prompt.writes);
+    assert!(delayed.latency * 10 <= prompt.latency * 11);
+}
