@@ -18,8 +18,8 @@ use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 
 use super::read::{ConsumerView, Delivery, PartitionRead, PartitionResult, ReadOptions, read_all};
-use super::records;
 use super::subscription::{Slot, Subscription, TopicKey};
+use super::{names_all, records};
 use crate::context::RequestContext;
 
 /// Maximum bytes of records per response, whatever the client requests, unless the first batch is
@@ -56,6 +56,8 @@ pub(super) struct FetchState<'a> {
     /// The slots to read next.
     due: Vec<usize>,
     found: Vec<PartitionResult>,
+    /// The capacity that `found` gets with its first result.
+    expected: usize,
     /// Bytes of records in `found`.
     held: usize,
     /// The unread bytes of `found`, each partition counting for at most `min_bytes`.
@@ -88,6 +90,11 @@ impl<'a> FetchState<'a> {
         Self {
             shard,
             context,
+            expected: if names_all(request) {
+                subscription.len()
+            } else {
+                0
+            },
             subscription,
             due: Vec::new(),
             found: Vec::new(),
@@ -334,6 +341,9 @@ impl<'a> FetchState<'a> {
     }
 
     fn take(&mut self, found: PartitionResult) {
+        if self.found.is_empty() {
+            self.found.reserve(self.expected);
+        }
         let slot = self.subscription.slot_mut(found.at);
         let place = *slot.result.get_or_insert(self.found.len());
         self.is_urgent |= found.is_urgent();
