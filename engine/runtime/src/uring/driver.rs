@@ -17,7 +17,7 @@ use crate::task::Class;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
 /// A shard does not depend on them, and each check costs several system calls.
-const LOOK: Duration = Duration::from_millis(100);
+const LOOK: Duration = Duration::from_millis(500);
 
 /// Replaces [`LOOK`] in an application's executor, which may depend on them, and after a shard's
 /// main task has ended.
