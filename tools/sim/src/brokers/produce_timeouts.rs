@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{ApiKey, Request};
+use millrace_kafka::{ApiKey, ProduceRequest, Request, Response};
 use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::sleep;
@@ -26,9 +26,83 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// If a request gets no response.
 #[must_use]
 pub fn run(seed: u64, timeouts_ms: &'static [i32], suspension: Duration) -> Vec<ErrorCode> {
+    let prepare = async |client: Client| {
+        while !create(&client, TOPIC, 1, 3, &[]).await {
+            pause().await;
+        }
+        leader_that_takes(&client, TOPIC, 0).await
+    };
+    while_suspended(seed, 1, suspension, prepare, async move |link| {
+        produce(link, timeouts_ms).await
+    })
+}
+
+/// Sends one request with a timeout of a second to a broker with two shards. Each shard leads a
+/// partition with three replicas and one with a single replica. Returns their error codes, those of
+/// the replicated partitions first.
+///
+/// # Panics
+/// If the request gets no response.
+#[must_use]
+pub fn run_on_two_shards(seed: u64, suspension: Duration) -> Vec<ErrorCode> {
+    const TOPICS: [(&str, i16); 2] = [(TOPIC, 3), ("single", 1)];
+    const PARTITIONS: i32 = 6;
+    let prepare = async |client: Client| {
+        for (topic, replicas) in TOPICS {
+            while !create(&client, topic, PARTITIONS, replicas, &[]).await {
+                pause().await;
+            }
+            for partition in 0..PARTITIONS {
+                leader_that_takes(&client, topic, partition).await;
+            }
+        }
+        leader_that_takes(&client, TOPIC, 0).await
+    };
+    while_suspended(seed, 2, suspension, prepare, async |mut link| {
+        let mut request = ProduceRequest {
+            acks: -1,
+            timeout_ms: 1_000,
+            ..ProduceRequest::default()
+        };
+        for (topic, _) in TOPICS {
+            for partition in 0..PARTITIONS {
+                if let Request::Produce(one) = batch(topic, partition, -1, 1) {
+                    request.topic_data.extend(one.topic_data);
+                }
+            }
+        }
+        link.send(PRODUCE, &request.into())
+            .await
+            .expect("the broker reads");
+        let response = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
+        let Ok(Response::Produce(response)) = response else {
+            panic!("{response:?}");
+        };
+        // The late results arrive after the connection has closed.
+        drop(link);
+        sleep(Duration::from_secs(1)).await;
+        let results = response
+            .responses
+            .iter()
+            .flat_map(|it| &it.partition_responses);
+        let codes = results.map(|it| ErrorCode::from_i16(it.error_code));
+        codes
+            .filter(|code| *code != ErrorCode::NotLeaderOrFollower)
+            .collect()
+    })
+}
+
+/// Runs `produce` on the connection from `prepare`, while the other brokers are suspended.
+fn while_suspended(
+    seed: u64,
+    shards: u8,
+    suspension: Duration,
+    prepare: impl AsyncFnOnce(Client) -> Link + 'static,
+    produce: impl AsyncFnOnce(Link) -> Vec<ErrorCode> + 'static,
+) -> Vec<ErrorCode> {
     let world = World::new(seed);
     let settings = "shard.memory.bytes = \"8MiB\"";
-    let machine = |id| Machine::new(id, 1, BROKERS, settings.to_owned(), seed);
+    let machine = |id| Machine::new(id, shards, BROKERS, settings.to_owned(), seed);
     let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
     machines.iter().for_each(|it| it.start(&world));
     let client = Client {
@@ -40,12 +114,9 @@ pub fn run(seed: u64, timeouts_ms: &'static [i32], suspension: Duration) -> Vec<
     let leader = Rc::new(Cell::new(None));
     let found = Rc::clone(&leader);
     let codes = world.start(CLIENT, ShardId(0), async move {
-        while !create(&client, TOPIC, 1, 3, &[]).await {
-            pause().await;
-        }
-        let link = leader_that_takes(&client, TOPIC, 0).await;
+        let link = prepare(client).await;
         found.set(Some(link.to()));
-        produce(link, timeouts_ms).await
+        produce(link).await
     });
     world.run_until(LIMIT, || leader.get().is_some());
     let followers = (1..).map(ProcessId).zip(&machines);

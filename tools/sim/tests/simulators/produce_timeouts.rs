@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_model::ErrorCode::{None as Stored, RequestTimedOut};
-use millrace_sim::brokers::produce_timeouts::run;
+use millrace_sim::brokers::produce_timeouts::{run, run_on_two_shards};
 
 #[test]
 fn pipelined_requests_time_out_independently() {
@@ -16,6 +16,18 @@ fn pipelined_requests_time_out_independently() {
         assert_eq!(
             codes,
             [Stored, RequestTimedOut, RequestTimedOut, Stored],
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_timeout_keeps_the_results_that_other_shards_have() {
+    for seed in 1..=4 {
+        let codes = run_on_two_shards(seed, Duration::from_millis(1_150));
+        assert_eq!(
+            codes,
+            [RequestTimedOut, RequestTimedOut, Stored, Stored],
             "seed {seed}"
         );
     }
