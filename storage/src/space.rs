@@ -95,8 +95,8 @@ pub(crate) struct Space {
     writes: u32,
     /// Moving average of the lengths of writes.
     recent: usize,
-    /// Whether the last write contained data that was already acknowledged.
-    is_background: bool,
+    /// The number of awaited writes until zeroing resumes. A journaled log also has a few of them.
+    until_zeroing: u32,
     /// Whether preparation has stopped for lack of space. The writes report a full disk themselves.
     paused: bool,
 }
@@ -143,7 +143,10 @@ impl Space {
 
     /// Records whether the last write contained data that was already acknowledged.
     pub(crate) const fn set_background(&mut self, is_background: bool) {
-        self.is_background = is_background;
+        self.until_zeroing = match is_background {
+            true => ZERO_AFTER_WRITES,
+            false => self.until_zeroing.saturating_sub(1),
+        };
     }
 
     fn extend(&mut self, end: Position) {
@@ -157,7 +160,10 @@ impl Space {
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
             return None;
         }
-        match self.recent < SMALL_WRITE && self.writes >= ZERO_AFTER_WRITES && !self.is_background {
+        match self.recent < SMALL_WRITE
+            && self.writes >= ZERO_AFTER_WRITES
+            && self.until_zeroing == 0
+        {
             true => self.zeros(),
             false => self.reservation(segment_bytes),
         }
@@ -380,9 +386,11 @@ mod tests {
     fn nothing_is_zeroed_for_what_a_journal_had() {
         let mut space = after(8, 4096);
         space.set_background(true);
-        let plan = space.plan(SEGMENT);
-        assert!(matches!(plan, Some(Prepare::Allocate { .. })), "{plan:?}");
-        space.set_background(false);
+        for _ in 0..ZERO_AFTER_WRITES {
+            let plan = space.plan(SEGMENT);
+            assert!(matches!(plan, Some(Prepare::Allocate { .. })), "{plan:?}");
+            space.set_background(false);
+        }
         assert!(matches!(space.plan(SEGMENT), Some(Prepare::Zero { .. })));
     }
 

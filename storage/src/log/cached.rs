@@ -12,6 +12,10 @@ use std::time::Duration;
 /// This many bytes are written without delay. A larger write would not be much more efficient.
 const ENOUGH_BYTES: usize = 128 << 10;
 
+/// A write in the last such fraction of `flush.ms` is flushed at once. Otherwise the flush would
+/// soon need another small write.
+const EARLY_FLUSH_PART: u32 = 8;
+
 impl<D: Disk> Log<D> {
     /// Whether the pending frames may stay unwritten for [`Log::time_to_flush`].
     /// [`Log::changed`] resolves when this ends.
@@ -40,7 +44,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes the pending frames, unless another task has written those below `end`, and flushes
-    /// if `flush.ms` has expired. Frames that arrive meanwhile stay pending.
+    /// if `flush.ms` is about to expire. Frames that arrive meanwhile stay pending.
     pub async fn write_delayed(&self, end: Offset, now: Timestamp) {
         self.shared.state.borrow_mut().pass_to(now);
         let _alone = self.shared.device.enter().await;
@@ -48,7 +52,9 @@ impl<D: Disk> Log<D> {
             return;
         }
         self.drain_accepted().await;
-        let is_due = self.is_flush_due() && self.shared.state.borrow().has_unsynced_writes();
+        let early = Duration::from_millis(self.settings().flush_ms) / EARLY_FLUSH_PART;
+        let is_due =
+            self.time_to_flush(now) <= early && self.shared.state.borrow().has_unsynced_writes();
         if is_due
             && !self.is_latched()
             && let Err(error) = self.sync_written().await

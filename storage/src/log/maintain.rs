@@ -223,7 +223,7 @@ impl<D: Disk> Log<D> {
         retry || self.is_flush_due() || self.is_seal_due(round)
     }
 
-    pub(super) fn is_flush_due(&self) -> bool {
+    fn is_flush_due(&self) -> bool {
         let state = self.shared.state.borrow();
         let flush_ms = i64::try_from(state.settings.flush_ms).unwrap_or(i64::MAX);
         let since = state

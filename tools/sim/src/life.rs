@@ -237,7 +237,7 @@ impl Life {
     }
 
     /// Occasionally removes the log, so that it is re-created with the same id. Returns `false` if
-    /// a removal cannot be finished in this life, in which case the log is not used.
+    /// the log is not used in this life.
     async fn come_and_gone(
         &self,
         storage: &Storage<MemoryDisk>,
@@ -247,12 +247,14 @@ impl Life {
         if self.allowed.errors || self.allowed.full {
             return Ok(!is_due);
         }
-        if is_due || self.world.one_in(10) {
+        if is_due || self.world.one_in(6) {
             trace!(self.world, "{} is removed", plan.name);
             plan.ledger.borrow_mut().begin_removal();
             let removed = storage.remove_log(plan.id).await;
             removed.map_err(|error| Violation(format!("cannot remove a log: {error}")))?;
             plan.ledger.replace(Ledger::new(plan.id));
+            // A journal may now have runs of a log without a directory.
+            return Ok(self.world.one_in(2));
         }
         Ok(true)
     }

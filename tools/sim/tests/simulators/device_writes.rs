@@ -74,7 +74,7 @@ fn cached_records_are_written_once_for_each_flush() {
         settings: &[CACHING],
         ..BUSY
     });
-    assert!((900..=1_000).contains(&usual.writes));
+    assert!((900..=1_050).contains(&usual.writes));
     assert!(usual.amplification <= 1.35);
     let rare = measure(KeyedLoad {
         settings: &[CACHING, ("flush.ms", "60000")],

@@ -68,8 +68,9 @@ const USUAL_OPERATIONS: f64 = 3_000.0;
 const LEAST_LARGE: f64 = 4096.0;
 const MOST_LARGE: f64 = 65536.0;
 
-/// A log with this many pending bytes writes them directly, together with its new data.
-const ENOUGH: usize = 128 << 10;
+/// A log with this many pending bytes writes them directly, together with its new data. They fit
+/// in one append buffer, so the producer waits for one write.
+const ENOUGH: usize = 112 << 10;
 
 /// Fraction of the device's IOPS used for destaging.
 const DESTAGING_PART: f64 = 0.1;
