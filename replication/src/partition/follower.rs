@@ -368,7 +368,12 @@ impl Follower {
         }
         self.session.number += 1;
         self.state = State::Subscribing { since: now };
-        let position = self.log.position();
+        let mut position = self.log.position();
+        if self.mark.is_some_and(|mark| position.end <= mark.log_start) {
+            // This leader has verified all these records, but has deleted them and may no longer
+            // know their epoch. It would request a needless reset.
+            position.last_epoch = None;
+        }
         self.pull(effects, |session, epoch| FollowerMessage::Subscribe {
             session,
             epoch,

@@ -5,7 +5,7 @@
 //! BASE..END epochs=3@50 hw=N end=N [start=N] [session=N]`, `mark hw=N end=N [start=N]`, `diverging
 //! EPOCH END`, `out_of_range START`, `refused`, `lost`, `cut END [start=N]`, `append_failed`,
 //! `log_failed`, `tick TIME`, `subscribe BROKER END epoch=N`. Messages belong to the latest session
-//! by default.
+//! by default. `resubscribe` moves the replica to another stream.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, EpochStart, ErrorCode, LeaderEpoch, LeaderEpochs, Offset,
@@ -170,6 +170,7 @@ impl Machine {
                 broker_epoch: LIFE,
                 number: self.session,
             })),
+            ["resubscribe"] => Input::Follower(FollowerInput::Resubscribe),
             ["append_failed"] => {
                 Input::Follower(FollowerInput::AppendFailed(ErrorCode::KafkaStorageError))
             }

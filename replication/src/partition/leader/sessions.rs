@@ -69,7 +69,7 @@ impl Leader {
             true => Err(LeaderMessage::OutOfRange {
                 log_start: self.log.ends().stored,
             }),
-            false => self.agree(position),
+            false => self.agree(from, position),
         };
         let leader_end = self.log.ends().durable;
         let Some(member) = self.members.get_mut(&from) else {
@@ -100,7 +100,7 @@ impl Leader {
     }
 
     /// Checks that a follower's log at `position` is a prefix of this log.
-    fn agree(&self, position: Position) -> Result<(), LeaderMessage> {
+    fn agree(&self, follower: BrokerId, position: Position) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
         let out_of_range = LeaderMessage::OutOfRange {
             log_start: ends.stored,
@@ -119,8 +119,13 @@ impl Leader {
         };
         if !self.log.reaches_back_to(last) {
             // The follower's records above this log's start are not from this log. Those below it
-            // cannot be verified, because they have been deleted here.
-            return Err(out_of_range);
+            // cannot be verified, because they have been deleted here. In an in-sync follower they
+            // are committed, and a reset would take its end below the high watermark.
+            let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
+            return match is_in_sync && position.end == ends.start && ends.stored < ends.start {
+                true => Ok(()),
+                false => Err(out_of_range),
+            };
         }
         let found = self.log.end_of_epoch(last);
         match found.epoch == last && found.start >= position.end {
