@@ -96,8 +96,9 @@ pub(super) fn start(
     let transaction = transaction::of(&request, context.version);
     let refused = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
-    let batch_fates = Rc::new(AppendResults::new(count(&request)));
-    let mut plan = Plan::default();
+    let batches = count(&request);
+    let batch_fates = Rc::new(AppendResults::new(batches));
+    let mut plan = Plan::new(shard, batches);
     let terms = match &refused {
         None => Ok(transaction.as_ref()),
         Some(refusal) => Err(refusal),
@@ -152,7 +153,6 @@ struct PlacedBatch {
 }
 
 /// The batches of a request, divided into those of this shard and those of others.
-#[derive(Default)]
 struct Plan {
     here: PerBatch<Forward>,
     elsewhere: PerBatch<Forward>,
@@ -169,6 +169,16 @@ struct Placed {
 }
 
 impl Plan {
+    /// Reserves room for batches that are spread evenly over the shards.
+    fn new(shard: &Shard, batches: usize) -> Self {
+        let here = batches / usize::from(shard.shards().get());
+        Self {
+            here: PerBatch::with_capacity(here),
+            elsewhere: PerBatch::with_capacity(batches - here),
+            placed: PerBatch::with_capacity(batches),
+        }
+    }
+
     /// Finds the owner of every batch, and rejects those that cannot be stored.
     fn fill(
         &mut self,

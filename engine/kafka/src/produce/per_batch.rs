@@ -19,6 +19,14 @@ impl<T> Default for PerBatch<T> {
 }
 
 impl<T> PerBatch<T> {
+    /// Returns an empty list with room for `count` items.
+    pub(super) fn with_capacity(count: usize) -> Self {
+        Self {
+            only: None,
+            several: Vec::with_capacity(if count > 1 { count } else { 0 }),
+        }
+    }
+
     /// Returns a list of `count` copies of `item`.
     pub(super) fn repeat(item: T, count: usize) -> Self
     where
