@@ -47,6 +47,12 @@ impl Journals {
     pub(super) fn steady(world: &World) -> Self {
         Self {
             is_steady: true,
+            ..Self::without_rot(world)
+        }
+    }
+
+    pub(super) fn without_rot(world: &World) -> Self {
+        Self {
             rots: Cell::new(false),
             ..Self::new(world)
         }

@@ -1,4 +1,4 @@
-//! Histories of many lives that end after a few steps, with logs that share one journal.
+//! Histories of many lives that end after a few steps, with logs that share journals.
 //!
 //! In a long life, a later write or flush usually repairs a missing sync before the crash comes.
 
@@ -30,7 +30,10 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     for log in &logs {
         log.settings.borrow_mut().write_caching = false;
     }
-    let journals = Rc::new(Journals::steady(&world));
+    let journals = Rc::new(match world.one_in(2) {
+        true => Journals::steady(&world),
+        false => Journals::without_rot(&world),
+    });
     for epoch in 0..LIVES {
         let life = Life {
             world: world.clone(),
@@ -58,6 +61,9 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
 
 async fn live(life: Life, plans: Vec<Plan>) -> Result<(), Violation> {
     let (subjects, world) = (life.clone().open_all(plans).await?, &life.world);
+    if subjects.is_empty() {
+        return Ok(());
+    }
     if life.allowed.full {
         life.disk.set_capacity(Some(life.disk.allocated()));
         subjects

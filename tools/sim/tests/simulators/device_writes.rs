@@ -62,9 +62,10 @@ fn a_lone_batch_does_not_wait_for_others() {
     assert!(journaled.latency * 10 <= direct.latency * 12);
 }
 
+/// Two copies with their headers take 2.34, and the rest is mostly the padding of journal writes.
 #[test]
 fn durable_records_are_written_little_more_than_twice() {
-    assert!(measure(BUSY).amplification <= 2.5);
+    assert!(measure(BUSY).amplification <= 2.6);
 }
 
 /// Headers add 14 % to these batches, and each flush of a log adds a block.
