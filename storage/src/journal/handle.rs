@@ -56,6 +56,8 @@ pub(crate) struct Journal<D: Disk> {
     /// The logs with frames to submit.
     pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     pub(super) joined: Rc<Watch>,
+    /// Whether logs were refused since the last run was submitted.
+    pub(super) has_refused: Cell<bool>,
     /// Whether followers are waiting for the frames of one of those logs.
     pub(super) has_followers: Cell<bool>,
     /// This shard's runs that are not known to be durable, oldest first.
@@ -138,6 +140,7 @@ impl<D: Disk> Journal<D> {
             logs,
             waiting: RefCell::default(),
             joined: Rc::default(),
+            has_refused: Cell::default(),
             has_followers: Cell::default(),
             submitted: RefCell::default(),
             settled: Rc::default(),

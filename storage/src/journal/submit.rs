@@ -27,14 +27,12 @@ impl<D: Disk> Journal<D> {
         let Some(blocks) = log.journal_blocks() else {
             return false;
         };
-        // Only the first log of a round takes the lock. The others can be refused later.
-        let is_first = self.waiting.borrow().is_empty();
-        if self.has_failed()
-            || blocks > self.most_blocks()
-            || is_first && self.core.queue().is_full(blocks)
-        {
+        // Joining takes no lock unless logs were refused, which would otherwise join again forever.
+        let is_full = || self.has_refused.get() && self.core.queue().is_full(blocks);
+        if self.has_failed() || blocks > self.most_blocks() || is_full() {
             return false;
         }
+        let is_first = self.waiting.borrow().is_empty();
         if !log.wait_in_line(true) {
             self.waiting.borrow_mut().push_back(log.downgrade());
             self.has_followers
@@ -100,6 +98,7 @@ impl<D: Disk> Journal<D> {
             run,
             frames: origin + start as u64..origin + end as u64,
         };
+        self.has_refused.set(false);
         mark.hold(&found);
         write.runs.push((found, mark));
         self.submitted.borrow_mut().push_back(SubmittedRun {
@@ -159,6 +158,7 @@ impl<D: Disk> Journal<D> {
 
     /// Wakes the waiting logs to write their frames themselves.
     pub(super) fn refuse_waiting(&self) {
+        self.has_refused.set(true);
         self.waiting.take().iter().for_each(leave_line);
     }
 
