@@ -22,7 +22,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Simulation {
-    /// Simulate logs that share one journal per core while the number of cores changes.
+    /// Simulate logs that share journals while the number of cores changes.
     Journal(Histories),
     /// Simulate a cluster whose replicas, leaders, voters and brokers are changed while clients of
     /// both protocols run.

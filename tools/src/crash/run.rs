@@ -381,8 +381,8 @@ impl Generation {
     }
 }
 
-/// Returns the broker's arguments. If `shards` is given, the broker runs that many shards, each
-/// with a journal.
+/// Returns the broker's arguments. If `shards` is given, the broker runs that many shards with
+/// the journal on.
 fn arguments(shards: Option<u8>) -> Vec<OsString> {
     let mut all = vec!["--http=127.0.0.1:0".into(), "--kafka=none".into()];
     if let Some(shards) = shards {

@@ -186,7 +186,8 @@ pub(super) struct History {
 impl History {
     fn run(load: Load, seed: u64) -> Result<Summary, Violation> {
         let mut random = fastrand::Rng::with_seed(seed);
-        let shards = random.u8(1..=2);
+        // In every other thousand seeds, brokers have enough shards to share journals.
+        let shards = random.u8(1..=2) + 2 * u8::from(seed / 1_000 % 2 == 1);
         let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
         let of_three = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")

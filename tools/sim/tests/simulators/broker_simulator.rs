@@ -85,3 +85,12 @@ fn the_same_seed_is_the_same_history() {
         assert_ne!(first.hash, other.hash);
     }
 }
+
+#[test]
+fn shards_that_share_journals_survive_faults() {
+    for seed in 1_000..1_004 {
+        for load in [Load::Records, Load::Stalls] {
+            brokers::run_history(load, seed).unwrap_or_else(|failure| panic!("{failure}"));
+        }
+    }
+}

@@ -60,7 +60,10 @@ impl Partition {
     /// Returns whether the log has data to make durable and no active writer. Journaled data counts
     /// as durable.
     pub(in crate::partition) fn wants_writer(&self) -> bool {
-        self.log.has_volatile() && (self.log.wants_writer() || self.log.can_join_journal())
+        let log = &self.log;
+        // A delayed write needs its timer even while another task is flushing the log.
+        let is_delayed = || log.pending_bytes() > 0 && log.may_delay_write();
+        log.has_volatile() && (log.wants_writer() || log.can_join_journal() || is_delayed())
     }
 
     /// Adds the log's non-durable data to the next journal write, if the policy prefers that.
