@@ -200,7 +200,12 @@ impl SimulatedBroker {
                 let (reply, answer) = mesh::reply();
                 let ask = move |shard: &Rc<Shard>| {
                     let troubles = shard.troubles();
-                    reply.send(troubles.iter().any(|it| it.kind == TroubleKind::Failed));
+                    let has_failed_log = troubles.iter().any(|it| it.kind == TroubleKind::Failed);
+                    let task = Rc::clone(shard);
+                    shard.spawn(async move {
+                        let status = task.controller().status().await;
+                        reply.send(has_failed_log || status.is_ok_and(|it| it.failure.is_some()));
+                    });
                 };
                 // An exited shard does not reply.
                 let _ = inbox.send_async(Message::Work(Box::new(ask))).await;

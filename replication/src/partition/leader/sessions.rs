@@ -122,9 +122,15 @@ impl Leader {
             // cannot be verified, because they have been deleted here. In an in-sync follower they
             // are committed, and a reset would take its end below the high watermark.
             let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
-            return match is_in_sync && position.end == ends.start && ends.stored < ends.start {
+            if !is_in_sync || position.end < ends.start || ends.stored == ends.start {
+                return Err(out_of_range);
+            }
+            return match position.end == ends.start {
                 true => Ok(()),
-                false => Err(out_of_range),
+                false => Err(LeaderMessage::Diverging {
+                    epoch: last,
+                    end: ends.start,
+                }),
             };
         }
         let found = self.log.end_of_epoch(last);
