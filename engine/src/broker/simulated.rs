@@ -200,11 +200,13 @@ impl SimulatedBroker {
                 let (reply, answer) = mesh::reply();
                 let ask = move |shard: &Rc<Shard>| {
                     let troubles = shard.troubles();
-                    let has_failed_log = troubles.iter().any(|it| it.kind == TroubleKind::Failed);
+                    if troubles.iter().any(|it| it.kind == TroubleKind::Failed) {
+                        return reply.send(true);
+                    }
                     let task = Rc::clone(shard);
                     shard.spawn(async move {
                         let status = task.controller().status().await;
-                        reply.send(has_failed_log || status.is_ok_and(|it| it.failure.is_some()));
+                        reply.send(status.is_ok_and(|it| it.failure.is_some()));
                     });
                 };
                 // An exited shard does not reply.
