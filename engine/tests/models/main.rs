@@ -37,11 +37,11 @@ macro_rules! thread_local {
 mod bell;
 #[path = "../../kafka/src/fetch/change_list.rs"]
 mod change_list;
-#[path = "../../kafka/src/produce/countdown.rs"]
-mod countdown;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../storage/src/journal/commit.rs"]
 mod commit;
+#[path = "../../kafka/src/produce/countdown.rs"]
+mod countdown;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
