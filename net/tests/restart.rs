@@ -41,8 +41,10 @@ fn a_restarted_broker_resets_old_connections() {
             support::echo_once(&connection, b"hello").await;
             connected.send_async(()).await.unwrap();
             restart.recv_async().await.unwrap();
-            let (mut send, _receive) = connection.open_bi().await.unwrap();
-            send.write_all(b"are you there?").await.unwrap();
+            // A delayed acknowledgement may already have caused the reset.
+            if let Ok((mut send, _receive)) = connection.open_bi().await {
+                send.write_all(b"are you there?").await.unwrap();
+            }
             connection.closed().await
         })
     });

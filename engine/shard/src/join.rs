@@ -4,6 +4,12 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
+use millrace_runtime::across;
+
+/// glommio aborts if a task has more than 32,767 wakers. Larger groups than this therefore run
+/// inside [`across`], whose wakers share one of glommio's.
+const MAX_DIRECT_WAITERS: usize = 256;
+
 /// Polls futures in order until all have completed. The first poll polls every future.
 pub struct Together<'a> {
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
@@ -12,8 +18,13 @@ pub struct Together<'a> {
 impl<'a> Together<'a> {
     pub fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
         let boxed = |future| Some(Box::pin(future) as Pin<Box<dyn Future<Output = ()> + 'a>>);
+        let futures = futures.into_iter().map(boxed).collect();
+        let group = Self { futures };
+        if group.futures.len() <= MAX_DIRECT_WAITERS {
+            return group;
+        }
         Self {
-            futures: futures.into_iter().map(boxed).collect(),
+            futures: vec![Some(Box::pin(across(group)))],
         }
     }
 }
@@ -71,6 +82,18 @@ mod tests {
     use futures_lite::future::{block_on, yield_now};
 
     use super::*;
+
+    #[test]
+    fn a_task_can_wait_for_more_futures_than_glommio_has_wakers() {
+        let hold_waker = |_| async {
+            let waker = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+            yield_now().await;
+            drop(waker);
+        };
+        let joined = all((0..40_000).map(hold_waker), usize::MAX);
+        let results = millrace_runtime::run(millrace_runtime::Kind::Uring, joined).unwrap();
+        assert_eq!(results.len(), 40_000);
+    }
 
     #[test]
     fn results_keep_their_order_and_not_too_many_are_under_way() {
