@@ -4,6 +4,7 @@
 //! for partitions, the opening of forwarded streams (whose frames then use their own bounded
 //! channels), metadata broadcasts, and queries for metrics and health. Kafka batches use mailboxes
 //! instead (`mailbox.rs`). Only a metadata change can overtake a batch that was queued before it.
+//! A batch can also overtake a metadata change, and is then rejected with a retriable error.
 //!
 //! # Why full inboxes cannot deadlock two shards
 //! - Each inbox is drained by one task that never awaits the mesh: it handles a message at once or
