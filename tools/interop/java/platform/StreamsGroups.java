@@ -17,6 +17,7 @@ import org.apache.kafka.streams.StreamsConfig;
 final class StreamsGroups {
     private static final String OFFSETS_TOPIC = "__consumer_offsets";
     private static final int KILLED_BROKER = 3;
+    private static final long HEARTBEAT_INTERVAL_MS = 5000;
 
     private StreamsGroups() {}
 
@@ -103,8 +104,11 @@ final class StreamsGroups {
                     counts.putAll(second.counts());
                     return counts.equals(wanted);
                 });
+                // A member finds the new coordinator only when a heartbeat fails, and sends its request to leave only once.
+                Thread.sleep(2 * HEARTBEAT_INTERVAL_MS);
                 Suite.equal(memberIds(describe(context, group)), memberIds(before), "the members after the failover");
             }
+            Cluster.await("the departure of the second instance", () -> describe(context, group).members().size() == 2);
             first.has(wanted);
         }
     }
