@@ -220,6 +220,8 @@ class Engine:
         run("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
         run("sh", "-ec", f"ip link set lo up; ip link add name switch up type bridge; ip address add {SUBNET}.1/24 dev switch")
         run("ip", "link", "set", "switch", "address", "02:00:00:00:00:01")
+        # Published ports are below this range, so that no outgoing connection can occupy one.
+        Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("50000 65535")
 
     def volume(self, name: str, like: str) -> Path:
         """Returns a named volume. A new one is a copy of the image's directory, as in Docker."""
