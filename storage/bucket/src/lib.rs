@@ -1,0 +1,1 @@
+//! Implementations of [`millrace_tier::Bucket`] for object stores and directories.
