@@ -108,7 +108,7 @@ use tally::Tally;
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: QUEUES,
+    most: TIERED_STORAGE,
 };
 
 /// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
@@ -146,6 +146,10 @@ pub const LARGE_METADATA: u16 = 6;
 /// The feature level that adds companion logs, share groups, delayed delivery, Streams groups and
 /// delegation tokens. It is raised when one of them is first used.
 pub const QUEUES: u16 = 7;
+
+/// The feature level that adds tiered storage and offline replicas in failed data directories. It
+/// is raised when one of them is first used.
+pub const TIERED_STORAGE: u16 = 8;
 
 /// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
 /// in each snapshot.
