@@ -1,5 +1,34 @@
 //! Tiered storage without I/O: the object formats and the protocol that changes them.
+//!
+//! A partition's [`Head`] lists its immutable data objects, directly or through pages. The leader's
+//! [`Writer`] replaces the head with conditional writes. `storage/FORMAT.md` specifies the bytes
+//! and explains why a crash at any point is safe.
+//!
+//! This crate reads no clock and never sleeps. Callers pass the time and back off after errors.
 
 mod bucket;
+mod builder;
+mod codec;
+mod entry;
+mod error;
+mod garbage;
+mod head;
+mod index;
+pub mod keys;
+mod lifecycle;
+mod lookup;
+pub mod memory;
+pub mod planted;
+mod swap;
+mod writer;
 
 pub use bucket::{Bucket, BucketError, Condition, Listed, Object, Pending, Priority, Version};
+pub use builder::{DataObject, ObjectBuilder};
+pub use entry::{Entry, ObjectId, Seek, decode_page};
+pub use error::{FormatError, TierError};
+pub use garbage::sweep;
+pub use head::{Head, Owner, Trash};
+pub use index::{AbortedRange, Block, ObjectIndex, Span};
+pub use lifecycle::{Authority, purge, revive, take_over, tombstone};
+pub use lookup::{find, load_head, load_index, load_object, load_page};
+pub use writer::{Claim, Retention, Uploaded, Writer};

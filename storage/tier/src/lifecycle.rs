@@ -1,0 +1,97 @@
+//! Changes to a head that are not made by the partition's leader: restore and deletion.
+//!
+//! Each operation starts a new term, takes over a head of an earlier generation, and can be
+//! repeated after an error.
+
+use millrace_model::{LeaderEpoch, LeaderEpochs, LogId, Timestamp};
+
+use crate::garbage::{delete, stored_objects};
+use crate::swap::begin_term;
+use crate::{Bucket, Head, Owner, TierError, keys};
+
+/// Identifies a change to a partition's head and the cluster that makes it.
+#[derive(Clone, Copy, Debug)]
+pub struct Authority {
+    /// The partition.
+    pub log: LogId,
+    /// The cluster, which must own the prefix.
+    pub owner: Owner,
+    /// A new random number.
+    pub nonce: u64,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+/// Fences the clusters of earlier generations. A missing head is created empty.
+///
+/// # Errors
+/// [`TierError`] if a request fails, or the head is damaged or belongs to another cluster.
+pub async fn take_over(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
+    let keep = |head: Option<Head>| Ok(head.unwrap_or_default());
+    Ok(begin_term(bucket, authority, keep).await?.0)
+}
+
+/// Marks a partition as deleted, so that no leader can claim it. Its objects remain.
+///
+/// # Errors
+/// Same as [`take_over`].
+pub async fn tombstone(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
+    let mark = |head| Ok(deleted(head, authority.now));
+    Ok(begin_term(bucket, authority, mark).await?.0)
+}
+
+/// Undoes [`tombstone`] for the leaders from `leader_epoch` on.
+///
+/// # Errors
+/// [`TierError::Deleted`] during a purge, [`TierError::Missing`] after it, and those of [`take_over`].
+pub async fn revive(
+    bucket: &dyn Bucket,
+    authority: Authority,
+    leader_epoch: LeaderEpoch,
+) -> Result<Head, TierError> {
+    let unmark = |head: Option<Head>| match head {
+        None => Err(TierError::Missing {
+            key: keys::head(authority.log),
+        }),
+        Some(head) if head.is_purged => Err(TierError::Deleted),
+        Some(head) => Ok(Head {
+            deleted_at: None,
+            leader_epoch: leader_epoch.max(head.leader_epoch),
+            ..head
+        }),
+    };
+    Ok(begin_term(bucket, authority, unmark).await?.0)
+}
+
+/// Deletes a partition's objects, and then its head. A deposed leader's write can arrive
+/// afterwards, so the caller repeats the purge later.
+///
+/// # Errors
+/// Same as [`take_over`].
+pub async fn purge(bucket: &dyn Bucket, authority: Authority) -> Result<(), TierError> {
+    let log = authority.log;
+    let listed = bucket.list(&keys::partition_directory(log)).await?;
+    if listed.objects.is_empty() {
+        return Ok(());
+    }
+    let empty = |head| {
+        let head = deleted(head, authority.now);
+        Ok(Head {
+            is_purged: true,
+            log_start: head.tiered_end,
+            epochs: LeaderEpochs::default(),
+            entries: Vec::new(),
+            trash: Vec::new(),
+            ..head
+        })
+    };
+    begin_term(bucket, authority, empty).await?;
+    delete(bucket, log, &stored_objects(&listed)).await?;
+    Ok(bucket.delete(vec![keys::head(log)]).await?)
+}
+
+fn deleted(head: Option<Head>, now: Timestamp) -> Head {
+    let mut head = head.unwrap_or_default();
+    head.deleted_at.get_or_insert(now);
+    head
+}
