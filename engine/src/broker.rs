@@ -19,6 +19,7 @@ mod running;
 pub mod simulated;
 mod slice;
 mod sockets;
+mod stores;
 mod threads;
 
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use registration::{StartupInfo, controller_identity};
 use renewal::Renewal;
 pub use running::RunningBroker;
 use sockets::Sockets;
+use stores::SharedStores;
 use threads::{Threads, end_process_on_panic_of_a_shard};
 
 /// Starts brokers.
@@ -89,6 +91,7 @@ impl Broker {
             certificates: certificates.for_shards(),
             epoch: data_dir.epoch(),
             cluster_id: data_dir.cluster_id().into(),
+            stores: SharedStores::default(),
             config: Arc::new(config),
             trail: Arc::clone(&trail),
             dev,

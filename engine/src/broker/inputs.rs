@@ -20,6 +20,7 @@ use millrace_shard::shard::{Switchboard, bound};
 use super::StartError;
 use super::identity::Identity;
 use super::life::{ShardInputs, ShardListeners, StartupRole};
+use super::stores::SharedStores;
 use crate::watchdog::{self, Watchdog};
 
 /// Startup inputs common to all shards.
@@ -34,6 +35,7 @@ pub(super) struct SharedShardInputs {
     pub(super) config: Arc<Config>,
     /// The audit file.
     pub(super) trail: Arc<Trail>,
+    pub(super) stores: SharedStores,
     pub(super) dev: Option<Arc<Switchboard>>,
     pub(super) task_watches: Vec<Arc<TaskWatch>>,
 }
@@ -96,6 +98,7 @@ impl SharedShardInputs {
                 rules: Arc::clone(&rules),
                 accounts: Arc::clone(&accounts),
                 trail: Arc::clone(&self.trail),
+                stores: self.stores.clone(),
                 dev: self.dev.clone(),
                 task_watch: Arc::clone(&self.task_watches[usize::from(id)]),
                 ready: say_ready.clone(),

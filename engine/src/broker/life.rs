@@ -44,8 +44,10 @@ use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition, journal, 
 use millrace_storage::Storage;
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
+use millrace_tier::Bucket;
 
 use super::StartError;
+use super::stores::SharedStores;
 
 /// Subdirectory of the data directory in which shard 0 stores the metadata.
 const METADATA_DIR: &str = "metadata";
@@ -92,6 +94,8 @@ pub(crate) struct ShardInputs {
     pub(crate) rules: Arc<SharedRules>,
     /// Client quota usage, shared by all shards.
     pub(crate) accounts: Arc<Accounts>,
+    /// The object stores.
+    pub(crate) stores: SharedStores,
     /// The audit file.
     pub(crate) trail: Arc<Trail>,
     /// Control of the adjustable clock, in `millrace dev`.
@@ -141,16 +145,19 @@ pub(crate) enum StartupRole {
     Member(flume::Receiver<InitialMetadata>),
 }
 
-/// Runs a shard until it stops, on `disk` or else on the configured disk. Calls `started` once the
-/// shard is serving. Returns the number of logs with accepted records that were not written.
+/// Runs a shard until it stops, on `disk` and `bucket` or else on the configured ones. Calls
+/// `started` once the shard is serving.
+///
+/// Returns the number of logs with accepted records that were not written.
 pub(crate) async fn run(
     inputs: ShardInputs,
     disk: Option<ShardDisk>,
+    bucket: Option<Rc<dyn Bucket>>,
     started: impl FnOnce(&Rc<Shard>),
 ) -> usize {
     task_watch::install(Arc::clone(&inputs.task_watch));
     let ready = inputs.ready.clone();
-    match start(inputs, disk).await {
+    match start(inputs, disk, bucket).await {
         Ok((shard, endpoint)) => {
             started(&shard);
             // The send fails only if the starting thread is gone.
@@ -167,6 +174,7 @@ pub(crate) async fn run(
 async fn start(
     inputs: ShardInputs,
     disk: Option<ShardDisk>,
+    bucket: Option<Rc<dyn Bucket>>,
 ) -> Result<(Rc<Shard>, ShardEndpoint), StartError> {
     let disk = match disk {
         Some(disk) => disk,
@@ -177,7 +185,7 @@ async fn start(
     journal::open(&storage, inputs.id, &inputs.journal, inputs.epoch).await?;
     let identity = inputs.identity.clone();
     let dev = inputs.dev.clone();
-    let (shard, entrance) = compose(inputs, founding, storage);
+    let (shard, entrance) = compose(inputs, bucket, founding, storage);
     if let Some(controller) = controller {
         let publisher = Rc::clone(&shard);
         let publish = async move |published: Published| publisher.publish(published).await;
@@ -202,6 +210,7 @@ async fn start(
 
 fn compose(
     inputs: ShardInputs,
+    bucket: Option<Rc<dyn Bucket>>,
     founding: InitialMetadata,
     storage: Storage<ShardDisk>,
 ) -> (Rc<Shard>, ShardListeners) {
@@ -232,6 +241,7 @@ fn compose(
         epoch: inputs.epoch,
         published: founding.published,
         controller: founding.controller,
+        stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
             Box::new(kafka),
             Box::new(NativeConnections::default()),

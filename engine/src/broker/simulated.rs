@@ -23,6 +23,7 @@ use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::{self, Message};
 use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
+use millrace_tier::Bucket;
 
 use super::StartError;
 use super::identity::Identity;
@@ -30,6 +31,7 @@ use super::inputs::{Ready, SharedShardInputs};
 use super::life::{self, ShardListeners};
 use super::registration::{StartupInfo, controller_identity, endpoints};
 use super::sockets::{Addresses, BoundListener};
+use super::stores::SharedStores;
 
 /// The fault point before a leader sends ISR changes to the controller.
 pub const PROPOSAL: &str = replicas::PROPOSAL;
@@ -44,6 +46,8 @@ pub struct Setup {
     pub config: Config,
     /// The identity presented to peers.
     pub identity: PeerIdentity,
+    /// The cluster's object store, which needs no `remote.storage.url`.
+    pub bucket: Option<Rc<dyn Bucket>>,
     /// The number of shards.
     pub shards: ShardCount,
     /// An epoch that increases with each start.
@@ -117,6 +121,7 @@ impl SimulatedBroker {
             cluster_id: startup.cluster_id.to_string().into(),
             config: Arc::new(config),
             trail: Arc::default(),
+            stores: SharedStores::default(),
             dev: None,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
@@ -127,7 +132,8 @@ impl SimulatedBroker {
             let (shard, disk) = (ShardId(inputs.id.0.into()), setup.disk.clone());
             let shards = Rc::clone(&shards);
             let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
-            let living = async move { life::run(inputs, Some(disk), started).await };
+            let bucket = setup.bucket.clone();
+            let living = async move { life::run(inputs, Some(disk), bucket, started).await };
             world.start(process, shard, living)
         };
         let ends = all_inputs.into_iter().map(begin).collect();

@@ -41,7 +41,7 @@ impl Threads {
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
                 }
-                life::run(inputs, None, |_| {}).await
+                life::run(inputs, None, None, |_| {}).await
             });
             let started = started.map_err(|error| StartError::Executor {
                 shard: id,

@@ -62,6 +62,7 @@ mod reassign;
 mod shard_balance;
 mod snapshot;
 mod tally;
+mod tiered_topics;
 mod tokens;
 mod topics;
 mod voters;

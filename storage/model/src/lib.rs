@@ -50,7 +50,8 @@ pub use key_hash::{murmur2, partition_of_key};
 pub use secret::Secret;
 pub use settings::{
     CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, Quantity, SettingDefinition,
-    SettingError, TOPIC_SETTINGS, ThrottledReplicas, TopicSettings, ValidValues,
+    SettingError, TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE, TOPIC_SETTINGS,
+    ThrottledReplicas, TopicSettings, ValidValues,
 };
 pub use shared_map::SharedMap;
 pub use topic_name::{

@@ -9,10 +9,12 @@
 mod names;
 mod table;
 mod throttled;
+mod tiering;
 mod values;
 
 pub use table::{SettingDefinition, TOPIC_SETTINGS, TopicSettings};
 pub use throttled::ThrottledReplicas;
+pub use tiering::{TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE};
 pub use values::{Quantity, ValidValues};
 
 use crate::{Compression, ProduceLimits};
@@ -136,6 +138,9 @@ impl TopicSettings {
     /// # Errors
     /// [`SettingError`] if the name is unknown or the value is invalid. The settings are unchanged.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+        if self.set_internal(name, value) {
+            return Ok(());
+        }
         let error = |why| setting_error(name, value, why);
         let setting =
             SettingDefinition::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
@@ -156,8 +161,8 @@ impl TopicSettings {
     pub fn canonical(name: &str, value: &str) -> Result<String, SettingError> {
         let mut settings = Self::default();
         settings.set(name, value)?;
-        let setting = SettingDefinition::find(name).expect("`set` accepted the name");
-        Ok(settings.reported(setting))
+        let setting = SettingDefinition::find(name);
+        Ok(setting.map_or_else(|| value.to_owned(), |it| settings.reported(it)))
     }
 
     fn reported(&self, setting: &SettingDefinition) -> String {

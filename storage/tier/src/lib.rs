@@ -19,6 +19,7 @@ mod lifecycle;
 mod lookup;
 pub mod memory;
 pub mod planted;
+mod status;
 mod swap;
 mod writer;
 
@@ -31,4 +32,5 @@ pub use head::{Head, Owner, Trash};
 pub use index::{AbortedRange, Block, ObjectIndex, Span};
 pub use lifecycle::{Authority, purge, revive, take_over, tombstone};
 pub use lookup::{find, load_head, load_index, load_object, load_page};
+pub use status::StoreStatus;
 pub use writer::{Claim, Retention, Uploaded, Writer};

@@ -24,6 +24,7 @@ use super::listeners::KafkaListener;
 use super::log_level::LogLevel;
 use super::security::{Security, SuperUsers};
 use super::stated::{Layer, Report};
+use super::stores::{StoreCredentials, StoreEndpoint, StoreRegion, StoreSources, StoreUrl};
 use super::topics::BootstrapTopics;
 use super::value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,
@@ -451,6 +452,43 @@ settings! {
     /// Default of delete.retention.ms: how long a tombstone (a record without a value, which
     /// deletes its key) is kept after it is first compacted.
     log_cleaner_delete_retention: Age = "log.cleaner.delete.retention.ms", "1d", Live;
+
+    /// Object store for tiered storage, the same on every broker: `s3://BUCKET/PREFIX`,
+    /// `gs://BUCKET/PREFIX`, `az://ACCOUNT/CONTAINER/PREFIX`, `file:///DIRECTORY`, or none. The
+    /// bucket or directory must exist.
+    remote_url: Option<StoreUrl> = "remote.storage.url", "none", Restart;
+    /// Source of the object store's credentials: file:PATH, environment, web-identity, container,
+    /// instance or anonymous. No other source is tried. Use none for a directory.
+    remote_credentials: Option<StoreCredentials> = "remote.storage.credentials", "none", Restart;
+    /// HTTP or HTTPS address of the object store, or none for the provider's default.
+    remote_endpoint: Option<StoreEndpoint> = "remote.storage.endpoint", "none", Restart;
+    /// Region of the S3 bucket, or none for us-east-1.
+    remote_region: Option<StoreRegion> = "remote.storage.region", "none", Restart;
+    /// PEM file of a CA that is trusted for the object store in addition to the system's, or none.
+    remote_ca: OptionalPath = "remote.storage.ca.file", "none", Restart;
+    /// Stores of other clusters for read-only topics, or none: a comma-separated list of
+    /// NAME=URL?OPTION=VALUE&OPTION=VALUE with the options credentials, endpoint, region and ca.file.
+    remote_sources: StoreSources = "remote.storage.sources", "none", Restart;
+    /// Size of the objects that records are uploaded in, from 1KiB to 64MiB.
+    remote_object_bytes: ByteSize = "remote.storage.object.bytes", "16MiB", Live;
+    /// Time after which records are uploaded even if they do not fill an object.
+    remote_upload_interval: Period = "remote.storage.upload.interval.ms", "10m", Live;
+    /// Minimum interval between updates of a partition's list of objects, unless a disk is filling.
+    remote_commit_interval: Period = "remote.storage.commit.interval.ms", "10s", Live;
+    /// Time for which expired and replaced objects are kept for reads in progress.
+    remote_delete_delay: Period = "remote.storage.delete.delay.ms", "10m", Live;
+    /// Time for which the objects of a deleted topic are kept, so that it can be restored.
+    remote_deleted_topic_retention: Period = "remote.storage.deleted.topic.retention.ms", "1d", Live;
+    /// Interval at which changed metadata and group offsets are saved to the object store.
+    remote_snapshot_interval: Period = "remote.storage.snapshot.interval.ms", "1m", Live;
+    /// Interval at which a read-only topic is checked for new records while it is read.
+    remote_poll_interval: Period = "remote.storage.poll.interval.ms", "5s", Live;
+    /// Time for which a read from the object store is retried before consumers receive an error.
+    remote_read_timeout: Period = "remote.storage.read.timeout.ms", "30s", Live;
+    /// Maximum time that a Fetch request waits for records from the object store.
+    remote_fetch_max_wait: Period = "remote.fetch.max.wait.ms", "500", Live;
+    /// Timeout for searching the object store by timestamp, if the request specifies none.
+    remote_list_offsets_timeout: Period = "remote.list.offsets.request.timeout.ms", "30s", Live;
 
     /// Time after which a follower that has not caught up with its leader is removed from the
     /// in-sync replicas.

@@ -17,7 +17,7 @@ use super::images::Images;
 use super::keys::{Config, KEYS};
 use super::listeners::{self, Table};
 use super::stated::{Layer, Origin, Report, SourcedValue};
-use super::{quorum, variables};
+use super::{quorum, stores, variables};
 use crate::catalogue;
 
 /// The keys that the constraints of a cluster member involve.
@@ -151,6 +151,7 @@ impl Layers {
         config.kafka_cluster_id = quorum.kafka_cluster_id;
         let prefixed = listeners::resolve(&mut config, &layer, &table, &mut report);
         listeners::confine_native_port(&mut config, &mut layer, &table, &mut report);
+        stores::resolve(&mut config, &layer, &mut report);
         check(&config, &layer, &mut report);
         if report.are_valid(&CLUSTER_KEYS) {
             let node_id_is_set = !layer.is_default("node.id");

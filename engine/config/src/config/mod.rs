@@ -45,6 +45,7 @@ mod properties;
 mod quorum;
 mod security;
 mod stated;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -67,6 +68,9 @@ pub use live::differences;
 pub use log_level::{KAFKAS_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
 pub use security::{Security, SuperUsers};
+pub use stores::{
+    StoreConfig, StoreCredentials, StoreEndpoint, StoreRegion, StoreSources, StoreUrl,
+};
 pub use topics::{BootstrapTopic, BootstrapTopics};
 pub use value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,

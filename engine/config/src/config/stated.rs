@@ -192,7 +192,11 @@ impl Layer {
             // Advertised addresses have no default port.
             let usual = if key.contains("quic") { "9644" } else { "9092" };
             let expected = expected.replace("{port}", port.unwrap_or(usual));
-            report.reject_key(key, stated.invalid(&expected));
+            let error = match T::MAY_HOLD_SECRET {
+                true => stated.refused(format!("expected {expected}")),
+                false => stated.invalid(&expected),
+            };
+            report.reject_key(key, error);
             T::parse(default).expect("every default is valid")
         })
     }

@@ -15,6 +15,9 @@ pub(super) type Expected = Cow<'static, str>;
 
 /// The type of a configuration value.
 pub(super) trait Setting: Sized {
+    /// Whether an invalid value may contain a secret, so that its error must not quote it.
+    const MAY_HOLD_SECRET: bool = false;
+
     /// Parses `text`, which is already trimmed.
     ///
     /// # Errors

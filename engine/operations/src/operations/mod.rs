@@ -77,6 +77,7 @@ pub mod share_groups;
 pub mod share_sessions;
 mod share_settings;
 pub mod stored_records;
+mod tiering_settings;
 pub mod timeline;
 pub mod topic_settings;
 pub mod topics;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use millrace_config::catalogue::{self, Kind, Setting};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, TopicSettings};
 use millrace_replication::cluster::{
     ClusterRequest, Command, NAMED_SETTINGS, NamedKind, NamedOwner, Operation,
 };
@@ -20,7 +20,7 @@ use millrace_security::rules;
 use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
 
 use super::layers::Layers;
-use super::{Caller, Intent, change};
+use super::{Caller, Intent, change, tiering_settings};
 
 /// A setting to set, or to reset to its default.
 pub type Change = (String, Option<String>);
@@ -67,7 +67,10 @@ impl<'a> Resource<'a> {
             Subject::Named(owner) => cluster.named_configs(owner),
         };
         let pair = |entry: &Override| (entry.name.clone(), entry.value.clone());
-        settings.iter().map(pair).collect()
+        let visible = settings
+            .iter()
+            .filter(|it| !TopicSettings::is_internal(&it.name));
+        visible.map(pair).collect()
     }
 
     /// Returns the effective settings, including defaults.
@@ -131,7 +134,7 @@ impl<'a> Resource<'a> {
     pub async fn change(
         &self,
         caller: &Caller<'_>,
-        changes: Vec<Change>,
+        mut changes: Vec<Change>,
         intent: Intent,
     ) -> Result<(), Refusal> {
         caller.may(Operation::AlterConfigs, self.subject.resource())?;
@@ -140,9 +143,16 @@ impl<'a> Resource<'a> {
         let request = match &self.subject {
             Subject::Topic(name) => {
                 self.check_resets(&changes)?;
-                check_changes(self.shard, name, &changes)?;
+                let after = check_changes(self.shard, name, &changes)?;
+                let names = changes.iter().map(|(name, _)| name);
+                let activation = tiering_settings::check(self.shard, name, names, &after)?;
+                changes.extend(activation.clone().map(|(name, value)| (name, Some(value))));
                 let name = name.clone();
-                ClusterRequest::AlterTopicConfigs { name, changes }
+                let request = ClusterRequest::AlterTopicConfigs { name, changes };
+                if activation.is_some() {
+                    tiering_settings::raise_level(self.shard, &request, intent).await?;
+                }
+                request
             }
             Subject::Named(owner) => {
                 let changes = self.judged(caller, owner, changes)?;

@@ -9,7 +9,7 @@ use millrace_shard::shard::dynamic::check_deletion;
 use millrace_shard::shard::{Shard, default_replication};
 
 use super::names::{self, KAFKAS_METADATA, TopicRef};
-use super::{Caller, Intent, change};
+use super::{Caller, Intent, change, tiering_settings};
 
 /// A topic to create.
 #[derive(Clone, Debug)]
@@ -83,9 +83,13 @@ pub async fn create(
         let refusal = Refusal::new(ErrorCode::InvalidConfig, error.to_string());
         name_first(shard, &topic.name, refusal)
     })?;
+    let names = topic.settings.iter().map(|(name, _)| name);
+    let activation = tiering_settings::check(shard, &topic.name, names, &settings)
+        .map_err(|refusal| name_first(shard, &topic.name, refusal))?;
     let id = random_topic_id()
         .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
-    let (name, overrides) = (topic.name.clone(), topic.settings);
+    let (name, mut overrides) = (topic.name.clone(), topic.settings);
+    overrides.extend(activation.clone());
     let (partitions, replication, request) = match topic.placement {
         Placement::Chosen(assignments) => (
             u32::try_from(assignments.len()).unwrap_or(u32::MAX),
@@ -114,6 +118,9 @@ pub async fn create(
             (partitions, replication, request)
         }
     };
+    if activation.is_some() {
+        tiering_settings::raise_level(shard, &request, intent).await?;
+    }
     if settings.delays()
         && intent == Intent::Make
         && shard.metadata().cluster().feature_level() < QUEUES

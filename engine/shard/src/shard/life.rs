@@ -29,6 +29,7 @@ use super::producer_ids::ProducerIds;
 use super::quotas::{Accounts, ShardQuotas};
 use super::services::Services;
 use super::shutdown::ShutdownState;
+use super::stores::Stores;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, Trail};
 use crate::join::Together;
@@ -70,6 +71,7 @@ pub struct ShardParts {
     pub published: Arc<Published>,
     pub controller: ControllerClient,
     pub services: Services,
+    pub stores: Stores,
 }
 
 fn limits(config: &Config, shards: u64) -> StorageLimits {
@@ -148,6 +150,7 @@ impl Shard {
             metrics,
             spinner: Spinner::new(config.shard_spin.0),
             services: parts.services,
+            stores: parts.stores,
             peers,
             endpoints: ClientEndpoints::new(parts.certificates),
             shutdown: ShutdownState::default(),

@@ -355,6 +355,8 @@ fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
     TopicSettings {
         cleanup_policy: CleanupPolicy::Delete,
         compression_type: CompressionType::Producer,
+        remote_storage_activated: false,
+        remote_storage_source: None,
         retention_bytes: None,
         retention_ms: None,
         write_caching: false,
@@ -383,7 +385,7 @@ const LONGEST_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;
 const ANY_TIME: u64 = i64::MAX as u64;
 
 /// Validates changes to a topic's settings, each a new value or a reset. If the topic does not
-/// exist, only the values are checked.
+/// exist, only the values are checked. Returns the resulting settings.
 ///
 /// # Errors
 /// `INVALID_CONFIG` if the resulting settings are invalid.
@@ -391,7 +393,7 @@ pub fn check_changes(
     shard: &super::Shard,
     topic: &str,
     changes: &[(String, Option<String>)],
-) -> Result<(), Refusal> {
+) -> Result<TopicSettings, Refusal> {
     let cluster = shard.metadata.cluster();
     let present = cluster.topic_named(topic).into_iter();
     let present = present.flat_map(|topic| &topic.overrides);
@@ -410,7 +412,7 @@ pub fn check_changes(
             "delivery.delay.max.ms cannot change from or to 0; create a new topic instead";
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
-    Ok(())
+    Ok(changed)
 }
 
 /// Returns a broker's topic defaults: its configuration with dynamic settings applied.

@@ -40,6 +40,7 @@ mod sample;
 pub mod services;
 mod shutdown;
 mod snapshot;
+pub mod stores;
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -84,6 +85,7 @@ use producer_ids::ProducerIds;
 use quotas::ShardQuotas;
 use services::Services;
 use shutdown::ShutdownState;
+use stores::Stores;
 
 pub use dynamic::{bound, controller_settings};
 pub use life::{ShardParts, storage};
@@ -120,6 +122,7 @@ pub struct Shard {
     /// Keeps the executor awake when an event is expected soon.
     spinner: Spinner,
     services: Services,
+    stores: Stores,
     /// The connections to other brokers. `None` for a standalone broker.
     peers: Option<Peers>,
     endpoints: ClientEndpoints,

@@ -86,6 +86,10 @@ macro_rules! table {
             )*
             /// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level`.
             pub compression_levels: CompressionLevels,
+            /// Whether the topic is tiered or has been; see [`crate::TIERING_ACTIVATED`].
+            pub remote_storage_activated: bool,
+            /// The name of the store that a read-only topic is read from.
+            pub remote_storage_source: Option<String>,
             /// Configured values that differ from the effective ones: settings that Millrace
             /// ignores, and values outside the range that the log supports.
             pub asked: BTreeMap<&'static str, String>,
@@ -96,6 +100,8 @@ macro_rules! table {
                 Self {
                     $($field: $default,)*
                     compression_levels: CompressionLevels::default(),
+                    remote_storage_activated: false,
+                    remote_storage_source: None,
                     asked: BTreeMap::new(),
                 }
             }
@@ -160,11 +166,6 @@ const LOG_FILES: MissingFeature = MissingFeature {
     reason: "Millrace has its own log format, to which this does not apply",
 };
 
-const TIERED_STORAGE: MissingFeature = MissingFeature {
-    help: "Tiered storage of old segments.",
-    reason: "all data is stored on the broker's local disks",
-};
-
 table! {
     // Each row has a description, then:
     //     "name" => field: type = default,
@@ -215,6 +216,14 @@ table! {
         /// a comma-separated list of partition:broker, or *.
         "leader.replication.throttled.replicas" => leader_throttled: ThrottledReplicas = ThrottledReplicas::None,
             Replicas, [];
+        /// With tiered storage, the local partition size above which uploaded segments are removed
+        /// from disk: -1 for no limit, or -2 for the value of retention.bytes.
+        "local.retention.bytes" => local_retention_bytes: i64 = -2,
+            bytes(-2, LONG), ["log.local.retention.bytes"];
+        /// With tiered storage, the age at which uploaded segments are removed from disk: -1 for no
+        /// limit, or -2 for the value of retention.ms.
+        "local.retention.ms" => local_retention_ms: i64 = -2,
+            millis(-2), ["log.local.retention.ms"];
         /// The maximum time that a record remains uncompacted.
         "max.compaction.lag.ms" => max_compaction_lag_ms: u64 = MAX_LONG,
             millis(1), ["log.cleaner.max.compaction.lag.ms"];
@@ -242,6 +251,24 @@ table! {
         /// Minimum number of in-sync replicas for a write with acks=all.
         "min.insync.replicas" => min_insync_replicas: u32 = 1,
             count(1, INT, "replicas"), ["min.insync.replicas"];
+        /// Size of newer records at which a record may be uploaded before remote.copy.lag.ms has
+        /// passed, or -1 for the value of local.retention.bytes.
+        "remote.copy.lag.bytes" => remote_copy_lag_bytes: Option<u64> = None,
+            bytes(-1, LONG), ["log.remote.copy.lag.bytes"];
+        /// Age at which a record may be uploaded, or -1 for the value of local.retention.ms.
+        "remote.copy.lag.ms" => remote_copy_lag_ms: Option<u64> = Some(0),
+            millis(-1), ["log.remote.copy.lag.ms"];
+        /// Whether uploads are stopped. Uploaded records remain readable until they expire.
+        "remote.log.copy.disable" => remote_log_copy_disable: bool = false,
+            Boolean, [];
+        /// Whether remote.storage.enable may change to false, which deletes the records that are
+        /// only in the object store.
+        "remote.log.delete.on.disable" => remote_log_delete_on_disable: bool = false,
+            Boolean, [];
+        /// Whether records are uploaded to the object store at remote.storage.url. A value from a
+        /// release without tiered storage takes effect when it is set again.
+        "remote.storage.enable" => remote_storage_requested: bool = false,
+            Boolean, [];
         /// Partition size above which the oldest segments are deleted. A negative value means no
         /// limit.
         "retention.bytes" => retention_bytes: Option<u64> = None,
@@ -283,11 +310,6 @@ table! {
         "index.interval.bytes" = "4096", bytes(0, INT), ["log.index.interval.bytes"], LOG_FILES;
         "preallocate" = "false", Boolean, ["log.preallocate"], LOG_FILES;
         "segment.index.bytes" = "10485760", bytes(4, INT), ["log.index.size.max.bytes"], LOG_FILES;
-        "local.retention.bytes" = "-2", bytes(-2, LONG), ["log.local.retention.bytes"], TIERED_STORAGE;
-        "local.retention.ms" = "-2", millis(-2), ["log.local.retention.ms"], TIERED_STORAGE;
-        "remote.log.copy.disable" = "false", Boolean, [], TIERED_STORAGE;
-        "remote.log.delete.on.disable" = "false", Boolean, [], TIERED_STORAGE;
-        "remote.storage.enable" = "false", Boolean, [], TIERED_STORAGE;
     }
 }
 

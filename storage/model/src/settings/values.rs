@@ -197,7 +197,7 @@ macro_rules! from_str_and_display {
     )*};
 }
 
-from_str_and_display!(bool, i32, u32, u64, DirtyRatio);
+from_str_and_display!(bool, i32, i64, u32, u64, DirtyRatio);
 
 /// A limit. A negative number means no limit.
 impl FieldValue for Option<u64> {

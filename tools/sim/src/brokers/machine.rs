@@ -153,6 +153,7 @@ impl Machine {
         }
         self.lives.set(self.lives.get() + 1);
         let setup = Setup {
+            bucket: None,
             config: self.config(),
             identity: identities::of(self.id),
             shards: self.shards,

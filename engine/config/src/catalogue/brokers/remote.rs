@@ -1,25 +1,54 @@
-//! Kafka settings for tiered storage, which have no effect in Millrace.
+//! Kafka settings for tiered storage.
 
 use super::super::row::{Family, boolean, double, int, long, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "Tiered storage of old segments.",
-        without_effect: Some("all data is stored on the broker's local disks"),
+        help: "Whether the broker has tiered storage. Setting remote.storage.url enables it.",
+        without_effect: None,
         rows: &[
-            boolean("follower.fetch.last.tiered.offset.enable").is("false").everywhere(),
-            long("log.local.retention.bytes").is("-2").from(-2).everywhere(),
-            long("log.local.retention.ms").is("-2").from(-2).everywhere(),
+            boolean("remote.log.storage.system.enable").is("false"),
+        ],
+    },
+    Family {
+        help: "Maximum bytes per second that a broker uploads to the object store.",
+        without_effect: None,
+        rows: &[
+            long("remote.log.manager.copy.max.bytes.per.second").is("9223372036854775807").from(1).everywhere(),
+        ],
+    },
+    Family {
+        help: "Maximum bytes per second that a broker reads from object stores for consumers.",
+        without_effect: None,
+        rows: &[
+            long("remote.log.manager.fetch.max.bytes.per.second").is("9223372036854775807").from(1).everywhere(),
+        ],
+    },
+    Family {
+        help: "Timeouts of requests that read from the object store.",
+        without_effect: None,
+        rows: &[
             int("remote.fetch.max.wait.ms").is("500").from(1).everywhere(),
             long("remote.list.offsets.request.timeout.ms").is("30000").from(1).everywhere(),
+        ],
+    },
+    Family {
+        help: "Start offset of a new replica of a tiered partition.",
+        without_effect: Some("a new replica always skips the uploaded segments"),
+        rows: &[
+            boolean("follower.fetch.last.tiered.offset.enable").is("false").everywhere(),
+        ],
+    },
+    Family {
+        help: "Plugins, threads and caches of Kafka's tiered storage.",
+        without_effect: Some("tiered storage is built in and is configured with the remote.storage settings"),
+        rows: &[
             long("remote.log.index.file.cache.total.size.bytes").is("1073741824").from(1).everywhere(),
             long("remote.log.index.file.cache.ttl.ms").is("900000").from(-1).internal(),
             int("remote.log.manager.copier.thread.pool.size").is("10").from(1).everywhere(),
-            long("remote.log.manager.copy.max.bytes.per.second").is("9223372036854775807").from(1).everywhere(),
             int("remote.log.manager.copy.quota.window.num").is("11").from(1),
             int("remote.log.manager.copy.quota.window.size.seconds").is("1").from(1),
             int("remote.log.manager.expiration.thread.pool.size").is("10").from(1).everywhere(),
-            long("remote.log.manager.fetch.max.bytes.per.second").is("9223372036854775807").from(1).everywhere(),
             int("remote.log.manager.fetch.quota.window.num").is("11").from(1),
             int("remote.log.manager.fetch.quota.window.size.seconds").is("1").from(1),
             int("remote.log.manager.follower.thread.pool.size").is("2").from(1).everywhere(),
@@ -38,7 +67,6 @@ pub(super) const FAMILIES: &[Family] = &[
             string("remote.log.storage.manager.class.name"),
             string("remote.log.storage.manager.class.path"),
             string("remote.log.storage.manager.impl.prefix").is("rsm.config."),
-            boolean("remote.log.storage.system.enable").is("false"),
         ],
     },
 ];

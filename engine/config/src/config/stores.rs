@@ -1,0 +1,360 @@
+//! The settings that name object stores.
+//!
+//! No valid value contains a secret. An invalid one may, so errors never quote these values.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use super::keys::Config;
+use super::stated::{Layer, Report};
+use super::value::{Expected, Setting, is_none};
+
+const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+
+/// An object is held in memory while it is uploaded.
+const OBJECT_BYTES: RangeInclusive<u64> = 1 << 10..=64 << 20;
+
+/// An object store and the way to reach it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreConfig {
+    /// The name of a read-only store, or `None` for the cluster's own.
+    pub name: Option<String>,
+    /// The bucket and prefix, or the directory.
+    pub url: StoreUrl,
+    /// The address of the service, if it is not the provider's default.
+    pub endpoint: Option<StoreEndpoint>,
+    /// The S3 region.
+    pub region: Option<StoreRegion>,
+    /// The PEM file of the CA that signs the service's certificate.
+    pub ca_file: Option<PathBuf>,
+    /// The source of credentials.
+    pub credentials: Option<StoreCredentials>,
+}
+
+/// An `s3://`, `gs://`, `az://` or `file://` URL without a login, query or trailing slash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreUrl(pub String);
+
+/// An HTTP or HTTPS URL without a login, query or trailing slash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreEndpoint(pub String);
+
+/// The name of an S3 region.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreRegion(pub String);
+
+/// The only source from which a store's credentials are taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreCredentials {
+    /// A file with keys.
+    File(PathBuf),
+    /// Keys in the provider's environment variables.
+    Environment,
+    /// The token of a Kubernetes service account.
+    WebIdentity,
+    /// The credentials endpoint of an ECS task or EKS pod.
+    Container,
+    /// The instance metadata service.
+    Instance,
+    /// Requests are not signed.
+    Anonymous,
+}
+
+/// The read-only stores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreSources {
+    text: String,
+    stores: Vec<StoreConfig>,
+}
+
+impl Config {
+    /// Returns all configured stores, the cluster's own first.
+    #[must_use]
+    pub fn stores(&self) -> Vec<StoreConfig> {
+        let own = self.remote_url.clone().map(|url| StoreConfig {
+            name: None,
+            url,
+            endpoint: self.remote_endpoint.clone(),
+            region: self.remote_region.clone(),
+            ca_file: self.remote_ca.0.clone(),
+            credentials: self.remote_credentials.clone(),
+        });
+        own.into_iter()
+            .chain(self.remote_sources.stores.clone())
+            .collect()
+    }
+}
+
+impl StoreConfig {
+    /// Returns the setting that defines the store, for messages.
+    #[must_use]
+    pub fn setting(&self) -> String {
+        match &self.name {
+            None => "remote.storage.url".to_owned(),
+            Some(name) => format!("remote.storage.sources ({name})"),
+        }
+    }
+
+    fn conflict(&self) -> Option<&'static str> {
+        use StoreCredentials::{Container, WebIdentity};
+        let (scheme, _) = self.url.0.split_once(':')?;
+        let is_plain = self
+            .endpoint
+            .as_ref()
+            .is_some_and(|it| it.0.starts_with("http:"));
+        let has_options =
+            self.endpoint.is_some() || self.region.is_some() || self.ca_file.is_some();
+        Some(match (scheme, &self.credentials) {
+            ("file", None) if !has_options => return None,
+            ("file", _) => "a directory has no endpoint, region, CA or credentials",
+            (_, None) if self.name.is_some() => {
+                "add the source of credentials, for example ?credentials=file:/etc/millrace/keys"
+            }
+            (_, None) => {
+                "set remote.storage.credentials to file:PATH, environment, web-identity, container, instance or anonymous"
+            }
+            ("gs" | "az", _) if self.region.is_some() => "only s3:// has a region",
+            ("gs" | "az", Some(Container)) => "only s3:// supports container credentials",
+            ("gs", Some(WebIdentity)) => {
+                "for Workload Identity on GKE, the source of credentials is instance"
+            }
+            _ if is_plain && self.ca_file.is_some() => "a CA requires an https:// endpoint",
+            _ => return None,
+        })
+    }
+}
+
+/// Validates the constraints between the settings of tiered storage.
+pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
+    if !OBJECT_BYTES.contains(&config.remote_object_bytes.0) {
+        report.reject(
+            layer
+                .winner("remote.storage.object.bytes")
+                .invalid("a size from 1KiB to 64MiB"),
+        );
+    }
+    for (key, period) in [
+        (
+            "remote.storage.upload.interval.ms",
+            config.remote_upload_interval,
+        ),
+        (
+            "remote.storage.snapshot.interval.ms",
+            config.remote_snapshot_interval,
+        ),
+        (
+            "remote.storage.poll.interval.ms",
+            config.remote_poll_interval,
+        ),
+        ("remote.storage.read.timeout.ms", config.remote_read_timeout),
+        ("remote.fetch.max.wait.ms", config.remote_fetch_max_wait),
+        (
+            "remote.list.offsets.request.timeout.ms",
+            config.remote_list_offsets_timeout,
+        ),
+    ] {
+        if period.as_millis() == 0 {
+            report.reject(layer.winner(key).invalid("at least 1 millisecond"));
+        }
+    }
+    if !report.are_valid(&["remote.storage.url", "remote.storage.credentials"]) {
+        return;
+    }
+    for store in config.stores() {
+        if let Some(why) = store.conflict() {
+            report.conflict(format!("{}: {why}", store.setting()));
+        }
+    }
+    let enable = layer.kafka(SYSTEM_ENABLE).map(|it| it.text == "true");
+    if config.remote_url.is_some() {
+        if enable == Some(false) {
+            report.conflict(format!(
+                "remote.storage.url is set, but {SYSTEM_ENABLE} is false"
+            ));
+        }
+        config
+            .settings_of_kafka
+            .insert(SYSTEM_ENABLE, "true".to_owned());
+        return;
+    }
+    // Earlier releases start with this setting, so it cannot be an error.
+    if enable == Some(true) {
+        report.explain("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
+    }
+    for key in ["endpoint", "region", "ca.file", "credentials"] {
+        let stated = layer.winner(&format!("remote.storage.{key}"));
+        if !is_none(&stated.text) {
+            report.reject(stated.refused("it requires remote.storage.url"));
+        }
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    let is_valid = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+    !matches!(text, "" | "." | "..") && text.len() <= 255 && text.chars().all(is_valid)
+}
+
+/// Returns the lowercase scheme of a URL, and the rest without trailing slashes.
+fn split_url(text: &str) -> Option<(String, &str)> {
+    let (scheme, rest) = text.split_once("://")?;
+    Some((scheme.to_ascii_lowercase(), rest.trim_end_matches('/')))
+}
+
+impl Setting for Option<StoreUrl> {
+    const MAY_HOLD_SECRET: bool = true;
+
+    fn parse(text: &str) -> Result<Self, Expected> {
+        const EXPECTED: &str = "none, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://ACCOUNT/CONTAINER/PREFIX \
+            or file:///DIRECTORY, without a login or query; names consist of letters, digits, `-`, `_` and `.`";
+        if is_none(text) {
+            return Ok(None);
+        }
+        let (scheme, rest) = split_url(text).ok_or(EXPECTED)?;
+        let is_valid = match scheme.as_str() {
+            "file" => {
+                rest.starts_with('/') && !rest.contains('?') && !rest.contains(char::is_control)
+            }
+            "s3" | "gs" => rest.split('/').all(is_name),
+            "az" => rest.contains('/') && rest.split('/').all(is_name),
+            _ => false,
+        };
+        match is_valid {
+            true => Ok(Some(StoreUrl(format!("{scheme}://{rest}")))),
+            false => Err(EXPECTED.into()),
+        }
+    }
+
+    fn text(&self) -> String {
+        self.as_ref().map_or("none", |it| &it.0).to_owned()
+    }
+}
+
+impl Setting for Option<StoreEndpoint> {
+    const MAY_HOLD_SECRET: bool = true;
+
+    fn parse(text: &str) -> Result<Self, Expected> {
+        const EXPECTED: &str =
+            "none, or an endpoint that begins with http:// or https://, without a login or query";
+        if is_none(text) {
+            return Ok(None);
+        }
+        let (scheme, rest) = split_url(text).ok_or(EXPECTED)?;
+        let mut parts = rest.split('/');
+        let authority = parts.next().unwrap_or_default();
+        let with_port = authority
+            .rsplit_once(':')
+            .filter(|(_, port)| port.parse::<u16>().is_ok());
+        let host = with_port.map_or(authority, |(host, _)| host);
+        let is_host = is_name(host)
+            || format!("{host}:0")
+                .parse::<std::net::SocketAddrV6>()
+                .is_ok();
+        match matches!(&*scheme, "http" | "https") && is_host && parts.all(is_name) {
+            true => Ok(Some(StoreEndpoint(format!("{scheme}://{rest}")))),
+            false => Err(EXPECTED.into()),
+        }
+    }
+
+    fn text(&self) -> String {
+        self.as_ref().map_or("none", |it| &it.0).to_owned()
+    }
+}
+
+impl Setting for Option<StoreRegion> {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        match text {
+            _ if is_none(text) => Ok(None),
+            _ if is_name(text) => Ok(Some(StoreRegion(text.to_owned()))),
+            _ => Err("none, or a region such as eu-west-1".into()),
+        }
+    }
+
+    fn text(&self) -> String {
+        self.as_ref().map_or("none", |it| &it.0).to_owned()
+    }
+}
+
+impl Setting for Option<StoreCredentials> {
+    const MAY_HOLD_SECRET: bool = true;
+
+    fn parse(text: &str) -> Result<Self, Expected> {
+        Ok(Some(match text.to_ascii_lowercase().as_str() {
+            "none" => return Ok(None),
+            "environment" => StoreCredentials::Environment,
+            "web-identity" => StoreCredentials::WebIdentity,
+            "container" => StoreCredentials::Container,
+            "instance" => StoreCredentials::Instance,
+            "anonymous" => StoreCredentials::Anonymous,
+            lower if lower.starts_with("file:") => StoreCredentials::File(PathBuf::parse(text["file:".len()..].trim())?),
+            _ => return Err("a source of credentials: file:PATH, environment, web-identity, container, instance or anonymous".into()),
+        }))
+    }
+
+    fn text(&self) -> String {
+        match self {
+            None => "none",
+            Some(StoreCredentials::File(path)) => return format!("file:{}", path.display()),
+            Some(StoreCredentials::Environment) => "environment",
+            Some(StoreCredentials::WebIdentity) => "web-identity",
+            Some(StoreCredentials::Container) => "container",
+            Some(StoreCredentials::Instance) => "instance",
+            Some(StoreCredentials::Anonymous) => "anonymous",
+        }
+        .to_owned()
+    }
+}
+
+impl Setting for StoreSources {
+    const MAY_HOLD_SECRET: bool = true;
+
+    fn parse(text: &str) -> Result<Self, Expected> {
+        let mut stores: Vec<StoreConfig> = Vec::new();
+        for entry in text.split(',').filter(|_| !is_none(text)) {
+            let store = source(entry.trim())?;
+            if stores.iter().any(|earlier| earlier.name == store.name) {
+                return Err("a different name for each store".into());
+            }
+            stores.push(store);
+        }
+        let text = text.to_owned();
+        Ok(Self { text, stores })
+    }
+
+    fn text(&self) -> String {
+        self.text.clone()
+    }
+}
+
+fn source(entry: &str) -> Result<StoreConfig, Expected> {
+    const EXPECTED: &str = "none, or a comma-separated list of NAME=URL?OPTION=VALUE&OPTION=VALUE \
+        with each of the options endpoint, region, ca.file and credentials at most once";
+    let (name, rest) = entry
+        .split_once('=')
+        .filter(|(name, _)| is_name(name.trim()))
+        .ok_or(EXPECTED)?;
+    let (url, options) = rest.split_once('?').unwrap_or((rest, ""));
+    let mut store = StoreConfig {
+        name: Some(name.trim().to_owned()),
+        url: Option::<StoreUrl>::parse(url.trim())?.ok_or(EXPECTED)?,
+        endpoint: None,
+        region: None,
+        ca_file: None,
+        credentials: None,
+    };
+    for option in options.split_terminator('&') {
+        match option.split_once('=').ok_or(EXPECTED)? {
+            ("endpoint", value) if store.endpoint.is_none() => {
+                store.endpoint = Setting::parse(value)?
+            }
+            ("region", value) if store.region.is_none() => store.region = Setting::parse(value)?,
+            ("ca.file", value) if store.ca_file.is_none() => {
+                store.ca_file = Some(Setting::parse(value)?)
+            }
+            ("credentials", value) if store.credentials.is_none() => {
+                store.credentials = Setting::parse(value)?
+            }
+            _ => return Err(EXPECTED.into()),
+        }
+    }
+    Ok(store)
+}

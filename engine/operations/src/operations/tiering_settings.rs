@@ -1,0 +1,89 @@
+//! Validates the tiered storage settings of a new or changed topic.
+
+use millrace_model::{
+    ErrorCode, TIERING_ACTIVATED, TIERING_ENABLE, TopicSettings, is_internal_topic,
+};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{ClusterRequest, TIERED_STORAGE};
+use millrace_shard::shard::{Shard, topic_settings_of};
+
+use super::{Intent, change};
+
+/// Checks a request that sets `names` and results in the settings `after`. Returns the internal
+/// override to add if the request enables tiered storage.
+pub(super) fn check<'a>(
+    shard: &Shard,
+    topic: &str,
+    names: impl Iterator<Item = &'a String>,
+    after: &TopicSettings,
+) -> Result<Option<(String, String)>, Refusal> {
+    let mut requests = false;
+    for name in names {
+        if TopicSettings::is_internal(name) {
+            return Err(invalid(format!("{name}: there is no such setting")));
+        }
+        requests |= name == TIERING_ENABLE && after.remote_storage_requested;
+    }
+    let cluster = shard.metadata().cluster();
+    let before = cluster
+        .topic_named(topic)
+        .map(|it| topic_settings_of(shard, it));
+    let before = before.unwrap_or_default();
+    if before.tiers() && !after.tiers() && !after.remote_log_delete_on_disable {
+        return Err(invalid(
+            "remote.storage.enable=false: to keep the remote records and stop uploading, set \
+             remote.storage.enable=true,remote.log.copy.disable=true; to delete them, set \
+             remote.storage.enable=false,remote.log.delete.on.disable=true",
+        ));
+    }
+    let activates = requests
+        && match obstacle(shard, topic, after) {
+            None => true,
+            // Tools that apply all of a topic's settings repeat a value from an earlier release.
+            Some(_) if before.remote_storage_requested => false,
+            Some(why) => return Err(invalid(format!("{TIERING_ENABLE}=true: {why}"))),
+        };
+    let checked = match activates {
+        true => after.clone().with_tiering().check_tiering(),
+        false => after.check_tiering(),
+    };
+    checked.map_err(|error| invalid(error.to_string()))?;
+    Ok(activates.then(|| (TIERING_ACTIVATED.to_owned(), "true".to_owned())))
+}
+
+/// Raises the feature level for a request that enables tiered storage.
+pub(super) async fn raise_level(
+    shard: &Shard,
+    request: &ClusterRequest,
+    intent: Intent,
+) -> Result<(), Refusal> {
+    if intent == Intent::Rehearse || shard.metadata().cluster().feature_level() >= TIERED_STORAGE {
+        return Ok(());
+    }
+    // An invalid request must not raise the level, which prevents downgrades.
+    change(shard, request.clone(), Intent::Rehearse).await?;
+    shard.require_feature_level(TIERED_STORAGE).await
+}
+
+/// Returns the reason that a topic cannot be tiered.
+fn obstacle(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<String> {
+    if is_internal_topic(topic) || settings.remote_storage_source.is_some() {
+        return Some("internal and read-only topics cannot be tiered".to_owned());
+    }
+    if shard.bucket().is_none() {
+        return Some(
+            "tiered storage is disabled; set remote.storage.url on every broker".to_owned(),
+        );
+    }
+    let cluster = shard.metadata().cluster();
+    if cluster.feature_level() < TIERED_STORAGE
+        && let Err(refusal) = cluster.check_feature_level(TIERED_STORAGE)
+    {
+        return Some(refusal.message);
+    }
+    shard.store_statuses().into_iter().find_map(|it| it.refusal)
+}
+
+fn invalid(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, message)
+}
