@@ -99,6 +99,14 @@ pub enum ReadError {
         /// The end of the acknowledged data.
         end: Offset,
     },
+    /// The offset is in range, but must be read from the bucket.
+    #[error("offset {offset} is in remote storage: the local log starts at {local_start}")]
+    Evicted {
+        /// The requested offset.
+        offset: Offset,
+        /// The first offset that is served from the disk.
+        local_start: Offset,
+    },
     /// The stored bytes are damaged.
     #[error("{path} is damaged at {position}: {reason}")]
     Damaged {
@@ -120,7 +128,9 @@ impl ReadError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::Damaged { .. } | Self::Disk(_) => ErrorCode::KafkaStorageError,
+            Self::Evicted { .. } | Self::Damaged { .. } | Self::Disk(_) => {
+                ErrorCode::KafkaStorageError
+            }
         }
     }
 }

@@ -49,7 +49,7 @@ pub use index::IndexEntry;
 pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
 pub use layout::LOGS_DIR;
 pub use limits::{ReaderMemory, StorageLimits};
-pub use log::{Appended, Block, FrameRun, Log, LogEnds, LogStats, Maintained};
+pub use log::{Appended, Block, FrameRun, Log, LogEnds, LogStats, Maintained, TieredStart};
 pub use lost_file::Lost;
 pub use millrace_model::EpochStart;
 pub use position::Position;
@@ -60,4 +60,4 @@ pub use producers::{
 pub use replica_run::{ReplicaError, ReplicaRun};
 pub use retention::Why;
 pub use scan::{FrameSummary, Item, Stop};
-pub use storage::{RecoveryReport, Spawner, Storage, StorageStats};
+pub use storage::{LayoutUpgrade, RecoveryReport, Spawner, Storage, StorageStats};

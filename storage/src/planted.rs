@@ -62,6 +62,14 @@ millrace_model::planted_faults! {
     StartAboveLog,
     /// A re-created log gets the same life as its predecessor.
     JournalLifeRepeats,
+    /// Records of open transactions are uploaded.
+    UploadAboveStable,
+    /// Records are uploaded before they are durable.
+    UploadAboveDurable,
+    /// Eviction removes the leader epochs of the evicted records.
+    EpochsCutAtLocalStart,
+    /// A tiered log is compacted locally.
+    TieredCompactedLocally,
 }
 
 /// Whether to check invariants: only in debug builds, and not while one of these faults is planted,

@@ -107,7 +107,7 @@ pub(crate) fn due(oldest: SegmentFacts, settings: &TopicSettings) -> Option<Time
     ))
 }
 
-fn is_older(youngest: Timestamp, now: Timestamp, retention_ms: Option<u64>) -> bool {
+pub(crate) fn is_older(youngest: Timestamp, now: Timestamp, retention_ms: Option<u64>) -> bool {
     let Some(keep) = retention_ms else {
         return false;
     };

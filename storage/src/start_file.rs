@@ -2,7 +2,7 @@
 //! would be lost with deleted segments. The log replaces the file atomically.
 //!
 //! The file contains two block-aligned copies, so that corruption of one is harmless. It does not
-//! exist until the log start offset first moves.
+//! exist until the log start offset first moves, or the log is tiered.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::disk::BLOCK_LEN;
@@ -10,10 +10,13 @@ use crate::footer::{check_seal, epoch_start, put_epochs, seal};
 use crate::producers::ProducerSnapshot;
 use bytes::Bytes;
 use millrace_model::LeaderEpochs;
-use millrace_model::Offset;
+use millrace_model::{Offset, TierState};
 
 /// First bytes of each copy: `MRS1`.
 pub(crate) const START_MAGIC: u32 = u32::from_le_bytes(*b"MRS1");
+
+/// First bytes of each copy in a tiered log: `MRS2`. Such a copy ends with a [`StoredTier`].
+const TIERED_MAGIC: u32 = u32::from_le_bytes(*b"MRS2");
 
 /// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
@@ -39,6 +42,30 @@ pub(crate) struct StartFile {
     /// truncation. It is 0 until the log uses a journal. Journal runs from another life are
     /// ignored.
     pub(crate) life: u32,
+    /// Present once the log has been tiered.
+    pub(crate) tier: Option<StoredTier>,
+}
+
+/// The stored state of a tiered log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredTier {
+    /// The local start, unless the log start offset is higher.
+    pub(crate) evicted_to: Offset,
+    /// See [`crate::Log::precompacted_end`].
+    pub(crate) precompacted_end: Offset,
+    pub(crate) head: TierState,
+}
+
+impl StoredTier {
+    fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let (evicted_to, precompacted_end) = (Offset(from.u64()?), Offset(from.u64()?));
+        let head = from.bytes(TierState::LEN)?.first_chunk();
+        Ok(Self {
+            evicted_to,
+            precompacted_end,
+            head: TierState::decode(head.ok_or(DecodeError::Short)?),
+        })
+    }
 }
 
 /// State of the log at the end of its deleted segments.
@@ -63,6 +90,12 @@ impl From<ProducerSnapshot> for DeletedSegmentsState {
 }
 
 impl StartFile {
+    /// Returns the first offset that the segments serve.
+    pub(crate) fn local_start(&self) -> Offset {
+        let evicted_to = self.tier.map_or(Offset::ZERO, |tier| tier.evicted_to);
+        evicted_to.max(self.log_start)
+    }
+
     /// Encodes the whole file.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
         let mut out = self.encode_copy(seed);
@@ -85,9 +118,18 @@ impl StartFile {
         out.extend(count(deleted.producers.len()).to_le_bytes());
         put_epochs(&mut out, &deleted.epochs);
         out.extend_from_slice(&deleted.producers);
+        if let Some(tier) = &self.tier {
+            out.extend(tier.evicted_to.0.to_le_bytes());
+            out.extend(tier.precompacted_end.0.to_le_bytes());
+            out.extend(tier.head.encode());
+        }
         let len = count(out.len());
         out[8..12].copy_from_slice(&len.to_le_bytes());
-        seal(&mut out, START_MAGIC, seed);
+        seal(
+            &mut out,
+            self.tier.map_or(START_MAGIC, |_| TIERED_MAGIC),
+            seed,
+        );
         out
     }
 
@@ -107,7 +149,9 @@ impl StartFile {
             .get(..len)
             .filter(|b| b.len() >= FIXED_LEN)
             .ok_or(DecodeError::Short)?;
-        check_seal(copy, START_MAGIC, seed)?;
+        let is_tiered = copy.starts_with(&TIERED_MAGIC.to_le_bytes());
+        let magic = if is_tiered { TIERED_MAGIC } else { START_MAGIC };
+        check_seal(copy, magic, seed)?;
         let mut from = Decoder::new(&copy[12..]);
         let life = from.u32()?;
         let optional = |value: u64| (value != NO_OFFSET).then_some(Offset(value));
@@ -134,6 +178,9 @@ impl StartFile {
             truncate_to,
             deleted,
             life,
+            tier: is_tiered
+                .then(|| StoredTier::decode(&mut from))
+                .transpose()?,
         })
     }
 }
@@ -158,6 +205,7 @@ mod tests {
             truncate_to: None,
             deleted: Some(deleted),
             life: 0,
+            tier: None,
         }
     }
 

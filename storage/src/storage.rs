@@ -22,6 +22,9 @@ use std::rc::{Rc, Weak};
 /// Starts a task in the background of the shard, for read-ahead.
 pub type Spawner = Rc<dyn Fn(Pin<Box<dyn Future<Output = ()>>>)>;
 
+/// Makes earlier releases reject a data directory. It must be cheap to repeat.
+pub type LayoutUpgrade = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = std::io::Result<()>>>>>;
+
 /// The result of recovering a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
@@ -59,6 +62,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) producers: Rc<ProducerBudget>,
     lack: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
+    pub(crate) before_tiering: RefCell<Option<LayoutUpgrade>>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
     zeros: RefCell<Option<D::Page>>,
@@ -83,6 +87,7 @@ impl<D: Disk> Shared<D> {
             producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
             lack,
             recycled_bytes: Cell::default(),
+            before_tiering: RefCell::default(),
             journal: RefCell::default(),
             spawner: RefCell::default(),
             zeros: RefCell::default(),
@@ -152,6 +157,12 @@ impl<D: Disk> Storage<D> {
     /// Sets the spawner for read-ahead tasks. Read-ahead is disabled until this is called.
     pub fn set_spawner(&self, spawner: Spawner) {
         *self.shared.spawner.borrow_mut() = Some(spawner);
+    }
+
+    /// Sets the step that precedes each write of a tiered log's log-start file. An earlier release
+    /// would take the local start for the log start offset.
+    pub fn before_tiering(&self, upgrade: LayoutUpgrade) {
+        self.shared.before_tiering.replace(Some(upgrade));
     }
 
     /// Sets `producer.id.expiration.ms` for all logs; one day until it is called.

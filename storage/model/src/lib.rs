@@ -22,6 +22,7 @@ mod settings;
 mod shared_map;
 pub mod spelling;
 pub mod text;
+mod tier_state;
 mod topic_name;
 mod topics_image;
 mod transaction_flow;
@@ -54,6 +55,7 @@ pub use settings::{
     ThrottledReplicas, TopicSettings, ValidValues,
 };
 pub use shared_map::SharedMap;
+pub use tier_state::TierState;
 pub use topic_name::{
     GROUP_OFFSETS_TOPIC, MAX_TOPIC_NAME_LEN, TRANSACTION_STATE_TOPIC, TopicName, TopicNameError,
     is_internal_topic,

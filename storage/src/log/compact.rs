@@ -16,6 +16,7 @@ use crate::compaction::{
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
+use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers;
 use crate::segment::{Closing, Segment, Stage};
@@ -145,14 +146,15 @@ impl<D: Disk> Log<D> {
 
     /// Returns when to check again whether compaction is due, if nothing else changes.
     pub(super) fn next_compaction_look(&self, state: &State<D>) -> Option<Timestamp> {
-        let compacts = state.settings.cleanup_policy.compacts();
+        let compacts = state.settings.cleanup_policy.compacts() && !state.is_tiered();
         let facts = state.segments.iter().map(Segment::compaction_facts);
         let look = || next_look(facts, &state.settings, state.clock);
         compacts.then(look).flatten()
     }
 
     fn may_compact(&self, state: &State<D>) -> Result<(), Halt> {
-        let is_wanted = self.shared.breaks_off.get() == 0;
+        let is_wanted = self.shared.breaks_off.get() == 0
+            && (!state.is_tiered() || is_planted(Planted::TieredCompactedLocally));
         match is_wanted && state.latch.is_none() && state.truncating.is_none() {
             true => Ok(()),
             false => Err(Halt::BrokenOff),
@@ -223,7 +225,7 @@ impl<D: Disk> Log<D> {
                 done.found_damage = true;
                 Err(Halt::BrokenOff)
             }
-            Err(ReadError::OutOfRange { .. }) => Err(Halt::BrokenOff),
+            Err(ReadError::OutOfRange { .. } | ReadError::Evicted { .. }) => Err(Halt::BrokenOff),
         }
     }
 

@@ -64,14 +64,9 @@ impl<D: Disk> Log<D> {
     /// Durably starts a new life of the log, which invalidates the journal's runs from earlier
     /// lives.
     async fn begin_life(&self, life: u32) -> Result<(), DiskError> {
-        let file = {
-            let state = self.shared.state.borrow();
-            StartFile {
-                log_start: state.log_start,
-                truncate_to: None,
-                deleted: state.deleted.clone(),
-                life,
-            }
+        let file = StartFile {
+            life,
+            ..self.shared.state.borrow().start_file()
         };
         let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
         storage

@@ -131,7 +131,7 @@ impl<D: Disk> Log<D> {
                         loaded => loaded,
                     };
                     let stretch = match loaded {
-                        Err(_) if self.log_start() > offset => return Err(self.gone(offset)),
+                        Err(_) if self.local_start() > offset => return Err(self.gone(offset)),
                         loaded => loaded?,
                     };
                     // The segment was replaced in the meantime, so its blocks have moved.

@@ -4,6 +4,7 @@
 //! The broker decides when retention runs ([`Log::maintain`]). Everything else runs when it is due
 //! ([`Log::maintain_due`]).
 
+use super::state::State;
 use super::{Log, Maintained};
 use crate::ChangeError;
 use crate::disk::{Disk, DiskError, File};
@@ -11,7 +12,7 @@ use crate::files::Use;
 use crate::footer::Footer;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
-use crate::retention::{self, Expired};
+use crate::retention::{self, Expired, SegmentFacts};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use millrace_model::{Offset, Timestamp};
@@ -22,11 +23,13 @@ const IDLE_AFTER_MS: u64 = 5_000;
 
 /// The scope of a maintenance run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Round {
+pub(super) enum Round {
     /// Only due work, without retention.
     Due,
     /// Due work, and retention by time and size.
     Retention,
+    /// Retention, and eviction of everything that is uploaded.
+    Eviction,
 }
 
 impl<D: Disk> Log<D> {
@@ -43,7 +46,7 @@ impl<D: Disk> Log<D> {
         self.maintain_with(now, Round::Due).await
     }
 
-    async fn maintain_with(&self, now: Timestamp, round: Round) -> Maintained {
+    pub(super) async fn maintain_with(&self, now: Timestamp, round: Round) -> Maintained {
         let mut done = Maintained::default();
         {
             let mut state = self.shared.state.borrow_mut();
@@ -60,6 +63,7 @@ impl<D: Disk> Log<D> {
             self.on_error(&error);
         }
         self.remove_expired(round, &mut done).await;
+        self.maintain_tiers(round, &mut done).await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
             let _ = self.vouch().await;
@@ -89,7 +93,9 @@ impl<D: Disk> Log<D> {
             return Some(state.clock);
         }
         let oldest = state.segments.front().filter(|s| s.end > s.base);
-        oldest.and_then(|oldest| retention::due(oldest.facts(), &state.settings))
+        let due =
+            oldest.and_then(|it| retention::due(facts_for_expiry(&state, it), &state.settings));
+        due.into_iter().chain(self.eviction_due()).min()
     }
 
     /// Returns when [`Log::maintain_due`] next has time-based work or [`Log::compaction_due`] may
@@ -112,8 +118,7 @@ impl<D: Disk> Log<D> {
             .back()
             .filter(|s| !s.is_sealed() && s.end > s.base);
         let seal = open.map(|segment| after(segment.created, state.segment_age_ms()));
-        let outgrown = state
-            .is_outgrown
+        let outgrown = (state.is_outgrown || state.tiering.is_changed)
             .then_some(state.told.max(state.remove_again_at));
         let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
         let compact = self.next_compaction_look(&state);
@@ -247,7 +252,9 @@ impl<D: Disk> Log<D> {
             let last = state.segments.back().filter(open);
             last.map(|last| state.is_aged(last))
         };
-        aged.is_some_and(|aged| aged || self.removable(round).seal_last)
+        aged.is_some_and(|aged| {
+            aged || self.removable(round).seal_last || self.evictable(round).seal_last
+        })
     }
 
     /// Seals the active segment because of its age. The next segment is created when it is needed.
@@ -274,7 +281,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the segments that this kind of round deletes.
     fn removable(&self, round: Round) -> Expired {
-        if round == Round::Retention {
+        if round != Round::Due {
             return self.expired();
         }
         let state = self.shared.state.borrow();
@@ -287,7 +294,7 @@ impl<D: Disk> Log<D> {
 
     pub(super) fn expired(&self) -> Expired {
         let state = self.shared.state.borrow();
-        let facts = state.segments.iter().map(Segment::facts);
+        let facts = state.segments.iter().map(|it| facts_for_expiry(&state, it));
         let (log_start, keep_from) = (state.log_start, state.keep_from);
         retention::expired(facts, &state.settings, log_start, keep_from, state.clock)
     }
@@ -304,6 +311,9 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             state.segments[count - 1].end.max(state.log_start)
         };
+        if self.shared.state.borrow().tiering.stored.is_some() {
+            return self.advance_starts(start, count).await;
+        }
         // A segment without a file cannot define the start: the log would reopen at its last
         // recorded start offset.
         let unnoted = {
@@ -321,13 +331,18 @@ impl<D: Disk> Log<D> {
             }
             moved => moved?,
         }
+        self.recycle_oldest(count).await?;
+        Ok(count)
+    }
+
+    /// Removes the `count` oldest segments, which the log-start file no longer includes.
+    pub(super) async fn recycle_oldest(&self, count: usize) -> Result<(), DiskError> {
         for _ in 0..count {
             let segment = self.shared.state.borrow_mut().segments.pop_front();
             let Some(segment) = segment else { break };
             self.recycle(&segment).await?;
         }
-        self.shared.storage.disk.sync_dir(&self.shared.dir).await?;
-        Ok(count)
+        self.shared.storage.disk.sync_dir(&self.shared.dir).await
     }
 
     /// Deletes the `count` oldest segments without recording the new log start offset. The new
@@ -366,9 +381,8 @@ impl<D: Disk> Log<D> {
         };
         let file = StartFile {
             log_start: to,
-            truncate_to: None,
             deleted: deleted.clone(),
-            life: self.life(),
+            ..self.shared.state.borrow().start_file()
         };
         let seed = self.shared.id.checksum_seed();
         self.shared
@@ -386,7 +400,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the log's state at the end of the sealed segment at index `n` from its footer.
-    async fn state_after(&self, n: usize) -> Result<DeletedSegmentsState, DiskError> {
+    pub(super) async fn state_after(&self, n: usize) -> Result<DeletedSegmentsState, DiskError> {
         let (base, end, footer_at, footer_len) = {
             let state = self.shared.state.borrow();
             let segment = &state.segments[n];
@@ -462,4 +476,14 @@ impl<D: Disk> Log<D> {
             u64::try_from(clock.0.saturating_sub(since.0)).is_ok_and(|idle| idle >= IDLE_AFTER_MS)
         })
     }
+}
+
+/// Returns the facts by which a segment expires. The evicted records before it expire with it, so
+/// it counts as no older than they may be.
+fn facts_for_expiry<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentFacts {
+    let mut facts = segment.facts();
+    if state.has_evicted() {
+        facts.youngest = facts.youngest.max(state.tiering.head.newest);
+    }
+    facts
 }

@@ -11,7 +11,7 @@ use crate::disk::Disk;
 use crate::layout::segment_base;
 use crate::lost_file::Lost;
 use crate::producers::ProducerSnapshot;
-use crate::start_file::StartFile;
+use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::{ChangeError, Latch};
 use millrace_model::Offset;
 
@@ -105,27 +105,35 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
         // If no segment remains, only the log-start file can keep the earlier producers.
-        let producers = match to > self.log_start() {
+        let producers = match to > self.local_start() {
             true => None,
             false => self.producers_before(to).await.ok().flatten(),
         };
         let snapshot = ProducerSnapshot::of(to, &producers.unwrap_or_default());
+        let mut deleted = DeletedSegmentsState::from(snapshot);
+        if to > self.log_start() {
+            deleted.epochs = self.leader_epochs();
+            deleted.epochs.truncate_end(to);
+        }
         self.begin_mending(|end| to.min(end)).await?;
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = {
             let state = self.shared.state.borrow();
-            match to > state.log_start {
+            match to > state.local_start() {
                 true => StartFile {
-                    log_start: state.log_start,
                     truncate_to: Some(to),
-                    deleted: state.deleted.clone(),
                     life: self.next_life(),
+                    ..state.start_file()
                 },
                 // No data remains.
                 false => StartFile {
-                    log_start: to,
+                    log_start: to.min(state.log_start),
                     truncate_to: Some(Offset::ZERO),
-                    deleted: Some(snapshot.into()),
+                    deleted: Some(deleted),
+                    tier: state.tiering.stored.map(|tier| StoredTier {
+                        evicted_to: to,
+                        ..tier
+                    }),
                     life: self.next_life(),
                 },
             }

@@ -15,6 +15,8 @@
 //! | `recover` | opens a log and detects torn writes and damage |
 //! | `repair` | truncates files and rebuilds footers |
 //! | `maintain` | log start offset, retention, flushes, idle memory |
+//! | `tiers` | the local start, and what the log knows of the bucket |
+//! | `evict` | removes segments that are in the bucket |
 //! | `compact` | one compaction pass |
 //! | `replace` | replaces old segments with a compacted one |
 //! | `walk` | reads a whole segment sequentially |
@@ -35,6 +37,7 @@
 mod ahead;
 mod cached;
 mod compact;
+mod evict;
 mod handles;
 mod hole;
 mod journal;
@@ -50,6 +53,7 @@ mod replica;
 mod seal;
 mod sent;
 mod state;
+mod tiers;
 mod transactions;
 mod truncate;
 mod walk;
@@ -73,6 +77,7 @@ use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
+pub use tiers::TieredStart;
 
 /// The result of an accepted append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +148,8 @@ pub struct Maintained {
     pub records: u64,
     /// The reason for the deletion.
     pub why: Why,
+    /// Segments removed because the bucket has their records.
+    pub evicted: usize,
     /// Whether data was flushed.
     pub flushed: bool,
     /// Bytes of memory released.
@@ -352,7 +359,7 @@ impl<D: Disk> Log<D> {
         state.latch.is_none() && state.appender.has_pending() && !self.shared.device.is_taken()
     }
 
-    /// The first offset that can be read.
+    /// The first offset that can be read, from the disk or from the bucket.
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.shared.state.borrow().log_start

@@ -33,23 +33,41 @@ impl<D: Disk> Log<D> {
     /// frame is in memory. A first frame that compaction has emptied is trimmed to start at `from`.
     ///
     /// # Errors
-    /// [`ReadError`] if `from` is out of range, the data is damaged, or the disk failed.
+    /// [`ReadError`] if `from` is out of range or evicted, the data is damaged, or the disk failed.
     pub async fn read(
         &self,
         from: Offset,
         max_bytes: usize,
         below: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
-        let range = |state: &State<D>| state.log_start..state.range_end();
+        let range = |state: &State<D>| state.local_start()..state.range_end();
+        let explain = |error| self.over_both_tiers(error);
         // Stop at the boundary of a lost range, so that the reader learns of the loss before
         // reading past it.
         let bound = self.shared.state.borrow().next_lost(from).min(below);
-        let mut runs = self.read_up_to(range, from, max_bytes, bound).await?;
+        let mut runs = self
+            .read_up_to(range, from, max_bytes, bound)
+            .await
+            .map_err(explain)?;
         if runs.is_empty() && bound < below {
             // Compaction has merged the lost range and the preceding offsets into one frame.
-            runs = self.read_up_to(range, from, max_bytes, below).await?;
+            runs = self
+                .read_up_to(range, from, max_bytes, below)
+                .await
+                .map_err(explain)?;
         }
         Ok(self.beginning_at(from, runs))
+    }
+
+    /// Restates an error about the local range for the whole log.
+    #[cold]
+    fn over_both_tiers(&self, error: ReadError) -> ReadError {
+        let ReadError::OutOfRange { offset, end, .. } = error else {
+            return error;
+        };
+        let (state, start) = (self.shared.state.borrow(), self.log_start());
+        let evicted = state.check_local(offset).err();
+        evicted.unwrap_or(ReadError::OutOfRange { offset, start, end })
     }
 
     /// Reads within `range`, without trimming the first frame.
@@ -145,8 +163,10 @@ impl<D: Disk> Log<D> {
             Some(last) if last >= start => last,
             _ => return Ok(None),
         };
-        self.ensure_index(last).await?;
+        let loaded = self.ensure_index(last).await;
         let state = self.shared.state.borrow();
+        state.check_local(last)?;
+        loaded?;
         let Some(segment) = state.segment_of(last) else {
             return Ok(None);
         };
@@ -157,12 +177,12 @@ impl<D: Disk> Log<D> {
             (it.offset, it.max_timestamp)
         });
         Ok(Some(Block {
-            base: base.max(start),
+            base: base.max(state.local_start().min(last)),
             max_timestamp,
         }))
     }
 
-    /// Returns the offset and timestamp of the first record with a timestamp of at least
+    /// Returns the offset and timestamp of the first local record with a timestamp of at least
     /// `timestamp`.
     ///
     /// # Errors
@@ -171,7 +191,7 @@ impl<D: Disk> Log<D> {
         &self,
         timestamp: Timestamp,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let mut from = self.log_start();
+        let mut from = self.local_start();
         let mut scratch = Decompressor::new();
         while let Some(block) = self.next_with_timestamp(from, timestamp).await? {
             from = from.max(block);
@@ -383,14 +403,17 @@ impl<D: Disk> Log<D> {
         loop {
             let (end, may_hold) = {
                 let state = self.shared.state.borrow();
+                state.check_local(from)?;
                 let Some(segment) = state.segment_of(from) else {
                     return Ok(None);
                 };
                 (segment.end, segment.max_timestamp >= timestamp)
             };
             if may_hold {
-                self.ensure_index(from).await?;
+                let loaded = self.ensure_index(from).await;
                 let state = self.shared.state.borrow();
+                state.check_local(from)?;
+                loaded?;
                 let index = state
                     .segment_of(from)
                     .and_then(|segment| segment.index.as_ref());

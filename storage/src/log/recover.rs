@@ -371,13 +371,21 @@ impl<D: Disk> Recovery<'_, D> {
             .segments
             .front()
             .map_or(Offset::ZERO, |segment| segment.base);
-        let mut log_start = self.start.log_start.max(first).max(self.log_start_seen);
+        let local_start = self.start.local_start().max(first).max(self.log_start_seen);
         if self.damage.is_none() {
-            self.drop_all_below(log_start);
+            self.drop_all_below(local_start);
             self.tidy_up().await?;
         }
         let end = self.end().await?;
-        log_start = log_start.min(end.0.offset);
+        let local_start = local_start.min(end.0.offset);
+        let stated_start = self.start.log_start.max(self.log_start_seen);
+        let log_start = match &mut self.start.tier {
+            Some(tier) => {
+                tier.evicted_to = local_start;
+                stated_start.min(local_start)
+            }
+            None => local_start,
+        };
         let limit = self.storage.limits.append_buffer_bytes;
         let disk = self.storage.disk.clone();
         let recovered = Recovered {
@@ -387,6 +395,8 @@ impl<D: Disk> Recovery<'_, D> {
             producers,
             log_start,
             deleted: self.start.deleted,
+            tier: self.start.tier,
+            stated_start: self.has_lost_start.then_some(stated_start),
             life: self.start.life,
             // When damage is being skipped, continue without knowing the life.
             has_lost_life: self.has_lost_start && self.mending.is_none(),
@@ -454,7 +464,11 @@ impl<D: Disk> Recovery<'_, D> {
     async fn end(&self) -> Result<(LogPosition, Vec<u8>), DiskError> {
         let deleted = self.start.deleted.as_ref().map_or(Offset::ZERO, |d| d.end);
         let Some(last) = self.segments.back() else {
-            let offset = self.start.log_start.max(deleted).max(self.log_start_seen);
+            let offset = self
+                .start
+                .local_start()
+                .max(deleted)
+                .max(self.log_start_seen);
             return Ok((
                 LogPosition {
                     segment: offset,

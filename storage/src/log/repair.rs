@@ -245,6 +245,14 @@ impl<D: Disk> Shared<D> {
         content: &StartFile,
     ) -> Result<(), DiskError> {
         let new = dir.join(NEW_START_FILE);
+        let upgrade = self.before_tiering.borrow().clone();
+        if let Some(upgrade) = upgrade.filter(|_| content.tier.is_some()) {
+            upgrade().await.map_err(|source| DiskError {
+                operation: "raise the layout version of",
+                path: self.root.clone(),
+                source,
+            })?;
+        }
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
@@ -264,6 +272,20 @@ impl<D: Disk> Shared<D> {
         let new = dir.join(NEW_START_FILE);
         self.disk.rename(&new, &dir.join(START_FILE)).await?;
         self.disk.sync_dir(dir).await
+    }
+
+    /// Returns whether `content` has the length of the existing log-start file.
+    pub(crate) async fn fits_start_file(
+        &self,
+        dir: &Path,
+        seed: u32,
+        content: &StartFile,
+    ) -> Result<bool, DiskError> {
+        let file = self
+            .disk
+            .open(&dir.join(START_FILE), OpenMode::Read)
+            .await?;
+        Ok(file.len().await? == content.encode(seed).len() as u64)
     }
 
     /// Overwrites the log-start file in place, one copy at a time, which needs no free space. The

@@ -12,8 +12,8 @@ use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnds {
     /// The first stored offset, at a frame boundary. It is below the log start offset if records
-    /// were deleted from the middle of a segment. A follower that starts from scratch fetches from
-    /// here.
+    /// were deleted from the middle of a segment, and above it after an eviction. A follower that
+    /// starts from scratch fetches from here.
     pub stored: Offset,
     /// [`Log::log_start`].
     pub start: Offset,
@@ -84,7 +84,7 @@ impl<D: Disk> Log<D> {
     pub fn start_snapshot(&self) -> Option<ProducerSnapshot> {
         let state = self.shared.state.borrow();
         let deleted = state.deleted.as_ref()?;
-        let is_current = (state.stored_start()..=state.log_start).contains(&deleted.end);
+        let is_current = (state.stored_start()..=state.local_start()).contains(&deleted.end);
         is_current.then(|| ProducerSnapshot {
             offset: deleted.end,
             bytes: deleted.producers.clone(),

@@ -2,6 +2,7 @@
 //! maintaining the cursors. Does no I/O.
 
 use super::sent::{ProducerInput, TransactionMode};
+use super::tiers::Tiering;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
 use crate::journal::LogProgress;
@@ -12,7 +13,7 @@ use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
-use crate::start_file::DeletedSegmentsState;
+use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::storage::Shared;
 use crate::{AppendError, Appended, Latch};
 use millrace_model::LeaderEpochs;
@@ -58,7 +59,8 @@ pub(crate) struct State<D: Disk> {
     pub(super) producer_share: ProducerShare,
     pub(crate) log_start: Offset,
     pub(crate) deleted: Option<DeletedSegmentsState>,
-    /// See [`StartFile::life`](crate::start_file::StartFile::life).
+    pub(super) tiering: Tiering,
+    /// See [`StartFile::life`].
     pub(crate) life: u32,
     /// Reports the log's progress to the journal, so that it can release runs.
     pub(crate) mark: Option<Arc<LogProgress>>,
@@ -133,6 +135,9 @@ pub(crate) struct Recovered<D: Disk> {
     pub(crate) producers: Producers,
     pub(crate) log_start: Offset,
     pub(crate) deleted: Option<DeletedSegmentsState>,
+    pub(crate) tier: Option<StoredTier>,
+    /// The log start offset from the write headers, if the log-start file is damaged.
+    pub(crate) stated_start: Option<Offset>,
     pub(crate) life: u32,
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,
@@ -153,7 +158,7 @@ impl<D: Disk> State<D> {
             .epochs
             .latest()
             .map_or(epoch, |latest| latest.max(epoch));
-        Self {
+        let mut state = Self {
             seed,
             epoch,
             produce_limits: settings.produce_limits(),
@@ -173,6 +178,7 @@ impl<D: Disk> State<D> {
             producers: recovered.producers,
             log_start: recovered.log_start,
             deleted: recovered.deleted,
+            tiering: Tiering::default(),
             life: recovered.life,
             mark: None,
             has_lost_life: recovered.has_lost_life,
@@ -202,6 +208,19 @@ impl<D: Disk> State<D> {
             in_use_since: Some(now),
             was_read: false,
             read_ends: VecDeque::new(),
+        };
+        state.recover_tier(recovered.tier, recovered.stated_start);
+        state
+    }
+
+    /// Returns the log-start file that describes the current state.
+    pub(super) fn start_file(&self) -> StartFile {
+        StartFile {
+            log_start: self.log_start,
+            truncate_to: None,
+            deleted: self.deleted.clone(),
+            life: self.life,
+            tier: self.tiering.stored,
         }
     }
 
@@ -219,6 +238,7 @@ impl<D: Disk> State<D> {
         self.commit(self.committed);
         self.log_start = recovered.log_start;
         self.deleted = recovered.deleted;
+        self.recover_tier(recovered.tier, recovered.stated_start);
         self.life = recovered.life;
         self.has_lost_life = recovered.has_lost_life;
         self.has_hole = false;
@@ -402,6 +422,11 @@ impl<D: Disk> State<D> {
         }
         if is_planted(Planted::ForgottenSequences) {
             frame.producer = None;
+        }
+        if self.settings.cleanup_policy.compacts()
+            && frame.base.plus(frame.records.into()) < frame.next
+        {
+            self.tiering.copied_compacted_end = frame.next;
         }
         self.take(&frame);
         Ok(())
@@ -658,10 +683,11 @@ impl<D: Disk> State<D> {
     }
 
     /// Returns the first stored offset, from which followers can copy whole frames. It is below the
-    /// log start offset if records were deleted from the middle of a segment.
+    /// local start if records were deleted from the middle of a segment.
     pub(crate) fn stored_start(&self) -> Offset {
         let first = self.segments.front().map(|first| first.base);
-        first.map_or(self.log_start, |base| base.min(self.log_start))
+        let start = self.local_start();
+        first.map_or(start, |base| base.min(start))
     }
 
     /// Whether `lost` was skipped since the log was opened and has not been deleted by retention.

@@ -145,7 +145,7 @@ impl<D: Disk> Log<D> {
     /// offset. `range` must cover the frames returned to the consumer.
     ///
     /// # Errors
-    /// [`ReadError`] if the data is damaged or the disk failed.
+    /// [`ReadError`] if the data is evicted or damaged, or the disk failed.
     pub async fn aborted_transactions(
         &self,
         range: Range<Offset>,
@@ -153,8 +153,12 @@ impl<D: Disk> Log<D> {
         let mut found: Vec<AbortedTransaction> = Vec::new();
         let mut at = self.first_stored(range.start);
         loop {
-            self.ensure_index(at).await?;
+            let loaded = self.ensure_index(at).await;
             let state = self.shared.state.borrow();
+            if range.start < state.stored_start() {
+                state.check_local(range.start.max(state.log_start))?;
+            }
+            loaded?;
             let Some(segment) = state.segment_of(at) else {
                 break;
             };

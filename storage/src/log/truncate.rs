@@ -7,9 +7,10 @@
 use super::Log;
 use super::recover::{RepairPlan, recover};
 use super::state::State;
+use super::tiers::Tiering;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
-use crate::producers::{ProducerSnapshot, Producers};
+use crate::producers::ProducerSnapshot;
 use crate::start_file::StartFile;
 use crate::{ChangeError, Latch, ReadError};
 use millrace_model::Offset;
@@ -61,8 +62,7 @@ impl<D: Disk> Log<D> {
     /// latches the log. Nothing has changed if the log is not latched, or is latched only by a full
     /// disk.
     pub async fn reset(&self, to: Offset) -> Result<(), ChangeError> {
-        self.restore(ProducerSnapshot::of(to, &Producers::default()))
-            .await
+        self.restore(ProducerSnapshot::empty(to)).await
     }
 
     /// Like [`Log::reset`], with the offset and producer state of a snapshot. Both become durable
@@ -71,7 +71,17 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Same as [`Log::reset`].
     pub async fn restore(&self, snapshot: ProducerSnapshot) -> Result<(), ChangeError> {
-        let to = snapshot.offset;
+        self.restart(StartFile {
+            log_start: snapshot.offset,
+            deleted: Some(snapshot.into()),
+            ..StartFile::default()
+        })
+        .await
+    }
+
+    /// Removes all records, and continues with the starts and the state in `start`.
+    pub(super) async fn restart(&self, start: StartFile) -> Result<(), ChangeError> {
+        let to = start.local_start();
         let _alone = (
             self.without_compaction().await,
             self.shared.device.enter().await,
@@ -90,16 +100,23 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow_mut().truncating = Some(Offset::ZERO);
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = StartFile {
-            log_start: to,
             truncate_to: Some(Offset::ZERO),
-            deleted: Some(snapshot.into()),
             life: self.next_life(),
+            ..start
         };
         self.intend(&start_file).await.inspect_err(|_| {
             if self.is_read_only().is_ok() {
                 self.end_truncating();
             }
         })?;
+        {
+            // The local start stays until recovery replaces it together with the segments.
+            let tiering = &mut self.shared.state.borrow_mut().tiering;
+            *tiering = Tiering {
+                stored: tiering.stored,
+                ..Tiering::default()
+            };
+        }
         self.carry_out_truncation()
             .await
             .inspect_err(|error| self.fail(&error.to_string()))?;
@@ -121,10 +138,9 @@ impl<D: Disk> Log<D> {
             let start_file = {
                 let state = self.shared.state.borrow();
                 StartFile {
-                    log_start: state.log_start,
                     truncate_to: Some(to),
-                    deleted: state.deleted.clone(),
                     life: self.next_life(),
+                    ..state.start_file()
                 }
             };
             self.intend(&start_file).await?;
@@ -146,9 +162,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Checks that `to` is between the log start offset and the accepted end.
+    /// Checks that `to` is between the local start and the accepted end.
     fn check_place(&self, to: Offset) -> Result<(), ChangeError> {
-        let (start, end) = (self.log_start(), self.accepted_end());
+        let (start, end) = (self.local_start(), self.accepted_end());
         match (start..=end).contains(&to) {
             true => Ok(()),
             false => Err(ChangeError::OutOfRange {
@@ -163,11 +179,15 @@ impl<D: Disk> Log<D> {
     /// damaged. Recovery must find a frame boundary at the truncation point, both before and after
     /// the cut. The result may be below `to` if compaction has merged frames.
     async fn frame_at(&self, to: Offset) -> Result<Offset, ChangeError> {
-        let range = |state: &State<D>| state.log_start..state.range_end();
+        let range = |state: &State<D>| state.local_start()..state.range_end();
         match self.read_up_to(range, to, 1, Offset(u64::MAX)).await {
             Ok(runs) => Ok(runs.first().map_or(to, |run| run.base)),
             Err(ReadError::Disk(error)) => Err(error.into()),
-            Err(ReadError::Damaged { .. } | ReadError::OutOfRange { .. }) => Ok(to),
+            Err(
+                ReadError::Damaged { .. }
+                | ReadError::OutOfRange { .. }
+                | ReadError::Evicted { .. },
+            ) => Ok(to),
         }
     }
 

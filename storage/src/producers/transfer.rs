@@ -29,6 +29,12 @@ impl ProducerSnapshot {
         Ok(Self { offset, bytes })
     }
 
+    /// Returns a snapshot without producers.
+    #[must_use]
+    pub fn empty(offset: Offset) -> Self {
+        Self::of(offset, &Producers::default())
+    }
+
     pub(crate) fn of(offset: Offset, producers: &Producers) -> Self {
         let mut bytes = Vec::new();
         encode(producers, &mut bytes);

@@ -100,6 +100,8 @@ pub(super) async fn last_cursor(
     visible: &Partition,
     from: Offset,
 ) -> Result<Option<(Cursor, LeaderEpoch)>, Refusal> {
+    // Like retention, eviction keeps the last cursor until a checkpoint includes it.
+    let from = from.max(visible.log().local_start());
     find_last(visible, from, Delivery::cursor_of).await
 }
 

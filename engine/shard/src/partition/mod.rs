@@ -31,6 +31,7 @@ mod role;
 mod sequences;
 mod settlement;
 mod stats;
+mod tier_status;
 pub mod troubles;
 mod waiting;
 mod watchers;
@@ -76,6 +77,8 @@ use role::RoleState;
 pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
+use tier_status::UploadLink;
+pub use tier_status::{BacklogCause, TierStatus};
 use waiting::{Unsettled, Waiting};
 pub use watchers::Watcher;
 use watchers::Watchers;
@@ -101,6 +104,7 @@ pub struct Partition {
     memory: FrameMemory,
     writer: WriterState,
     repair: RepairState,
+    upload: UploadLink,
     reports: ReportFilter,
     member: Member,
     watchers: Watchers,
@@ -205,6 +209,7 @@ impl Partition {
             memory: FrameMemory::default(),
             writer: WriterState::default(),
             repair: RepairState::new(),
+            upload: UploadLink::default(),
             reports: ReportFilter::default(),
             member: Member::default(),
             watchers: Watchers::default(),
@@ -375,6 +380,9 @@ impl Partition {
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
+            if self.upload.refuses_appends.get() {
+                self.admit_with_backlog(sent)?;
+            }
             if self.delays.is_some() {
                 self.admit_delayed(sent)?;
             }
@@ -490,6 +498,7 @@ impl Partition {
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
         self.log.apply_settings(settings);
+        self.note_tiering();
         self.note_deadline();
         self.hear(Input::MinInSync(min));
     }

@@ -84,7 +84,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Excludes obsolete segments: those removed by a truncation that a crash interrupted, newest
-    /// first, and those below the log start offset.
+    /// first, and those below the local start.
     pub(super) async fn leave_out(
         &mut self,
         mut files: Vec<SegmentFile>,
@@ -106,12 +106,18 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(files)
     }
 
-    /// Returns the index of the first segment to keep, normally the one that contains the log start
-    /// offset. Its predecessor is also kept if nothing else records the state at its end, as when
+    /// Returns the index of the first segment to keep, normally the one that contains the local
+    /// start. Its predecessor is also kept if nothing else records the state at its end, as when
     /// the start had moved but the segment was not yet deleted. Retention deletes it later.
     fn first_kept(&self, files: &[SegmentFile]) -> usize {
-        let log_start = self.start.log_start;
-        let below = files.partition_point(|file| file.base <= log_start);
+        let local_start = self.start.local_start();
+        if let (Some(_), Some(deleted)) = (&self.start.tier, &self.start.deleted)
+            && deleted.end == local_start
+        {
+            // The footer of a leftover segment may lack the epochs of later evicted ones.
+            return files.partition_point(|file| file.base < local_start);
+        }
+        let below = files.partition_point(|file| file.base <= local_start);
         let Some(live) = below.checked_sub(1) else {
             return 0;
         };

@@ -1,0 +1,184 @@
+//! The progress of a tiered partition's uploads, and the backpressure when they fall behind.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::fmt;
+use std::rc::Rc;
+
+use millrace_model::{ErrorCode, Offset, TierState, Timestamp};
+use millrace_replication::Refusal;
+
+use super::{BatchInput, Partition};
+use crate::clock;
+
+/// Where the records of a tiered partition are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TierStatus {
+    /// The first offset in either tier.
+    pub log_start: Offset,
+    /// The first offset that is served from the disk.
+    pub local_start: Offset,
+    /// The part in the bucket.
+    pub tier: TierState,
+    /// The size of the local segments.
+    pub local_bytes: u64,
+    /// An upper bound on the size of the records that are not uploaded.
+    pub backlog_bytes: u64,
+    /// The append time of the oldest record that is not uploaded. Only the leader reports it.
+    pub backlog_since: Option<Timestamp>,
+    /// What delays the leader's uploads, other than the upload interval and the copy lag.
+    pub cause: Option<BacklogCause>,
+    /// Whether the backlog and a nearly full disk make the leader reject producers.
+    pub refuses_appends: bool,
+}
+
+/// The reason why records are not uploaded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BacklogCause {
+    /// Requests to the store fail.
+    Store(String),
+    /// The bucket has another owner, is damaged or does not match the log.
+    Stopped(String),
+    /// The local log cannot be read or changed.
+    Log(String),
+    /// An open transaction holds the last stable offset.
+    OpenTransaction,
+    /// The broker has reached its copy quota.
+    Quota,
+    /// The topic has `remote.log.copy.disable`.
+    CopyDisabled,
+}
+
+impl BacklogCause {
+    /// Returns the label for metrics and JSON.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Store(_) => "store",
+            Self::Stopped(_) => "stopped",
+            Self::Log(_) => "log",
+            Self::OpenTransaction => "open_transaction",
+            Self::Quota => "quota",
+            Self::CopyDisabled => "copy_disabled",
+        }
+    }
+}
+
+impl fmt::Display for BacklogCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Store(why) | Self::Stopped(why) | Self::Log(why) => why,
+            Self::OpenTransaction => "an open transaction holds the last stable offset",
+            Self::Quota => "uploads have reached remote.log.manager.copy.max.bytes.per.second",
+            Self::CopyDisabled => "remote.log.copy.disable is true",
+        })
+    }
+}
+
+/// The state that a partition shares with the shard's upload task.
+pub(crate) struct UploadProgress {
+    /// Schedules a check of the partition.
+    on_change: Box<dyn Fn()>,
+    /// Whether the next change of the log calls `on_change`.
+    pub(crate) is_watched: Cell<bool>,
+    /// The first offset that is not uploaded, and its append time.
+    pub(crate) oldest: Cell<Option<(Offset, Timestamp)>>,
+    /// Why the last attempt failed.
+    pub(crate) failure: RefCell<Option<BacklogCause>>,
+    pub(crate) awaits_quota: Cell<bool>,
+}
+
+/// A partition's link to the upload task. It stays empty unless the topic has been tiered.
+#[derive(Default)]
+pub(super) struct UploadLink {
+    progress: OnceCell<Rc<UploadProgress>>,
+    pub(super) refuses_appends: Cell<bool>,
+}
+
+impl UploadLink {
+    #[inline]
+    pub(super) fn log_changed(&self) {
+        if let Some(progress) = self.progress.get().filter(|it| it.is_watched.take()) {
+            (progress.on_change)();
+        }
+    }
+}
+
+impl Partition {
+    /// Records a committed head, and schedules the maintenance that acts on it.
+    pub fn learn_tier(&self, head: TierState) {
+        self.log.set_tier(head);
+        self.note_deadline();
+        self.settle();
+    }
+
+    /// Returns the first offset that is not uploaded and has not expired.
+    pub fn upload_start(&self) -> Offset {
+        self.log.tier().end.max(self.log.log_start())
+    }
+
+    /// Returns where the records are, or `None` if the partition is not tiered. Does no I/O.
+    pub fn tier_status(&self) -> Option<TierStatus> {
+        let (settings, tier) = (self.log.settings(), self.log.tier());
+        if !settings.tiers() && !tier.has_records() {
+            return None;
+        }
+        let backlog = self.upload_start()..self.high_watermark();
+        let has_backlog = settings.tiers() && !backlog.is_empty();
+        let progress = self.upload.progress.get().filter(|_| self.is_leader());
+        let cause = progress.and_then(|progress| match progress.failure.borrow().clone() {
+            Some(failure) => Some(failure),
+            None if !has_backlog => None,
+            None if !settings.uploads() => Some(BacklogCause::CopyDisabled),
+            None if progress.awaits_quota.get() => Some(BacklogCause::Quota),
+            None if self.log.last_stable_offset(backlog.end) <= backlog.start => {
+                Some(BacklogCause::OpenTransaction)
+            }
+            None => None,
+        });
+        let oldest = progress.and_then(|progress| progress.oldest.get());
+        Some(TierStatus {
+            log_start: self.log.log_start(),
+            local_start: self.log.local_start(),
+            tier,
+            local_bytes: self.log.stats().disk_bytes,
+            backlog_bytes: self.log.estimate_len(backlog),
+            backlog_since: oldest.filter(|_| has_backlog).map(|(_, since)| since),
+            cause,
+            refuses_appends: self.upload.refuses_appends.get(),
+        })
+    }
+
+    /// Links the partition to the upload task. Only the first call sets `on_change`.
+    pub(crate) fn link_uploads(&self, on_change: impl Fn() + 'static) -> &Rc<UploadProgress> {
+        self.upload.progress.get_or_init(|| {
+            Rc::new(UploadProgress {
+                on_change: Box::new(on_change),
+                is_watched: Cell::default(),
+                oldest: Cell::default(),
+                failure: RefCell::default(),
+                awaits_quota: Cell::default(),
+            })
+        })
+    }
+
+    /// Sets whether producers are rejected, and returns the previous value.
+    pub(crate) fn refuse_for_backlog(&self, refuses: bool) -> bool {
+        self.upload.refuses_appends.replace(refuses)
+    }
+
+    /// Schedules maintenance, which links a tiered partition to the upload task.
+    pub(super) fn note_tiering(&self) {
+        if self.log.settings().remote_storage_activated {
+            self.context.wake_for(self.id, clock::timestamp());
+        }
+    }
+
+    /// Admits only markers, because their transactions may be what holds the backlog.
+    #[cold]
+    pub(super) fn admit_with_backlog(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
+        let why = "the disk is nearly full, and uploads to remote storage have fallen behind";
+        match sent {
+            BatchInput::Marker(..) => Ok(()),
+            _ => Err(self.refusal(ErrorCode::KafkaStorageError, why)),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Advances the starts of a tiered log, and removes the local segments below them.
+//!
+//! **Invariant:** the local start is durable before a segment is removed, even on a full disk.
+
+use super::maintain::Round;
+use super::{Log, Maintained};
+use crate::disk::{Disk, DiskError};
+use crate::planted::{Planted, is_planted};
+use crate::retention::{self, Expired};
+use crate::segment::Segment;
+use crate::start_file::{StartFile, StoredTier};
+use millrace_model::{Offset, Timestamp};
+
+/// A disk that is short of space seals active segments from this size on, so that they can be
+/// evicted. A smaller one would free too little for the cost of a footer.
+const SEAL_EARLY_BYTES: u64 = 1 << 20;
+
+impl<D: Disk> Log<D> {
+    /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
+    pub async fn evict_uploaded(&self, now: Timestamp) -> Maintained {
+        self.maintain_with(now, Round::Eviction).await
+    }
+
+    /// Returns the segments that a round evicts.
+    pub(super) fn evictable(&self, round: Round) -> Expired {
+        let end = self.evictable_end();
+        let state = self.shared.state.borrow();
+        let (keep_ms, keep_bytes) = (
+            state.settings.local_retention_limit_ms(),
+            state.settings.local_retention_limit_bytes(),
+        );
+        let mut bytes_left: u64 = state.segments.iter().map(Segment::bytes).sum();
+        let mut found = Expired::default();
+        for segment in state.segments.iter().take_while(|it| it.base < end) {
+            bytes_left -= segment.bytes();
+            let is_due = retention::is_older(segment.facts().youngest, state.clock, keep_ms)
+                || keep_bytes.is_some_and(|keep| bytes_left >= keep);
+            if !segment.is_sealed() {
+                found.seal_last = match round {
+                    Round::Due => false,
+                    Round::Retention => is_due,
+                    Round::Eviction => is_due || segment.bytes() >= SEAL_EARLY_BYTES,
+                };
+                break;
+            }
+            let is_stale = segment.end <= state.tiering.head.compacted_to.max(state.local_start());
+            if segment.end > end || !(is_due || is_stale || round == Round::Eviction) {
+                break;
+            }
+            found.segments += 1;
+        }
+        found
+    }
+
+    /// Returns when the oldest segment reaches `local.retention.ms`, if it is uploaded.
+    pub(super) fn eviction_due(&self) -> Option<Timestamp> {
+        let (state, end) = (self.shared.state.borrow(), self.evictable_end());
+        let oldest = state
+            .segments
+            .front()
+            .filter(|it| it.base < it.end && it.end <= end)?;
+        let keep = i64::try_from(state.settings.local_retention_limit_ms()?).ok()?;
+        Some(Timestamp(oldest.facts().youngest.0.saturating_add(keep)))
+    }
+
+    /// Stores the latest head and evicts segments. A failure is retried later.
+    pub(super) async fn maintain_tiers(&self, round: Round, done: &mut Maintained) {
+        {
+            let mut state = self.shared.state.borrow_mut();
+            if state.removes_later() {
+                return;
+            }
+            state.tiering.is_changed = false;
+            // The file is created before the first upload, so that a full disk can overwrite it.
+            let is_wanted = state.tiering.head.serial > 0
+                || state.settings.tiers() && !state.segments.is_empty();
+            if !is_wanted {
+                return;
+            }
+        }
+        let _alone = self.shared.changes.enter().await;
+        if self.is_read_only().is_err() {
+            return;
+        }
+        let start = self.tier().start.min(self.kept_from());
+        let start = start.min(self.in_log_end()).max(self.log_start());
+        let below = {
+            let state = self.shared.state.borrow();
+            let facts = state.segments.iter().map(Segment::facts);
+            retention::below_start(facts, start, state.keep_from)
+        };
+        let count = self.evictable(round).segments.max(below);
+        match self.advance_starts(start, count).await {
+            Ok(evicted) => done.evicted = evicted,
+            Err(error) => {
+                tracing::warn!(log = %self.name(), %error, "could not evict uploaded segments");
+                let mut state = self.shared.state.borrow_mut();
+                state.tiering.is_changed = true;
+                state.remove_later();
+            }
+        }
+    }
+
+    /// Moves the log start offset to `log_start` and removes up to `count` sealed segments. Returns
+    /// how many were removed. The caller must hold the `changes` gate.
+    pub(super) async fn advance_starts(
+        &self,
+        log_start: Offset,
+        mut count: usize,
+    ) -> Result<usize, DiskError> {
+        let mut file = self.start_file_without(log_start, count);
+        if count > 0 {
+            self.remove_merged().await?;
+            file.deleted = Some(self.state_after(count - 1).await?);
+        } else if file == self.shared.state.borrow().start_file() {
+            return Ok(0);
+        }
+        match self.store_starts(file).await {
+            // The new producer state does not fit, so one segment stays to provide it.
+            Err(error) if error.is_full() && count > 1 => {
+                count -= 1;
+                self.store_starts(self.start_file_without(log_start, count))
+                    .await?;
+            }
+            stored => stored?,
+        }
+        if count > 0 {
+            self.recycle_oldest(count).await?;
+        }
+        Ok(count)
+    }
+
+    /// Returns the log-start file with the starts of the log without its `count` oldest segments.
+    fn start_file_without(&self, log_start: Offset, count: usize) -> StartFile {
+        let (state, head) = (self.shared.state.borrow(), self.tier());
+        let stale = head.compacted_to.min(self.evictable_end());
+        let stale = stale.min(self.in_log_end());
+        let removed = state.segments.range(..count).map(|segment| segment.end);
+        let local_start = state.local_start().max(log_start).max(stale);
+        StartFile {
+            log_start,
+            tier: Some(StoredTier {
+                head,
+                evicted_to: removed.fold(local_start, Offset::max),
+                precompacted_end: self.precompacted_end(),
+            }),
+            ..state.start_file()
+        }
+    }
+
+    /// Writes the log-start file, in place if the disk is full, and then publishes its starts.
+    async fn store_starts(&self, file: StartFile) -> Result<(), DiskError> {
+        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
+        let seed = self.shared.id.checksum_seed();
+        let is_stored = self.shared.state.borrow().tiering.stored.is_some();
+        if let Err(error) = storage.replace_start_file(dir, seed, &file).await {
+            if !(error.is_full() && is_stored && storage.fits_start_file(dir, seed, &file).await?) {
+                return Err(error);
+            }
+            storage.overwrite_start_file(dir, seed, &file).await?;
+            // The failed replacement may have renamed the file.
+            storage.disk.sync_dir(dir).await?;
+        }
+        {
+            let mut state = self.shared.state.borrow_mut();
+            state
+                .epochs
+                .truncate_start(match is_planted(Planted::EpochsCutAtLocalStart) {
+                    true => file.local_start(),
+                    false => file.log_start,
+                });
+            state.log_start = file.log_start;
+            state.deleted = file.deleted;
+            state.tiering.stored = file.tier;
+        }
+        self.shared.watch.notify();
+        Ok(())
+    }
+}

@@ -1,0 +1,223 @@
+//! The two starts of a tiered log. The log start offset covers both tiers, and the records between
+//! it and the *local start* are served from the bucket. This crate never accesses the bucket.
+//!
+//! **Invariant:** the local start passes only records that a committed head names, or that are
+//! below the log start offset.
+//! **Invariant:** leader epochs are kept from the log start offset.
+
+use super::Log;
+use super::state::State;
+use crate::disk::{Disk, DiskError};
+use crate::planted::{Planted, is_planted};
+use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
+use crate::{ChangeError, ProducerSnapshot, ReadError};
+use millrace_model::{LeaderEpochs, Offset, TierState, Timestamp};
+
+/// The state of an empty replica whose earlier records are in the bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TieredStart {
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The head that names the earlier records.
+    pub tier: TierState,
+    /// The leader epochs of the earlier records.
+    pub epochs: LeaderEpochs,
+    /// The producer state. Its offset becomes the local start and the log end.
+    pub producers: ProducerSnapshot,
+}
+
+/// The tiering state of an open log.
+#[derive(Default)]
+pub(crate) struct Tiering {
+    /// The latest known head, which may not be stored yet.
+    pub(super) head: TierState,
+    /// The contents of the log-start file.
+    pub(super) stored: Option<StoredTier>,
+    /// The end of the last compacted frame that was copied from a leader.
+    pub(super) copied_compacted_end: Offset,
+    /// Whether the head has changed since the last maintenance.
+    pub(super) is_changed: bool,
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns the first offset that is served from this disk.
+    #[must_use]
+    pub fn local_start(&self) -> Offset {
+        self.shared.state.borrow().local_start()
+    }
+
+    /// Returns the latest known state of the partition in the bucket.
+    #[must_use]
+    pub fn tier(&self) -> TierState {
+        self.shared.state.borrow().tiering.head
+    }
+
+    /// Records a committed head, unless a later one is known. The log must agree with the head at
+    /// all offsets that both contain. The next maintenance stores it, adopts its log start offset
+    /// and evicts segments.
+    pub fn set_tier(&self, head: TierState) {
+        {
+            let tiering = &mut self.shared.state.borrow_mut().tiering;
+            if head.serial < tiering.head.serial || head == tiering.head {
+                return;
+            }
+            (tiering.head, tiering.is_changed) = (head, true);
+        }
+        self.shared.watch.notify();
+    }
+
+    /// Returns the end of the records that may be uploaded. They are committed and durable, and
+    /// their transactions have ended.
+    #[must_use]
+    pub fn uploadable_end(&self, high_watermark: Offset) -> Offset {
+        let stable = match is_planted(Planted::UploadAboveStable) {
+            true => high_watermark,
+            false => self.last_stable_offset(high_watermark),
+        };
+        let durable = match is_planted(Planted::UploadAboveDurable) {
+            true => self.accepted_end(),
+            false => self.durable_end(),
+        };
+        stable.min(durable).min(self.readable_end())
+    }
+
+    /// Returns the end of the records that were compacted before tiering began. If the bucket ends
+    /// below it, the bucket may hold values whose tombstones this log has dropped.
+    #[must_use]
+    pub fn precompacted_end(&self) -> Offset {
+        let state = self.shared.state.borrow();
+        let Some(stored) = state.tiering.stored else {
+            return self.compacted_end();
+        };
+        let known = stored
+            .precompacted_end
+            .max(state.tiering.copied_compacted_end);
+        let compacted = state.segments.iter().map(|segment| segment.compacted_to);
+        compacted.fold(known, Offset::max).min(self.accepted_end())
+    }
+
+    /// Returns the bound of [`Log::keep_from`].
+    #[must_use]
+    pub fn kept_from(&self) -> Offset {
+        self.shared.state.borrow().keep_from
+    }
+
+    /// Returns the state at the last segment boundary that the bucket covers, where a new replica
+    /// begins. Returns `None` if there is no such boundary above the log start offset.
+    ///
+    /// # Errors
+    /// [`DiskError`] if a footer cannot be read.
+    pub async fn tiered_start(&self) -> Result<Option<TieredStart>, DiskError> {
+        let _alone = self.shared.changes.enter().await;
+        let covered = self.evictable_end();
+        let at = {
+            let state = self.shared.state.borrow();
+            let sealed = state.segments.iter().take_while(|it| it.is_sealed());
+            let ends = sealed.map(|segment| segment.end);
+            let last = ends.take_while(|end| *end <= covered).last();
+            last.unwrap_or(state.stored_start())
+        };
+        if at <= self.log_start() {
+            return Ok(None);
+        }
+        let producers = self.producers_before(at).await?;
+        let mut epochs = self.leader_epochs();
+        epochs.truncate_end(at);
+        Ok(producers.map(|producers| TieredStart {
+            log_start: self.log_start(),
+            tier: self.tier(),
+            epochs,
+            producers: ProducerSnapshot::of(at, &producers),
+        }))
+    }
+
+    /// Like [`Log::restore`], for a log whose earlier records are in the bucket.
+    ///
+    /// # Errors
+    /// Same as [`Log::reset`].
+    pub async fn restore_tiered(&self, mut start: TieredStart) -> Result<(), ChangeError> {
+        let end = start.producers.offset;
+        start.epochs.truncate_end(end);
+        self.restart(StartFile {
+            log_start: start.log_start.min(end),
+            deleted: Some(DeletedSegmentsState {
+                epochs: start.epochs,
+                ..start.producers.into()
+            }),
+            tier: Some(StoredTier {
+                head: start.tier,
+                evicted_to: end,
+                precompacted_end: Offset::ZERO,
+            }),
+            ..StartFile::default()
+        })
+        .await
+    }
+
+    /// Returns the offset below which the bucket can replace the local records.
+    pub(super) fn evictable_end(&self) -> Offset {
+        let end = self.tier().end;
+        match self.settings().tiers() && self.precompacted_end() <= end {
+            true => end.min(self.kept_from()),
+            false => Offset::ZERO,
+        }
+    }
+}
+
+impl<D: Disk> State<D> {
+    /// See [`Log::local_start`].
+    pub(super) fn local_start(&self) -> Offset {
+        let stored = self.tiering.stored.as_ref();
+        stored.map_or(self.log_start, |it| it.evicted_to.max(self.log_start))
+    }
+
+    /// Whether some records are served only from the bucket.
+    pub(super) fn has_evicted(&self) -> bool {
+        self.local_start() > self.log_start
+    }
+
+    /// Whether a tombstone that is removed here could revive a value in the bucket.
+    pub(super) fn is_tiered(&self) -> bool {
+        self.settings.tiers() || self.tiering.head.end > self.log_start || self.has_evicted()
+    }
+
+    /// Fails if `offset` must be read from the bucket.
+    pub(super) fn check_local(&self, offset: Offset) -> Result<(), ReadError> {
+        let local_start = self.local_start();
+        match (self.log_start..local_start).contains(&offset) {
+            true => Err(ReadError::Evicted {
+                offset,
+                local_start,
+            }),
+            false => Ok(()),
+        }
+    }
+
+    /// Adopts the result of recovery. If the log-start file is damaged, `stated_start` is the log
+    /// start offset from the write headers. The records between it and the first segment then count
+    /// as evicted, because a higher log start offset would delete them from the bucket.
+    pub(super) fn recover_tier(
+        &mut self,
+        stored: Option<StoredTier>,
+        stated_start: Option<Offset>,
+    ) {
+        self.tiering.stored = stored;
+        if let Some(start) = stated_start.filter(|it| self.settings.tiers() && *it < self.log_start)
+        {
+            let head = TierState {
+                newest: Timestamp(i64::MAX),
+                ..TierState::default()
+            };
+            self.tiering.stored = Some(StoredTier {
+                head,
+                evicted_to: std::mem::replace(&mut self.log_start, start),
+                precompacted_end: Offset::ZERO,
+            });
+        }
+        if let Some(stored) = self.tiering.stored
+            && stored.head.serial >= self.tiering.head.serial
+        {
+            self.tiering.head = stored.head;
+        }
+    }
+}
