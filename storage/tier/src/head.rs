@@ -46,6 +46,8 @@ pub struct Head {
     pub compacted_to: Offset,
     /// The offset at which the next compaction pass starts to collect keys.
     pub cleaned_to: Offset,
+    /// The highest `tiered_end` at which the head was emptied. Replicas may have evicted up to there.
+    pub cleared_end: Offset,
     /// The leader epochs of the offsets from `log_start` to `tiered_end`.
     pub epochs: LeaderEpochs,
     /// Data objects and pages in offset order, without gaps or overlaps.
@@ -89,6 +91,7 @@ impl Head {
             tiered_end: fields.offset()?,
             compacted_to: fields.offset()?,
             cleaned_to: fields.offset()?,
+            cleared_end: fields.offset()?,
             epochs: read_epochs(&mut fields)?,
             entries: Entry::read_list(&mut fields)?,
             trash: fields.list(|fields| {
@@ -122,6 +125,7 @@ impl Head {
                 self.tiered_end,
                 self.compacted_to,
                 self.cleaned_to,
+                self.cleared_end,
             ] {
                 out.put_u64_le(offset.0);
             }

@@ -31,36 +31,31 @@ pub async fn take_over(bucket: &dyn Bucket, authority: Authority) -> Result<Head
     Ok(begin_term(bucket, authority, keep).await?.0)
 }
 
-/// Marks a partition as deleted, so that no leader can claim it. Its objects remain.
+/// Marks a partition as deleted for the leaders up to `leader_epoch`. Its objects remain, and the
+/// claim of a later leader restores it. A head that such a leader has claimed is returned unchanged.
 ///
 /// # Errors
 /// Same as [`take_over`].
-pub async fn tombstone(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
-    let mark = |head| Ok(deleted(head, authority.now));
-    Ok(begin_term(bucket, authority, mark).await?.0)
-}
-
-/// Undoes [`tombstone`] for the leaders from `leader_epoch` on.
-///
-/// # Errors
-/// [`TierError::Deleted`] during a purge, [`TierError::Missing`] after it, and those of [`take_over`].
-pub async fn revive(
+pub async fn tombstone(
     bucket: &dyn Bucket,
     authority: Authority,
     leader_epoch: LeaderEpoch,
 ) -> Result<Head, TierError> {
-    let unmark = |head: Option<Head>| match head {
-        None => Err(TierError::Missing {
-            key: keys::head(authority.log),
-        }),
-        Some(head) if head.is_purged => Err(TierError::Deleted),
-        Some(head) => Ok(Head {
-            deleted_at: None,
-            leader_epoch: leader_epoch.max(head.leader_epoch),
-            ..head
-        }),
+    let mut restored = None;
+    let mark = |head: Option<Head>| match head {
+        Some(head) if head.owner == authority.owner && head.leader_epoch > leader_epoch => {
+            Err(TierError::Fenced(restored.insert(head).leader_epoch))
+        }
+        head => {
+            let head = deleted(head, authority.now);
+            Ok(Head {
+                leader_epoch: leader_epoch.max(head.leader_epoch),
+                ..head
+            })
+        }
     };
-    Ok(begin_term(bucket, authority, unmark).await?.0)
+    let result = begin_term(bucket, authority, mark).await;
+    restored.map_or(result.map(|(head, _)| head), Ok)
 }
 
 /// Deletes a partition's objects, and then its head. A deposed leader's write can arrive

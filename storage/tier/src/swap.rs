@@ -43,7 +43,7 @@ pub(crate) async fn swap(
 pub(crate) async fn begin_term(
     bucket: &dyn Bucket,
     authority: Authority,
-    edit: impl Fn(Option<Head>) -> Result<Head, TierError>,
+    mut edit: impl FnMut(Option<Head>) -> Result<Head, TierError>,
 ) -> Result<(Head, Version), TierError> {
     let Authority {
         log,

@@ -83,6 +83,7 @@ impl Writer {
             .trash
             .extend(draft.entries.drain(..).map(|entry| Trash::tree(entry.id)));
         draft.log_start = draft.log_start.max(log_start);
+        draft.cleared_end = draft.cleared_end.max(draft.tiered_end);
         draft.tiered_end = draft.log_start;
         draft.compacted_to = draft.compacted_to.min(draft.log_start);
         draft.cleaned_to = draft.cleaned_to.min(draft.log_start);

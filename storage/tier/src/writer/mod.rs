@@ -56,7 +56,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts a term. Commits of all earlier writers fail from now on.
+    /// Starts a term. Commits of all earlier writers fail from now on. A tombstone of an earlier
+    /// leader epoch is undone.
     ///
     /// # Errors
     /// [`TierError::ForeignOwner`], [`TierError::Fenced`] or [`TierError::Deleted`] if this leader
@@ -82,10 +83,14 @@ impl Writer {
             None if !may_create => Err(TierError::Missing {
                 key: keys::head(log),
             }),
-            Some(head) if head.deleted_at.is_some() => Err(TierError::Deleted),
+            Some(head) if head.is_purged => Err(TierError::Deleted),
+            Some(head) if head.deleted_at.is_some() && head.leader_epoch >= leader_epoch => {
+                Err(TierError::Deleted)
+            }
             Some(head) if is_later(&head) => Err(TierError::Fenced(head.leader_epoch)),
             head => Ok(Head {
                 leader_epoch,
+                deleted_at: None,
                 ..head.unwrap_or_default()
             }),
         };
