@@ -42,7 +42,7 @@ mod tail;
 mod watch;
 
 pub use aborted::AbortedTransaction;
-pub use compaction::{Compacted, Due};
+pub use compaction::{CleanedRange, Compacted, Due, RangeCleaner, RangeScan, TombstoneRules};
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, OpenError, ReadError, Trouble};
 pub use index::IndexEntry;

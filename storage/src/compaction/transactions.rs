@@ -31,17 +31,22 @@ impl Aborted {
 
     /// Whether a frame's records belong to an aborted transaction.
     pub(crate) fn has(&self, frame: &Frame<'_>) -> bool {
+        self.of(frame).is_some()
+    }
+
+    /// Returns the aborted transaction that a frame's records belong to.
+    pub(crate) fn of(&self, frame: &Frame<'_>) -> Option<AbortedTransaction> {
         let header = frame.batch();
         let (header, base) = (header.header(), frame.header().base_offset);
         if !header.attributes.is_transactional() || header.attributes.is_control() {
-            return false;
+            return None;
         }
         let begun = |aborted: &AbortedTransaction| {
             (aborted.producer, aborted.first) <= (header.producer_id, base)
         };
         let behind = self.by_producer.partition_point(begun);
         let last = behind.checked_sub(1).map(|last| self.by_producer[last]);
-        last.is_some_and(|last| last.producer == header.producer_id && base < last.marker)
+        last.filter(|last| last.producer == header.producer_id && base < last.marker)
     }
 
     /// Returns the aborted transaction whose marker is at this offset.

@@ -11,8 +11,8 @@ use super::state::State;
 use super::walk::Walk;
 use crate::ReadError;
 use crate::compaction::{
-    Aborted, Compacted, Due, FrameCleaner, KeyHash, NewestBatches, NewestOffsets, RecordFilter,
-    Scope, TOGETHER, Unfinished, next_look, scope,
+    Aborted, Compacted, Due, FrameCleaner, KeyMapBuilder, NewestBatches, NewestOffsets,
+    RecordFilter, Scope, Unfinished, next_look, scope,
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
@@ -21,8 +21,7 @@ use crate::position::Position;
 use crate::producers;
 use crate::segment::{Closing, Segment, Stage};
 use crate::watch::{Pass, yield_now};
-use millrace_model::batch::FILTER_LIMIT;
-use millrace_model::{Compression, Decompressor, Frame, FrameFilter, Offset, Timestamp};
+use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
 use std::sync::Arc;
 
 /// The pass yields after processing this many bytes of frames.
@@ -76,17 +75,6 @@ impl<T> FrameProcessor<T> {
     pub(super) fn at_rest(&mut self) -> &mut T {
         self.tool.as_mut().expect("the processor was returned")
     }
-}
-
-/// Builds the key map from the frames read so far.
-struct KeyMapBuilder {
-    newest: NewestOffsets,
-    scratch: Decompressor,
-    /// The first dirty offset.
-    from: Offset,
-    /// Records buffered for a batched insertion.
-    few: Vec<(KeyHash, Offset)>,
-    aborted: Arc<Aborted>,
 }
 
 impl<D: Disk> Log<D> {
@@ -239,13 +227,11 @@ impl<D: Disk> Log<D> {
         memory: usize,
     ) -> Result<(NewestOffsets, Offset), Halt> {
         let mut end = segments.last().map_or(scope.dirty_from, |last| last.end);
-        let mut survey = FrameProcessor::new(KeyMapBuilder {
-            newest: NewestOffsets::new(end.0 - scope.dirty_from.0, memory),
-            scratch: Decompressor::new(),
-            from: scope.dirty_from,
-            few: Vec::with_capacity(TOGETHER),
-            aborted: Arc::clone(aborted),
-        });
+        let mut survey = FrameProcessor::new(KeyMapBuilder::new(
+            scope.dirty_from..end,
+            memory,
+            Arc::clone(aborted),
+        ));
         'all: for segment in &segments[scope.clean..] {
             let mut walk = self.walk(segment).await?;
             while let Some(frame) = walk.next().await? {
@@ -334,32 +320,4 @@ fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
     let facts = state.segments.iter().map(Segment::compaction_facts);
     scope(facts, &state.settings, state.log_start, stable, now)
-}
-
-impl KeyMapBuilder {
-    /// Adds a frame's records to the key map. Returns the offset of the first record that did not
-    /// fit. An unreadable batch contributes no keys.
-    fn note(&mut self, frame: &Frame<'_>) -> Option<Offset> {
-        let is_control = frame.batch().header().attributes.is_control();
-        if frame.next_offset() <= self.from || is_control || self.aborted.has(frame) {
-            return None;
-        }
-        let records = frame.batch().records(&mut self.scratch, FILTER_LIMIT);
-        let records = records.ok()?.map_while(Result::ok);
-        let mut dirty = records
-            .filter(|record| record.offset >= self.from)
-            .peekable();
-        while dirty.peek().is_some() {
-            let few = dirty.by_ref().take(TOGETHER);
-            let keyed =
-                few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
-            self.few.clear();
-            self.few.extend(keyed);
-            let full_at = self.newest.note(&self.few);
-            if full_at.is_some() {
-                return full_at;
-            }
-        }
-        None
-    }
 }

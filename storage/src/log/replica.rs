@@ -158,6 +158,12 @@ impl<D: Disk> Log<D> {
         self.shared.tombstones_from.set(offset);
     }
 
+    /// Returns the bound of [`Log::keep_tombstones_from`].
+    #[must_use]
+    pub fn tombstones_kept_from(&self) -> Offset {
+        self.shared.tombstones_from.get()
+    }
+
     /// Returns an offset at and above which compaction has removed nothing, here or on the replica
     /// that this log was copied from.
     #[must_use]

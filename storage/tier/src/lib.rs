@@ -31,6 +31,6 @@ pub use garbage::sweep;
 pub use head::{Head, Owner, Trash};
 pub use index::{AbortedRange, Block, ObjectIndex, Span};
 pub use lifecycle::{Authority, purge, take_over, tombstone};
-pub use lookup::{find, load_head, load_index, load_object, load_page};
+pub use lookup::{decode_object, find, load_head, load_index, load_object, load_page};
 pub use status::StoreStatus;
 pub use writer::{Claim, Retention, Uploaded, Writer};

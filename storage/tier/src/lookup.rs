@@ -98,7 +98,11 @@ pub async fn load_object(
     .await
 }
 
-pub(crate) fn decode_object(
+/// Validates a whole data object, and returns its index and its frames.
+///
+/// # Errors
+/// [`FormatError`] if the bytes are not the object of this entry.
+pub fn decode_object(
     bytes: &Bytes,
     log: LogId,
     entry: &Entry,

@@ -1,0 +1,58 @@
+//! Collects the keys of the dirty part of a log. Does no I/O.
+
+use super::Aborted;
+use super::keys::{KeyHash, NewestOffsets, TOGETHER};
+use millrace_model::batch::FILTER_LIMIT;
+use millrace_model::{Decompressor, Frame, Offset};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Builds the key map from the frames read so far.
+pub(crate) struct KeyMapBuilder {
+    pub(crate) newest: NewestOffsets,
+    scratch: Decompressor,
+    /// The first dirty offset.
+    from: Offset,
+    /// Records buffered for a batched insertion.
+    few: Vec<(KeyHash, Offset)>,
+    pub(super) aborted: Arc<Aborted>,
+}
+
+impl KeyMapBuilder {
+    /// Creates a map for the keys at these offsets, using at most `memory` bytes.
+    pub(crate) fn new(dirty: Range<Offset>, memory: usize, aborted: Arc<Aborted>) -> Self {
+        Self {
+            newest: NewestOffsets::new(dirty.end.0 - dirty.start.0, memory),
+            scratch: Decompressor::new(),
+            from: dirty.start,
+            few: Vec::with_capacity(TOGETHER),
+            aborted,
+        }
+    }
+
+    /// Adds a frame's records to the key map. Returns the offset of the first record that did not
+    /// fit. An unreadable batch contributes no keys.
+    pub(crate) fn note(&mut self, frame: &Frame<'_>) -> Option<Offset> {
+        let is_control = frame.batch().header().attributes.is_control();
+        if frame.next_offset() <= self.from || is_control || self.aborted.has(frame) {
+            return None;
+        }
+        let records = frame.batch().records(&mut self.scratch, FILTER_LIMIT);
+        let records = records.ok()?.map_while(Result::ok);
+        let mut dirty = records
+            .filter(|record| record.offset >= self.from)
+            .peekable();
+        while dirty.peek().is_some() {
+            let few = dirty.by_ref().take(TOGETHER);
+            let keyed =
+                few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
+            self.few.clear();
+            self.few.extend(keyed);
+            let full_at = self.newest.note(&self.few);
+            if full_at.is_some() {
+                return full_at;
+            }
+        }
+        None
+    }
+}
