@@ -79,6 +79,7 @@ impl Broker {
         let addresses = sockets.addresses.clone();
         let endpoints = registration::endpoints(&config, &addresses)?;
         let certificates = CertificateLoader::load(&config)?;
+        let (stores, store_threads) = SharedStores::open(&config, shards)?;
         let trail = Arc::new(Trail::new(broker));
         let all_inputs = SharedShardInputs {
             shards,
@@ -91,7 +92,7 @@ impl Broker {
             certificates: certificates.for_shards(),
             epoch: data_dir.epoch(),
             cluster_id: data_dir.cluster_id().into(),
-            stores: SharedStores::default(),
+            stores,
             config: Arc::new(config),
             trail: Arc::clone(&trail),
             dev,
@@ -140,6 +141,7 @@ impl Broker {
             threads,
             trail,
             _watchdog: watchdog,
+            _store_threads: store_threads,
             _reader_memory: reader_memory,
         })
     }

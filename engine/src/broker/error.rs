@@ -54,6 +54,14 @@ pub enum StartError {
         /// The reason.
         reason: String,
     },
+    /// The credentials or the CA of an object store cannot be used.
+    #[error("{setting}: {source}")]
+    ObjectStore {
+        /// The setting that names the store.
+        setting: String,
+        /// The cause.
+        source: millrace_bucket::OpenError,
+    },
     /// The watchdog thread cannot be spawned.
     #[error("cannot start the watchdog thread: {0}")]
     Watchdog(std::io::Error),

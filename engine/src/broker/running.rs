@@ -33,6 +33,7 @@ pub struct RunningBroker {
     pub(super) inboxes: Vec<flume::Sender<Message>>,
     pub(super) threads: Threads,
     pub(super) trail: Arc<Trail>,
+    pub(super) _store_threads: Option<millrace_bucket::StoreThreads>,
     pub(super) _watchdog: Option<Watchdog>,
     pub(super) _reader_memory: Option<ReaderMemory>,
 }

@@ -39,6 +39,7 @@ mod share_groups;
 mod stored;
 mod subscriptions;
 mod telemetry;
+mod tiering;
 mod tls;
 mod tokens;
 mod topic_visibility;

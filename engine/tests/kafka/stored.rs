@@ -86,7 +86,7 @@ fn folders() -> Vec<PathBuf> {
     folders
 }
 
-fn unpack(archive: &Path, directory: &Path) {
+pub(crate) fn unpack(archive: &Path, directory: &Path) {
     let tar = zstd::Decoder::new(File::open(archive).unwrap()).unwrap();
     tar::Archive::new(tar).unpack(directory).unwrap();
 }

@@ -16,14 +16,13 @@ const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const QUOTA_CHECK: Duration = Duration::from_secs(1);
 
 /// The object stores of a shard.
-#[derive(Default)]
 pub struct Stores {
     /// The cluster's own store.
     pub own: Option<Rc<dyn Bucket>>,
     /// The read-only stores, by name.
     pub sources: Vec<(String, Rc<dyn Bucket>)>,
     /// Returns the status of each store.
-    pub statuses: Option<Box<dyn Fn() -> Vec<StoreStatus>>>,
+    pub statuses: Box<dyn Fn() -> Vec<StoreStatus>>,
     pub quotas: Arc<StoreQuotas>,
 }
 
@@ -73,10 +72,7 @@ impl Shard {
 
     /// Returns the broker-wide status of each store, the cluster's own first.
     pub fn store_statuses(&self) -> Vec<StoreStatus> {
-        self.stores
-            .statuses
-            .as_ref()
-            .map_or_else(Vec::new, |it| it())
+        (self.stores.statuses)()
     }
 
     /// Returns the settings of tiered storage, which can change while the broker runs.

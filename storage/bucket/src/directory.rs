@@ -1,0 +1,284 @@
+//! A store in a directory, which several processes may share.
+//!
+//! An object is the file `<root>/<key>`. It is written and synced in `.staging`, renamed under a
+//! lock in `.locks` if its condition holds, and acknowledged when its directories are synced.
+//! The root is never created: if it is missing, the store is unavailable rather than empty.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use millrace_tier::{BucketError, Condition, Listed, Object, Version};
+use tokio::sync::Semaphore;
+
+const STAGING: &str = ".staging";
+const LOCKS: &str = ".locks";
+
+/// The number of lock files. All processes must map a key to the same one.
+const LOCK_FILES: u64 = 256;
+
+/// A lock is held only for a comparison and a rename, unless its holder is frozen.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The maximum number of threads that a hung file system can block.
+const THREADS: usize = 16;
+
+/// The number of leading bytes in a version, for file systems with coarse timestamps.
+const HASHED_LEN: u64 = 4096;
+
+/// The age at which a staged file is assumed to be left from a crash.
+const ABANDONED: Duration = Duration::from_secs(3600);
+
+#[derive(Clone)]
+pub(crate) struct Directory {
+    root: Arc<Path>,
+    threads: Arc<Semaphore>,
+}
+
+impl Directory {
+    pub(crate) fn new(root: &Path) -> Self {
+        Self {
+            root: root.into(),
+            threads: Arc::new(Semaphore::new(THREADS)),
+        }
+    }
+
+    pub(crate) async fn put(
+        &self,
+        key: &str,
+        parts: Vec<Bytes>,
+        condition: Condition,
+    ) -> Result<Version, BucketError> {
+        let key = key.to_owned();
+        let stored = self.run(move |root| {
+            let staged = create_parents(root, &format!("{STAGING}/{:016x}", crate::random()))?;
+            let stored = stage(&staged, &parts).and_then(|version| {
+                Ok(publish(root, &staged, &key, &condition)?.then_some(version))
+            });
+            if !matches!(stored, Ok(Some(_))) {
+                // `remove_abandoned` removes the file if this fails.
+                let _ = fs::remove_file(staged);
+            }
+            stored
+        });
+        stored.await?.ok_or(BucketError::ConditionFailed)
+    }
+
+    pub(crate) async fn get(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Object, BucketError> {
+        let key = key.to_owned();
+        let found = self.run(move |root| {
+            let Some(file) = existing(File::open(root.join(&key)))? else {
+                return Ok(None);
+            };
+            if range.is_none() {
+                // A head that was read allows eviction, but its writer may have died before its sync.
+                sync_parents(root, &key)?;
+            }
+            let bytes = read(&file, range.unwrap_or(0..u64::MAX))?.into();
+            Ok(Some(Object {
+                bytes,
+                version: version(&file)?,
+            }))
+        });
+        found.await?.ok_or(BucketError::NotFound)
+    }
+
+    pub(crate) async fn list(&self, directory: &str) -> Result<Listed, BucketError> {
+        let path = self.root.join(directory);
+        self.run(move |_| list(&path, usize::MAX)).await
+    }
+
+    pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
+        let keys = keys.to_vec();
+        self.run(move |root| {
+            for siblings in keys.chunk_by(|a, b| parents(a).next() == parents(b).next()) {
+                for key in siblings {
+                    let _lock = lock(root, key)?;
+                    existing(fs::remove_file(root.join(key)))?;
+                }
+                for parent in parents(&siblings[0]) {
+                    // This fails unless the directory is empty.
+                    let _ = fs::remove_dir(root.join(parent));
+                }
+                sync_parents(root, &siblings[0])?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Removes the files that crashed writers have left in `.staging`.
+    pub(crate) async fn remove_abandoned(&self) -> Result<(), BucketError> {
+        self.run(|root| {
+            for entry in fs::read_dir(root.join(STAGING))?.flatten() {
+                let modified = existing(entry.metadata().and_then(|it| it.modified()))?;
+                if modified.and_then(|it| it.elapsed().ok()) > Some(ABANDONED) {
+                    existing(fs::remove_file(entry.path()))?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs blocking work. Its result counts only if the root exists before and after it.
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, BucketError> {
+        let permit = Arc::clone(&self.threads).acquire_owned().await;
+        let root = Arc::clone(&self.root);
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            fs::metadata(&root)?;
+            let result = work(&root)?;
+            fs::metadata(&root).map(|_| result)
+        });
+        task.await
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| {
+                let message = format!("{}: {error}", self.root.display());
+                match error.kind() {
+                    ErrorKind::PermissionDenied => BucketError::Denied(message),
+                    _ => BucketError::Unavailable(message),
+                }
+            })
+    }
+}
+
+fn stage(path: &Path, parts: &[Bytes]) -> io::Result<Version> {
+    let file = File::create_new(path)?;
+    let mut writer = io::BufWriter::with_capacity(64 << 10, &file);
+    parts.iter().try_for_each(|part| writer.write_all(part))?;
+    writer.flush()?;
+    // The kernel's own timestamps advance only once per tick.
+    file.set_modified(SystemTime::now())?;
+    file.sync_all()?;
+    version(&file)
+}
+
+/// Renames a staged file to its key. Returns false if the condition does not hold.
+fn publish(root: &Path, staged: &Path, key: &str, condition: &Condition) -> io::Result<bool> {
+    let lock = lock(root, key)?;
+    let holds = match (condition, existing(File::open(root.join(key)))?) {
+        (Condition::None, _) | (Condition::Absent, None) => true,
+        (Condition::Matches(expected), Some(file)) => version(&file)? == *expected,
+        _ => false,
+    };
+    if holds {
+        // A concurrent deletion may remove an empty parent, in which case the request is retried.
+        fs::rename(staged, create_parents(root, key)?)?;
+    }
+    drop(lock);
+    // After a failed condition, the caller may rely on an earlier attempt of the same write.
+    sync_parents(root, key)?;
+    Ok(holds)
+}
+
+fn lock(root: &Path, key: &str) -> io::Result<File> {
+    let name = format!("{LOCKS}/{}", fnv(key.as_bytes()) % LOCK_FILES);
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .open(create_parents(root, &name)?)?;
+    let start = Instant::now();
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(error),
+            Err(_) if start.elapsed() > LOCK_TIMEOUT => {
+                return Err(io::Error::other(format!("another writer holds {name}")));
+            }
+            Err(_) => std::thread::sleep(Duration::from_millis(2)),
+        }
+    }
+}
+
+/// Lists up to `limit` entries. As in a bucket, a directory exists only if it has an object.
+fn list(path: &Path, limit: usize) -> io::Result<Listed> {
+    let mut listed = Listed::default();
+    for entry in existing(fs::read_dir(path))?.into_iter().flatten() {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') || name == "lost+found" {
+            continue;
+        }
+        if !entry.file_type()?.is_dir() {
+            listed.objects.push(name);
+        } else if list(&entry.path(), 1)? != Listed::default() {
+            listed.directories.push(name);
+        }
+        if listed.objects.len() + listed.directories.len() == limit {
+            break;
+        }
+    }
+    Ok(listed)
+}
+
+fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let len = range
+        .end
+        .min(file.metadata()?.len())
+        .saturating_sub(range.start);
+    let mut bytes = vec![0; usize::try_from(len).map_err(io::Error::other)?];
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes)
+}
+
+fn version(file: &File) -> io::Result<Version> {
+    let (it, hash) = (file.metadata()?, fnv(&read(file, 0..HASHED_LEN)?));
+    let e_tag = format!("{}-{}.{}-{hash:x}", it.len(), it.mtime(), it.mtime_nsec());
+    Ok(Version {
+        e_tag: Some(e_tag),
+        generation: None,
+    })
+}
+
+/// Returns the directories of a key, innermost first.
+fn parents(key: &str) -> impl DoubleEndedIterator<Item = &str> {
+    key.rmatch_indices('/').map(|(at, _)| &key[..at])
+}
+
+/// Creates the directories of a key below the root, and returns the key's path.
+fn create_parents(root: &Path, key: &str) -> io::Result<PathBuf> {
+    for parent in parents(key).rev() {
+        match fs::create_dir(root.join(parent)) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(root.join(key))
+}
+
+fn sync_parents(root: &Path, key: &str) -> io::Result<()> {
+    for parent in parents(key).chain([""]) {
+        match File::open(root.join(parent)).and_then(|it| it.sync_all()) {
+            Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
+            synced => existing(synced)?.unwrap_or_default(),
+        }
+    }
+    Ok(())
+}
+
+fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Computes FNV-1a, which is the same in every release.
+fn fnv(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    })
+}

@@ -1,0 +1,44 @@
+//! The description of a store.
+
+use std::path::PathBuf;
+
+/// A store and the way to reach it. No field contains a secret.
+#[derive(Clone, Debug, Default)]
+pub struct StoreOptions {
+    /// The name of a read-only store, or `None` for the cluster's own.
+    pub name: Option<String>,
+    /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://ACCOUNT/CONTAINER/PREFIX` or
+    /// `file:///DIRECTORY`.
+    pub url: String,
+    /// The address of the service, if it is not the provider's default.
+    pub endpoint: Option<String>,
+    /// The S3 region.
+    pub region: Option<String>,
+    /// The PEM file of an additional CA.
+    pub ca_file: Option<PathBuf>,
+    /// The source of credentials.
+    pub credentials: Credentials,
+}
+
+/// The only source from which credentials are taken.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Credentials {
+    /// Requests are not signed.
+    #[default]
+    Anonymous,
+    /// A file with the provider's variables as `NAME=VALUE`, or a Google service account key.
+    File(PathBuf),
+    /// Keys in the provider's environment variables.
+    Environment,
+    /// The token of a Kubernetes service account.
+    WebIdentity,
+    /// The credentials endpoint of an ECS task or EKS pod.
+    Container,
+    /// The instance metadata service.
+    Instance,
+}
+
+/// The reason that a store's options are unusable. It contains no credentials.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct OpenError(pub(crate) String);

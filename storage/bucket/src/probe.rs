@@ -1,0 +1,137 @@
+//! Verifies that a store obeys conditional writes, and checks a failing store until it recovers.
+//!
+//! Fencing depends on conditions, which some S3-compatible stores silently ignore. A healthy store
+//! is probed once per start, and has no timer afterwards.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millrace_tier::{BucketError, Condition, Priority};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::health::jittered;
+use crate::requests::{Backend, Requests};
+use crate::{Credentials, lock, random};
+
+const DIRECTORY: &str = "probe";
+
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const REFUSED_PAUSE: Duration = Duration::from_secs(300);
+
+/// The result of the probe. `Passed` is final.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Pending,
+    /// No probe has completed since this time.
+    Failing(Instant, BucketError),
+    Refused(String),
+    Passed,
+}
+
+/// Runs for as long as the store's threads.
+pub(crate) async fn monitor(requests: Arc<Requests>, verdict: watch::Sender<Verdict>) {
+    let key = format!("{DIRECTORY}/{:016x}", random());
+    loop {
+        until_healthy(&requests, &key, &verdict).await;
+        if let (Backend::Directory(directory), None) = (requests.backend(), &requests.options.name)
+        {
+            // The next start tries again.
+            let _ = directory.remove_abandoned().await;
+        }
+        loop {
+            requests.failed.notified().await;
+            sleep(FIRST_PAUSE).await;
+            if lock(&requests.health).failing_since().is_some() {
+                break;
+            }
+        }
+    }
+}
+
+async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sender<Verdict>) {
+    let (options, since) = (&requests.options, Instant::now());
+    let (mut pause, mut logged) = (FIRST_PAUSE, None);
+    while let Err(error) = check(requests, key, verdict).await {
+        if logged.as_ref() != Some(&error) {
+            tracing::warn!(url = options.url, %error, "the object store cannot be used");
+            logged = Some(error.clone());
+        }
+        verdict.send_modify(|verdict| match verdict {
+            Verdict::Pending | Verdict::Failing(..) => *verdict = Verdict::Failing(since, error),
+            Verdict::Refused(_) => pause = REFUSED_PAUSE,
+            Verdict::Passed => {}
+        });
+        sleep(jittered(pause)).await;
+        pause = (pause * 2).min(LONGEST_PAUSE);
+        if matches!(options.credentials, Credentials::File(_)) || options.ca_file.is_some() {
+            let requests = Arc::clone(requests);
+            // The task fails only at shutdown.
+            let _ = tokio::task::spawn_blocking(move || requests.reload()).await;
+        }
+    }
+    if logged.is_some() {
+        tracing::info!(url = options.url, "the object store is available");
+    }
+}
+
+/// Makes a request of each kind that the broker needs.
+async fn check(
+    requests: &Requests,
+    key: &str,
+    verdict: &watch::Sender<Verdict>,
+) -> Result<(), BucketError> {
+    if requests.options.name.is_some() {
+        verdict.send_replace(Verdict::Passed);
+    } else {
+        let mut found = verdict.borrow().clone();
+        match found {
+            Verdict::Passed => drop(requests.put(key, &[], &Condition::None).await?),
+            _ => found = try_conditions(requests, key).await?,
+        }
+        let deleted = requests.delete(&[key.to_owned()]).await;
+        verdict.send_replace(found.clone());
+        if let Verdict::Refused(why) = found {
+            return Err(BucketError::Unavailable(why));
+        }
+        deleted?;
+    }
+    requests.list(DIRECTORY).await?;
+    // S3 denies this read without the permission to list, and missing heads would be errors.
+    match requests.get(key, None, Priority::Background).await {
+        Ok(_) | Err(BucketError::NotFound) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, BucketError> {
+    // Different contents give different ETags.
+    let put = |condition| async move {
+        match requests
+            .put(key, &[random().to_string().into()], &condition)
+            .await
+        {
+            Err(BucketError::ConditionFailed) => Ok(None),
+            stored => stored.map(Some),
+        }
+    };
+    let refused = |what| {
+        Verdict::Refused(format!(
+            "the store ignores conditional writes, which tiered storage requires: {what}"
+        ))
+    };
+    // A retry after a lost response fails in the same way, so this is no reason to refuse.
+    let rejected = || BucketError::Unavailable("a valid conditional write was rejected".to_owned());
+    let first = put(Condition::None).await?.ok_or_else(rejected)?;
+    if put(Condition::Absent).await?.is_some() {
+        return Ok(refused("it created an object twice"));
+    }
+    put(Condition::Matches(first.clone()))
+        .await?
+        .ok_or_else(rejected)?;
+    if put(Condition::Matches(first)).await?.is_some() {
+        return Ok(refused("it accepted an outdated version"));
+    }
+    Ok(Verdict::Passed)
+}

@@ -1,0 +1,240 @@
+//! Builds the `object_store` client of each provider.
+//!
+//! A builder without complete credentials falls back to the instance metadata service. Every other
+//! source therefore supplies all of its values, or fails before a client exists.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
+
+use crate::credentials::{Variables, read};
+use crate::service::Service;
+use crate::{Credentials, OpenError, StoreOptions};
+
+type Client = Arc<dyn ObjectStore>;
+
+/// The file in the home directory that the GCS builder prefers to the instance's credentials.
+const GCLOUD_LOGIN: &str = ".config/gcloud/application_default_credentials.json";
+
+/// Builds a client. It reads local files, but makes no request.
+pub(crate) fn open(options: &StoreOptions) -> Result<Service, OpenError> {
+    // This fails only if a provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let (scheme, rest) = options.url.split_once("://").unwrap_or_default();
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    match scheme {
+        "s3" => Ok(Service::new(s3(options, bucket)?, prefix)),
+        "gs" => Ok(Service::new(gcs(options, bucket)?, prefix)),
+        "az" => {
+            let (container, prefix) = prefix.split_once('/').unwrap_or((prefix, ""));
+            Ok(Service::new(azure(options, bucket, container)?, prefix))
+        }
+        _ => Err(OpenError(
+            "the scheme must be s3, gs, az or file".to_owned(),
+        )),
+    }
+}
+
+fn s3(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
+    use AmazonS3ConfigKey as Key;
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_client_options(http(options)?)
+        .with_retry(no_retries());
+    builder = match &options.endpoint {
+        Some(endpoint) => builder.with_endpoint(endpoint),
+        // Amazon's wildcard certificate does not cover names with dots.
+        None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
+    };
+    if let Some(region) = &options.region {
+        builder = builder.with_region(region);
+    }
+    let variables = Variables::of(&options.credentials)?;
+    builder = match options.credentials {
+        Credentials::Anonymous => builder
+            .with_skip_signature(true)
+            .with_access_key_id("")
+            .with_secret_access_key(""),
+        Credentials::File(_) | Credentials::Environment => {
+            if let Some(token) = variables.optional("AWS_SESSION_TOKEN")? {
+                builder = builder.with_token(token);
+            }
+            builder
+                .with_access_key_id(variables.required("AWS_ACCESS_KEY_ID")?)
+                .with_secret_access_key(variables.required("AWS_SECRET_ACCESS_KEY")?)
+        }
+        Credentials::WebIdentity => builder
+            .with_config(Key::RoleArn, variables.required("AWS_ROLE_ARN")?)
+            .with_config(
+                Key::WebIdentityTokenFile,
+                variables.required("AWS_WEB_IDENTITY_TOKEN_FILE")?,
+            ),
+        Credentials::Container => {
+            match variables.optional("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")? {
+                Some(uri) => builder.with_config(Key::ContainerCredentialsRelativeUri, uri),
+                None => builder
+                    .with_config(
+                        Key::ContainerCredentialsFullUri,
+                        variables.required("AWS_CONTAINER_CREDENTIALS_FULL_URI")?,
+                    )
+                    .with_config(
+                        Key::ContainerAuthorizationTokenFile,
+                        variables.required("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?,
+                    ),
+            }
+        }
+        Credentials::Instance => builder,
+    };
+    built(builder.build(), "the options are invalid")
+}
+
+fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
+    let mut builder = GoogleCloudStorageBuilder::new()
+        .with_bucket_name(bucket)
+        .with_client_options(http(options)?)
+        .with_retry(no_retries());
+    if let Some(endpoint) = &options.endpoint {
+        builder = builder.with_base_url(endpoint);
+    }
+    let has_login = || std::env::home_dir().is_some_and(|home| home.join(GCLOUD_LOGIN).exists());
+    builder = match &options.credentials {
+        Credentials::Anonymous => builder.with_skip_signature(true).with_bearer_token(""),
+        Credentials::File(path) => builder.with_service_account_key(read(path)?),
+        Credentials::Environment => {
+            let path = Variables::Environment.required("GOOGLE_APPLICATION_CREDENTIALS")?;
+            // The variable may hold the key itself by mistake.
+            let unreadable = |_| {
+                OpenError("GOOGLE_APPLICATION_CREDENTIALS does not name a readable file".to_owned())
+            };
+            builder.with_service_account_key(read(path.as_ref()).map_err(unreadable)?)
+        }
+        Credentials::Instance if has_login() => {
+            return Err(OpenError(format!(
+                "remove ~/{GCLOUD_LOGIN}, which would replace the instance's credentials"
+            )));
+        }
+        Credentials::Instance => builder,
+        Credentials::WebIdentity | Credentials::Container => return Err(unsupported()),
+    };
+    built(
+        builder.build(),
+        "the credentials are not the JSON key of a service account",
+    )
+}
+
+fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Client, OpenError> {
+    let mut builder = MicrosoftAzureBuilder::new()
+        .with_account(account)
+        .with_container_name(container)
+        .with_client_options(http(options)?)
+        .with_retry(no_retries());
+    if let Some(endpoint) = &options.endpoint {
+        builder = builder.with_endpoint(endpoint.clone());
+    }
+    let variables = Variables::of(&options.credentials)?;
+    let (kind, builder) = match options.credentials {
+        Credentials::Anonymous => (
+            "bearer_token",
+            builder
+                .with_skip_signature(true)
+                .with_bearer_token_authorization(""),
+        ),
+        Credentials::File(_) | Credentials::Environment => {
+            let key = variables.optional("AZURE_STORAGE_ACCOUNT_KEY")?;
+            match (key, variables.optional("AZURE_STORAGE_SAS_TOKEN")?) {
+                (Some(key), None) => ("access_key", builder.with_access_key(key)),
+                (None, Some(token)) => (
+                    "sas_token",
+                    builder.with_config(AzureConfigKey::SasKey, token),
+                ),
+                _ => {
+                    let names = "either AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN";
+                    return Err(variables.error(names, "must be set"));
+                }
+            }
+        }
+        Credentials::WebIdentity => {
+            if let Some(host) = variables.optional("AZURE_AUTHORITY_HOST")? {
+                builder = builder.with_authority_host(host.trim_end_matches('/'));
+            }
+            let builder = builder
+                .with_client_id(variables.required("AZURE_CLIENT_ID")?)
+                .with_tenant_id(variables.required("AZURE_TENANT_ID")?)
+                .with_federated_token_file(variables.required("AZURE_FEDERATED_TOKEN_FILE")?);
+            ("workload_identity", builder)
+        }
+        Credentials::Instance => match variables.optional("AZURE_CLIENT_ID")? {
+            Some(id) => ("managed_identity", builder.with_client_id(id)),
+            None => ("managed_identity", builder),
+        },
+        Credentials::Container => return Err(unsupported()),
+    };
+    built(
+        builder.with_credential_type(kind).build(),
+        "the account key or SAS token is malformed",
+    )
+}
+
+fn http(options: &StoreOptions) -> Result<ClientOptions, OpenError> {
+    // `requests` sets a timeout by size.
+    let mut http = ClientOptions::new().with_timeout_disabled();
+    if let Some(endpoint) = &options.endpoint {
+        let url = reqwest::Url::parse(endpoint)
+            .map_err(|error| OpenError(format!("the endpoint is invalid: {error}")))?;
+        if url.scheme() == "http" {
+            http = http
+                .with_allow_http(true)
+                .with_no_system_certificates(options.credentials != Credentials::WebIdentity);
+        }
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        if host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback()) {
+            // Only a proxy that excludes every host disables the proxy of the environment.
+            http = http
+                .with_proxy_url(endpoint)
+                .with_proxy_excludes("*,0.0.0.0/0,::/0");
+        }
+    }
+    if let Some(path) = &options.ca_file {
+        let certificates = Certificate::from_pem_bundle(read(path)?.as_bytes()).unwrap_or_default();
+        if certificates.is_empty() {
+            return Err(OpenError(format!(
+                "{} has no valid PEM certificate",
+                path.display()
+            )));
+        }
+        http = certificates
+            .into_iter()
+            .fold(http, ClientOptions::with_root_certificate);
+    }
+    Ok(http)
+}
+
+/// Leaves retries to `requests`, which counts them and backs off for the whole store.
+fn no_retries() -> RetryConfig {
+    RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    }
+}
+
+/// Replaces errors other than the HTTP client's with `why`, because they may quote credentials.
+fn built(result: object_store::Result<impl ObjectStore>, why: &str) -> Result<Client, OpenError> {
+    match result {
+        Ok(client) => Ok(Arc::new(client)),
+        Err(object_store::Error::Generic { source, .. }) if source.is::<reqwest::Error>() => {
+            Err(OpenError(format!(
+                "cannot set up TLS: {}",
+                crate::service::root_cause(&*source)
+            )))
+        }
+        Err(_) => Err(OpenError(why.to_owned())),
+    }
+}
+
+fn unsupported() -> OpenError {
+    OpenError("the provider does not support this source of credentials".to_owned())
+}
