@@ -96,7 +96,7 @@ async fn add_or_verify(
     let check = |topic: &str, partition: i32| {
         let named = names::find(shard, TopicRef::Name(topic))?;
         let log = named.partition(partition)?;
-        shard.metadata().refuse_internal(log)
+        shard.metadata().check_writable(log)
     };
     let (mut errors, mut partitions) = (Vec::new(), Partitions::default());
     for topic in &request.topics {

@@ -47,7 +47,7 @@ pub struct PartitionOutcome {
 /// Identifies a change. The new state is in the image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// The cluster was founded or its feature level was raised.
+    /// The cluster was founded, its feature level was raised, or its deleted topics changed.
     Cluster,
     /// A broker was added, or its epoch, state or endpoints changed.
     Broker(BrokerId),

@@ -14,7 +14,7 @@ use rkyv::rancor;
 
 use super::{
     Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, QuotaChange, QuotaEntity,
-    Registration, TokenChange,
+    Registration, RemoteChange, TokenChange,
 };
 use crate::metadata::{
     COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
@@ -189,6 +189,9 @@ pub enum Command {
     /// Changes a delegation token. Requires feature level [`super::QUEUES`]. The change is boxed,
     /// because a larger variant would change the encoding of all others.
     AlterToken(Box<TokenChange>),
+    /// Restores a topic from an object store or advances its deletion there. Requires feature level
+    /// [`super::TIERED_STORAGE`].
+    AlterRemote(Box<RemoteChange>),
 }
 
 /// The resignation of one partition's leader.

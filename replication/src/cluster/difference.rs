@@ -14,7 +14,9 @@ impl Cluster {
     #[must_use]
     pub fn changes_to(&self, later: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
-        if (self.id, self.feature_level) != (later.id, later.feature_level) {
+        if (self.id, self.feature_level) != (later.id, later.feature_level)
+            || self.deleted != later.deleted
+        {
             changes.push(Changed::Cluster);
         }
         changes.extend(self.broker_changes(later));

@@ -59,6 +59,7 @@ mod peer;
 mod place;
 mod plan;
 mod reassign;
+mod remote_topics;
 mod shard_balance;
 mod snapshot;
 mod tally;
@@ -89,6 +90,7 @@ pub use peer::{
     PeerRequest,
 };
 pub use plan::ClusterRequest;
+pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};
 pub use shard_balance::Reorderings;
 pub use snapshot::ClusterSnapshotError;
 pub use tokens::{DelegationToken, TokenChange};
@@ -181,6 +183,7 @@ pub struct Cluster {
     brokers: Arc<BTreeMap<BrokerId, Broker>>,
     topics: SharedMap<TopicId, Arc<ClusterTopic>>,
     names: TopicsImage,
+    deleted: SharedMap<TopicId, DeletedTopic>,
     tally: Tally,
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,
     named_configs: SharedMap<NamedOwner, Vec<Override>>,
@@ -253,6 +256,7 @@ impl Cluster {
                 self.alter_named_configs(owner, changes)
             }
             Command::AlterAcls { remove, add } => self.alter_acls(index, remove, add),
+            Command::AlterRemote(change) => self.alter_remote(change),
             Command::AlterToken(change) => self.alter_token(change),
             Command::AlterUser { name, changes } => self.alter_user(name, changes),
             Command::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),

@@ -245,6 +245,7 @@ impl Cluster {
     ) -> Result<Command, Refusal> {
         refuse_internal(name)?;
         let topic = self.named(name)?;
+        topic.refuse_read_only()?;
         let present = topic.partition_count();
         if total <= present {
             return refuse(

@@ -6,6 +6,7 @@
 //! that older brokers can read the snapshots of a cluster without it. Version 4 has the layout of
 //! version 3 and is written at feature level [`LARGE_METADATA`]. Version 5 prepends the topics'
 //! companion logs and the delegation tokens, and is written from feature level [`QUEUES`].
+//! Version 6 prepends the deleted tiered topics, and is written from [`TIERED_STORAGE`].
 //!
 //! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
 //! whole.
@@ -19,14 +20,17 @@ use rkyv::rancor;
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
 use super::{
-    Broker, Cluster, ClusterTopic, ConfigOwner, DelegationToken, LARGE_METADATA, NamedOwner,
-    Partition, PartitionFault, QUEUES,
+    Broker, Cluster, ClusterTopic, ConfigOwner, DelegationToken, DeletedTopic, LARGE_METADATA,
+    NamedOwner, Partition, PartitionFault, QUEUES, TIERED_STORAGE,
 };
 use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
 use crate::quorum::Index;
 
 const MAGIC: [u8; 4] = *b"MRCS";
-const VERSION: u16 = 5;
+const VERSION: u16 = 6;
+
+/// The version at feature level [`QUEUES`].
+const UNTIERED: u16 = 5;
 
 /// The version at feature level [`LARGE_METADATA`].
 const LARGE: u16 = 4;
@@ -49,6 +53,12 @@ struct Image {
     brokers: Vec<Broker>,
     configs: Vec<Configs>,
     topics: Vec<TopicImage>,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct TieredImage {
+    deleted: Vec<DeletedTopic>,
+    rest: QueuesImage,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -167,8 +177,7 @@ impl Cluster {
                 tokens: self.tokens().map(|it| DelegationToken::clone(it)).collect(),
                 rest: image,
             };
-            let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-            return encode(MAGIC, VERSION, &body);
+            return self.encode_from_queues(image);
         }
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
         encode(MAGIC, if is_large { LARGE } else { SMALL }, &body)
@@ -179,15 +188,16 @@ impl Cluster {
     /// # Errors
     /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
+        let TieredImage { deleted, rest } = match decode(MAGIC, VERSION, bytes) {
+            Ok(body) => rkyv::from_bytes::<TieredImage, rancor::Error>(&body)
+                .map_err(|error| damaged(error.to_string()))?,
+            Err(_) => before_tiering(bytes)?,
+        };
         let QueuesImage {
             companions,
             tokens,
             rest,
-        } = match decode(MAGIC, VERSION, bytes) {
-            Ok(body) => rkyv::from_bytes::<QueuesImage, rancor::Error>(&body)
-                .map_err(|error| damaged(error.to_string()))?,
-            Err(_) => before_queues(bytes)?,
-        };
+        } = rest;
         let GuardedImage { access, rest } = rest;
         let NamedImage { named, rest: image } = rest;
         if image.next_producer_id < 0 {
@@ -226,7 +236,27 @@ impl Cluster {
             let companions = companions.ok_or_else(|| damaged("an unknown companion log"))?;
             state.restore_topic(topic, companions)?;
         }
+        for topic in deleted {
+            let id = topic.id;
+            if state.topic(id).is_some() || state.deleted.insert(id, topic).is_some() {
+                return Err(damaged(format!("topic {id} is listed twice")));
+            }
+        }
         Ok(state)
+    }
+
+    /// Encodes a snapshot of version 5 or 6.
+    fn encode_from_queues(&self, rest: QueuesImage) -> Vec<u8> {
+        if self.feature_level < TIERED_STORAGE {
+            let body = rkyv::to_bytes::<rancor::Error>(&rest).expect("memory is the only limit");
+            return encode(MAGIC, UNTIERED, &body);
+        }
+        let image = TieredImage {
+            deleted: self.deleted_topics().cloned().collect(),
+            rest,
+        };
+        let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
+        encode(MAGIC, VERSION, &body)
     }
 
     fn restore_topic(
@@ -277,6 +307,19 @@ impl Cluster {
         let unknown = |broker: &&BrokerId| self.broker(**broker).is_none();
         replicas.iter().find(unknown).copied()
     }
+}
+
+/// Decodes a snapshot of version 1 to 5.
+fn before_tiering(bytes: &[u8]) -> Result<TieredImage, ClusterSnapshotError> {
+    let rest = match decode(MAGIC, UNTIERED, bytes) {
+        Ok(body) => rkyv::from_bytes::<QueuesImage, rancor::Error>(&body)
+            .map_err(|error| damaged(error.to_string()))?,
+        Err(_) => before_queues(bytes)?,
+    };
+    Ok(TieredImage {
+        deleted: Vec::new(),
+        rest,
+    })
 }
 
 /// Decodes a snapshot of version 1 to 4.

@@ -62,10 +62,11 @@ impl Cluster {
     }
 
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Applied, Refusal> {
-        match self.remove_topic(id) {
-            Some(topic) => Ok(Applied::done(vec![topic.deleted()])),
-            None => unknown(id),
-        }
+        let Some(topic) = self.remove_topic(id) else {
+            return unknown(id);
+        };
+        self.record_deletion(&topic);
+        Ok(Applied::done(vec![topic.deleted()]))
     }
 
     pub(super) fn create_partitions(

@@ -9,6 +9,7 @@
 mod bucket;
 mod builder;
 mod codec;
+pub mod document;
 mod entry;
 mod error;
 mod garbage;

@@ -119,7 +119,7 @@ pub async fn delete_before(
     let questions = allowed(shard, caller, Operation::Delete, questions);
     let questions = questions.into_iter().map(|question| {
         let (log, before) = question?;
-        shard.metadata().refuse_internal(log)?;
+        shard.metadata().check_writable(log)?;
         Ok((log, before))
     });
     let delete = |shard: Rc<Shard>, log, before| async move {

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use millrace_model::LogId;
 use millrace_net::Stint;
+use millrace_replication::cluster::TIERED_STORAGE;
 use millrace_runtime::collections::HashSet;
 
 use super::Shard;
@@ -31,6 +32,32 @@ pub(super) struct DeletedLogs {
 }
 
 impl Shard {
+    /// Removes the logs of deleted topics. A restored topic keeps its ID, so a broker that replays
+    /// the deletion must catch up before it knows whether a log is obsolete.
+    pub(super) fn remove_unless_restored(self: &Rc<Self>, logs: Vec<LogId>) {
+        if !self.may_restore_topics() {
+            return self.remove_deleted(logs);
+        }
+        if self.joined().raised().is_none() {
+            let shard = Rc::clone(self);
+            return self.spawn(async move {
+                shard.joined().wait().await;
+                shard.remove_unless_restored(logs);
+            });
+        }
+        let (restored, obsolete): (Vec<_>, _) = logs
+            .into_iter()
+            .partition(|log| self.metadata.is_held(*log));
+        for log in restored {
+            self.partition_changed(log.parent());
+        }
+        self.remove_deleted(obsolete);
+    }
+
+    fn may_restore_topics(&self) -> bool {
+        self.metadata.cluster().feature_level() >= TIERED_STORAGE
+    }
+
     /// Removes the directories of these partitions in the background. Their logs must not be open or opening.
     pub(super) fn remove_unopened(self: &Rc<Self>, logs: Vec<LogId>) {
         self.deleted_logs.waiting.borrow_mut().extend(logs);
@@ -56,9 +83,19 @@ async fn remove_waiting(shard: Rc<Shard>) {
         }
         for log in logs {
             if stint.awaiting(shard.storage.may_have_log(log)).await {
-                remove_files(&shard, log).await;
+                remove_directory(&shard, log).await;
             }
             stint.go_on().await;
         }
+    }
+}
+
+async fn remove_directory(shard: &Shard, log: LogId) {
+    if !shard.may_restore_topics() {
+        remove_files(shard, log).await;
+    } else if !shard.metadata.is_held(log) && !shard.partitions.is_in_use(log) {
+        shard.partitions.block_opening(log);
+        remove_files(shard, log).await;
+        shard.partitions.left(log);
     }
 }

@@ -30,6 +30,7 @@ use super::quotas::{Accounts, ShardQuotas};
 use super::services::Services;
 use super::shutdown::ShutdownState;
 use super::stores::Stores;
+use super::tiering::ownership::Ownership;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, Trail};
 use crate::join::Together;
@@ -143,6 +144,7 @@ impl Shard {
             quotas: ShardQuotas::new(parts.accounts),
             controller: parts.controller,
             producer_ids: ProducerIds::default(),
+            ownership: Ownership::default(),
             mesh,
             lender,
             budgets: ShardBudgets::new(&config),

@@ -132,11 +132,11 @@ impl MetadataImage {
     /// Like `settings`, for a partition that clients may write to.
     ///
     /// # Errors
-    /// The partition does not exist, or its topic is internal.
+    /// The partition does not exist, or its topic is internal or read-only.
     pub fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
-        refuse_internal(topic)?;
+        check_writable(topic)?;
         Ok(self.known_settings(topic, log.companion_kind()))
     }
 
@@ -234,10 +234,10 @@ impl MetadataImage {
         find(&self.cluster.borrow(), log).map(|(_, partition)| partition.clone())
     }
 
-    /// Rejects a client's change to a partition of an internal topic.
-    pub fn refuse_internal(&self, log: LogId) -> Result<(), Refusal> {
+    /// Rejects a client's change to a partition of an internal or read-only topic.
+    pub fn check_writable(&self, log: LogId) -> Result<(), Refusal> {
         let cluster = self.cluster.borrow();
-        cluster.topic(log.topic).map_or(Ok(()), refuse_internal)
+        cluster.topic(log.topic).map_or(Ok(()), check_writable)
     }
 
     /// Returns whether the partition exists and this broker has a replica of it.
@@ -270,7 +270,8 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
     Ok((topic, topic.partition_of(log).ok_or_else(missing)?))
 }
 
-fn refuse_internal(topic: &ClusterTopic) -> Result<(), Refusal> {
+fn check_writable(topic: &ClusterTopic) -> Result<(), Refusal> {
+    topic.refuse_read_only()?;
     if !is_internal_topic(&topic.name) {
         return Ok(());
     }

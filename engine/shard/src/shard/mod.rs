@@ -41,6 +41,7 @@ pub mod services;
 mod shutdown;
 mod snapshot;
 pub mod stores;
+pub mod tiering;
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -86,6 +87,7 @@ use quotas::ShardQuotas;
 use services::Services;
 use shutdown::ShutdownState;
 use stores::Stores;
+use tiering::ownership::Ownership;
 
 pub use dynamic::{bound, controller_settings};
 pub use life::{ShardParts, storage};
@@ -114,6 +116,7 @@ pub struct Shard {
     membership: Membership,
     controller: ControllerClient,
     producer_ids: ProducerIds,
+    ownership: Ownership,
     mesh: Mesh,
     lender: Lender,
     budgets: ShardBudgets,

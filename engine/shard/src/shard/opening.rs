@@ -133,6 +133,7 @@ impl Shard {
         for change in &published.changes {
             match change {
                 Changed::TopicDeleted { id, partitions, .. } => {
+                    self.forget_descriptor(*id);
                     deleted.extend(self.own_logs_of(*id, *partitions, before.companions(*id)));
                 }
                 Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
@@ -159,7 +160,7 @@ impl Shard {
         }
         if !deleted.is_empty() {
             self.announce_companions(deleted.iter().copied());
-            self.remove_deleted(deleted);
+            self.remove_unless_restored(deleted);
         }
         if published.changes.iter().any(is_about_access) {
             self.learn_access();
@@ -209,7 +210,7 @@ impl Shard {
     }
 
     /// Closes the partitions of deleted topics and removes their files.
-    fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
+    pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
         let gone = logs.iter().copied();
         for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
             let doing = Work::RemoveLog.on(partition.id());

@@ -164,6 +164,11 @@ impl Partitions {
         ended
     }
 
+    /// Keeps an unused partition from being opened until [`Partitions::left`] is called.
+    pub(super) fn block_opening(&self, id: LogId) {
+        self.leaving.borrow_mut().insert(id);
+    }
+
     /// Records that a removed partition has no more users and its files are gone.
     pub(super) fn left(&self, id: LogId) {
         self.leaving.borrow_mut().remove(&id);

@@ -34,7 +34,9 @@ impl Shard {
     /// Allocates a producer id that has never been used.
     pub async fn producer_id(&self) -> Result<ProducerId, Refusal> {
         loop {
-            if let Some(id) = self.producer_ids.take() {
+            // A block from before the restore of a cluster may repeat the IDs of that cluster.
+            let lowest = self.metadata.cluster().lowest_producer_id();
+            if let Some(id) = self.producer_ids.take().filter(|id| id.0 >= lowest.0) {
                 return Ok(id);
             }
             // Concurrent callers each get a block, and part of one is wasted.

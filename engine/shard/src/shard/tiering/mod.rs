@@ -1,0 +1,5 @@
+//! Tiered storage on a shard.
+
+pub mod descriptor;
+pub mod document;
+pub mod ownership;

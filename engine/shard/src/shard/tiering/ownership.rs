@@ -1,0 +1,197 @@
+//! The `store` object, which names the only cluster that may write below a prefix.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::TopicId;
+use millrace_replication::cluster::Founding;
+use millrace_runtime::collections::HashMap;
+use millrace_runtime::{elapsed, now};
+use millrace_tier::{Bucket, Owner, keys};
+use serde::{Deserialize, Serialize};
+
+use super::descriptor::TopicRecord;
+use super::document::{self, Document, StoreError};
+use crate::notice::Notice;
+use crate::shard::Shard;
+
+/// How long a successful check of the owner is reused. Fencing does not depend on it, because
+/// heads and descriptors name their owner too.
+const OWNER_LIFETIME: Duration = Duration::from_secs(5);
+
+/// How long a failure is reused, so that waiting partitions do not each repeat the request.
+const FAILURE_LIFETIME: Duration = Duration::from_millis(500);
+
+/// The contents of the `store` object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreRecord {
+    /// The owner's founding ID.
+    pub founding: String,
+    /// The owner's cluster ID, for messages.
+    pub cluster_id: String,
+    /// Starts at 1 and increases with each change of owner.
+    pub generation: u64,
+    /// The generation whose snapshots an unfinished restore loads.
+    pub restoring: Option<u64>,
+}
+
+impl Document for StoreRecord {}
+
+/// A shard's knowledge of its store's owner and topic descriptors.
+#[derive(Default)]
+pub(in crate::shard) struct Ownership {
+    store: SharedCheck<StoreRecord>,
+    /// Whether `store` has existed. If it disappears, it is not created again.
+    has_seen_store: Cell<bool>,
+    refusal: RefCell<Option<String>>,
+    backup_failure: RefCell<Option<String>>,
+    pub(super) descriptors: RefCell<HashMap<TopicId, Rc<SharedCheck<TopicRecord>>>>,
+}
+
+impl Shard {
+    /// Returns the cluster's own store, or an error that names the missing setting.
+    pub fn require_bucket(&self) -> Result<Rc<dyn Bucket>, StoreError> {
+        let missing = || format!("remote.storage.url is not set on broker {}", self.broker());
+        self.bucket().ok_or_else(|| StoreError::Refused(missing()))
+    }
+
+    /// Returns the cluster's founding ID.
+    pub fn founding(&self) -> Result<Founding, StoreError> {
+        let founding = self.metadata.cluster().founding();
+        founding
+            .ok_or_else(|| StoreError::Unavailable("the cluster has no founding ID yet".to_owned()))
+    }
+
+    /// Returns the identity under which this cluster owns its store, from a recent check.
+    pub async fn store_owner(&self) -> Result<Owner, StoreError> {
+        let is_recent = |_: &StoreRecord, age| age < OWNER_LIFETIME;
+        let store = self
+            .ownership
+            .store
+            .run(is_recent, self.verify_store())
+            .await?;
+        self.owner_in(&store)
+    }
+
+    /// Returns this cluster's identity in a store that it owns.
+    pub fn owner_in(&self, store: &StoreRecord) -> Result<Owner, StoreError> {
+        Ok(Owner {
+            founding: self.founding()?.to_bytes(),
+            generation: store.generation,
+        })
+    }
+
+    /// Reads `store` and checks that it names this cluster. An unused prefix becomes this cluster's.
+    pub async fn verify_store(&self) -> Result<StoreRecord, StoreError> {
+        let verified = Box::pin(self.read_own_store()).await;
+        let refusal = match &verified {
+            Ok(_) => None,
+            Err(StoreError::Refused(why)) => Some(why.clone()),
+            Err(StoreError::Unavailable(_)) => return verified,
+        };
+        self.ownership.refusal.replace(refusal);
+        verified
+    }
+
+    /// Returns why this shard's last check refused the store.
+    pub fn store_refusal(&self) -> Option<String> {
+        self.ownership.refusal.borrow().clone()
+    }
+
+    /// Returns why snapshots or purges currently fail. Only shard 0 knows.
+    pub fn backup_failure(&self) -> Option<String> {
+        self.ownership.backup_failure.borrow().clone()
+    }
+
+    /// Sets the result of [`Self::backup_failure`].
+    pub fn set_backup_failure(&self, failure: Option<String>) {
+        self.ownership.backup_failure.replace(failure);
+    }
+
+    async fn read_own_store(&self) -> Result<StoreRecord, StoreError> {
+        let (bucket, founding) = (self.require_bucket()?, self.founding()?.to_string());
+        let mut stored = document::read(&*bucket, keys::STORE).await?;
+        if stored.is_none() {
+            let directories = bucket.list("").await?.directories;
+            let is_used = self.ownership.has_seen_store.get()
+                || directories
+                    .iter()
+                    .any(|it| it == keys::TOPICS || it == "cluster");
+            let create = |stored: Option<&StoreRecord>| {
+                Ok((stored.is_none() && !is_used).then(|| StoreRecord {
+                    founding: founding.clone(),
+                    cluster_id: self.cluster_id().to_owned(),
+                    generation: 1,
+                    restoring: None,
+                }))
+            };
+            stored = document::update(&*bucket, keys::STORE, create).await?;
+        }
+        let Some(store) = stored else {
+            let why =
+                "the store has been used, but the object `store` that names its owner is missing";
+            return Err(StoreError::Refused(why.to_owned()));
+        };
+        self.ownership.has_seen_store.set(true);
+        if store.founding != founding {
+            return Err(StoreError::Refused(format!(
+                "the store belongs to another cluster (ID {}, founding ID {}); use another prefix in \
+                 remote.storage.url, or restore that cluster with `millctl storage restore-cluster`",
+                store.cluster_id.escape_debug(),
+                store.founding.escape_debug()
+            )));
+        }
+        Ok(store)
+    }
+}
+
+/// A check that one task runs at a time, and whose result the others reuse.
+pub(super) struct SharedCheck<T> {
+    last: RefCell<Option<(Result<T, StoreError>, Instant)>>,
+    is_running: Cell<bool>,
+    finished: Notice,
+}
+
+impl<T> Default for SharedCheck<T> {
+    fn default() -> Self {
+        Self {
+            last: RefCell::new(None),
+            is_running: Cell::new(false),
+            finished: Notice::default(),
+        }
+    }
+}
+
+impl<T: Clone> SharedCheck<T> {
+    /// Returns the last result if `is_valid` accepts it at its age, and otherwise runs `check`.
+    pub(super) async fn run(
+        &self,
+        is_valid: impl Fn(&T, Duration) -> bool,
+        check: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        while self.is_running.get() {
+            self.finished.notified().await;
+        }
+        match &*self.last.borrow() {
+            Some((Ok(value), at)) if is_valid(value, elapsed(*at)) => return Ok(value.clone()),
+            Some((Err(error), at)) if elapsed(*at) < FAILURE_LIFETIME => return Err(error.clone()),
+            _ => {}
+        }
+        self.is_running.set(true);
+        let _guard = RunGuard(self);
+        let result = check.await;
+        self.last.replace(Some((result.clone(), now())));
+        result
+    }
+}
+
+/// Wakes the waiting tasks when a check ends or is cancelled.
+struct RunGuard<'a, T>(&'a SharedCheck<T>);
+
+impl<T> Drop for RunGuard<'_, T> {
+    fn drop(&mut self) {
+        self.0.is_running.set(false);
+        self.0.finished.notify();
+    }
+}
