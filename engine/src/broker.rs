@@ -6,6 +6,7 @@
 
 mod certificates;
 pub(crate) mod cores;
+mod directories;
 mod error;
 mod file_watch;
 mod identity;
@@ -90,6 +91,7 @@ impl Broker {
             ),
             identity: certificates.identity().clone(),
             certificates: certificates.for_shards(),
+            directories: Arc::clone(data_dir.directories()),
             epoch: data_dir.epoch(),
             cluster_id: data_dir.cluster_id().into(),
             stores,

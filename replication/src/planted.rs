@@ -18,4 +18,6 @@ millrace_model::planted_faults! {
     HastyMembership,
     /// A broker with a disk fault keeps its leaderships and stays in sync.
     DiskFaultIgnored,
+    /// A replica that is recreated after the loss of its directory stays eligible for election.
+    LostReplicaStaysEligible,
 }

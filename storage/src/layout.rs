@@ -59,7 +59,8 @@ pub(crate) fn log_dir(root: &Path, id: LogId) -> PathBuf {
 }
 
 /// Parses a log id from a directory name: `<topic id>-<partition>`, with a suffix for a companion.
-pub(crate) fn log_id(name: &str) -> Option<LogId> {
+#[must_use]
+pub fn log_id(name: &str) -> Option<LogId> {
     let (topic, partition) = name.split('.').next()?.rsplit_once('-')?;
     let topic: TopicId = topic.parse().ok()?;
     let partition: PartitionId = partition.parse().ok()?;

@@ -47,7 +47,7 @@ pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, OpenError, ReadError, Trouble};
 pub use index::IndexEntry;
 pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
-pub use layout::LOGS_DIR;
+pub use layout::{LOGS_DIR, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{Appended, Block, FrameRun, Log, LogEnds, LogStats, Maintained, TieredStart};
 pub use lost_file::Lost;

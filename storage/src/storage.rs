@@ -56,9 +56,9 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) disk: D,
     pub(crate) root: PathBuf,
     pub(crate) limits: StorageLimits,
-    pub(crate) files: Files<D>,
+    pub(crate) files: Rc<Files<D>>,
     pub(crate) cache: Rc<Cache<D>>,
-    pub(crate) tails: TailPool<D>,
+    pub(crate) tails: Rc<TailPool<D>>,
     pub(crate) producers: Rc<ProducerBudget>,
     lack: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
@@ -68,7 +68,7 @@ pub(crate) struct Shared<D: Disk> {
     zeros: RefCell<Option<D::Page>>,
     /// The number of logs that are currently writing zeros.
     pub(crate) zeroing: Cell<u32>,
-    next_log: Cell<u64>,
+    next_log: Rc<Cell<u64>>,
     open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
 }
 
@@ -81,9 +81,9 @@ impl<D: Disk> Shared<D> {
             root,
             disk,
             limits,
-            files: Files::new(limits.open_files),
+            files: Rc::new(Files::new(limits.open_files)),
             cache: Rc::new(cache),
-            tails: TailPool::new(limits.tail_bytes, lent, Rc::clone(&lack)),
+            tails: Rc::new(TailPool::new(limits.tail_bytes, lent, Rc::clone(&lack))),
             producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
             lack,
             recycled_bytes: Cell::default(),
@@ -92,7 +92,7 @@ impl<D: Disk> Shared<D> {
             spawner: RefCell::default(),
             zeros: RefCell::default(),
             zeroing: Cell::default(),
-            next_log: Cell::default(),
+            next_log: Rc::default(),
             open: RefCell::default(),
         }
     }
@@ -149,6 +149,25 @@ impl<D: Disk> Storage<D> {
     /// Creates a storage for the data directory `root`, without any I/O.
     pub fn new(disk: D, root: PathBuf, limits: StorageLimits) -> Self {
         let shared = Shared::new(disk, root, limits);
+        Self {
+            shared: Rc::new(shared),
+        }
+    }
+
+    /// Creates a storage for another data directory of the same shard. It has its own journal, and
+    /// shares the reader memory, the producer state budget and the open files with this one.
+    #[must_use]
+    pub fn sibling(&self, disk: D, root: PathBuf) -> Self {
+        let first = &self.shared;
+        let shared = Shared {
+            files: Rc::clone(&first.files),
+            cache: Rc::clone(&first.cache),
+            tails: Rc::clone(&first.tails),
+            producers: Rc::clone(&first.producers),
+            lack: Rc::clone(&first.lack),
+            next_log: Rc::clone(&first.next_log),
+            ..Shared::new(disk, root, first.limits)
+        };
         Self {
             shared: Rc::new(shared),
         }

@@ -8,6 +8,7 @@
 //! | `logs/`, `metadata/` | the partitions and the cluster metadata |
 //! | `disk-probe` | one block that a cluster member overwrites to measure its disk; never read |
 //! | `journal/` | batches not yet written to their logs, when the device is short of IOPS |
+//! | `placement` | with several directories: their IDs, and the directory of each partition |
 //!
 //! At startup the broker takes the lock, reads `meta.properties`, increments the epoch, removes the
 //! clean-shutdown marker, and makes both changes durable, in that order. An epoch is therefore
@@ -16,17 +17,30 @@
 //!
 //! **Invariant:** while a [`DataDir`] exists, no other process has one for the same directory.
 
+mod discovery;
+mod placement;
+mod state;
+mod table;
+
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch};
+use millrace_model::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch};
 
 use millrace_replication::cluster::NO_LOGS;
 
 use millrace_controller::random_cluster_id;
+
+pub use discovery::DirectorySettings;
+use discovery::Discovery;
+pub use placement::DirectorySet;
+pub use state::{DirectoryIndex, DirectoryState, Retirement};
+
+/// The subdirectory that holds the cluster metadata.
+pub const METADATA_DIR: &str = "metadata";
 
 const LOCK: &str = "lock";
 const META: &str = "meta.properties";
@@ -50,6 +64,14 @@ const LAYOUT_WITH_JOURNALS: u32 = 3;
 /// The layout version set before the first companion log is created. Earlier releases would ignore
 /// these logs and discard their batches in the journals.
 const LAYOUT_WITH_COMPANIONS: u32 = 4;
+
+/// The layout version set before a second directory is used. Earlier releases would recreate the
+/// logs of the other directories empty.
+const LAYOUT_WITH_DIRECTORIES: u32 = 5;
+
+/// The layout version set before the first segment is evicted to an object store. Earlier releases
+/// would take the local start offset for the log start offset.
+const LAYOUT_WITH_EVICTIONS: u32 = 6;
 
 /// Serializes updates of `meta.properties` by different shards.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -94,7 +116,7 @@ pub enum DataDirError {
     },
     /// The layout version is from a later Millrace release.
     #[error(
-        "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_COMPANIONS}; run the version that made it or a later one"
+        "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_EVICTIONS}; run the version that made it or a later one"
     )]
     Version {
         /// The path of `meta.properties`.
@@ -130,6 +152,14 @@ pub enum DataDirError {
         /// A description of the corruption.
         reason: String,
     },
+    /// The configured directories do not belong together.
+    #[error("{path} {reason}")]
+    Mismatch {
+        /// The directory.
+        path: PathBuf,
+        /// The problem and its remedy, as the rest of a sentence.
+        reason: String,
+    },
     /// The start epoch has reached its maximum.
     #[error("the data directory has been opened 4294967295 times and has no epochs left")]
     EpochsSpent,
@@ -150,15 +180,16 @@ pub enum LastShutdown {
     Unclean,
 }
 
-/// A data directory locked by this process.
+/// The data directory that holds the metadata, and the broker's other ones, locked by this process.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     meta: Meta,
     last_shutdown: LastShutdown,
     clean_from: Option<BrokerEpoch>,
-    /// Closing the file releases the lock.
-    _lock: File,
+    directories: Arc<DirectorySet>,
+    /// Closing a file releases its lock.
+    _locks: Vec<File>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,6 +198,10 @@ struct Meta {
     cluster_id: String,
     node_id: u32,
     epoch: u32,
+    /// Set once the broker has had several directories.
+    id: Option<DirectoryId>,
+    /// The directory that holds the metadata, unless this one does.
+    metadata_id: Option<DirectoryId>,
 }
 
 impl DataDir {
@@ -188,21 +223,42 @@ impl DataDir {
         node: BrokerId,
         cluster: Option<ClusterId>,
     ) -> Result<Self, DataDirError> {
+        Self::open_all(path, node, cluster, &DirectorySettings::default())
+    }
+
+    /// Like [`Self::open_in`], with further directories. Those that cannot be read are offline.
+    ///
+    /// # Errors
+    /// As for [`Self::open_in`], or the directories do not belong together.
+    pub fn open_all(
+        path: &Path,
+        node: BrokerId,
+        cluster: Option<ClusterId>,
+        settings: &DirectorySettings<'_>,
+    ) -> Result<Self, DataDirError> {
         fs::create_dir_all(path).map_err(io_error("create", path))?;
-        let lock = lock(path)?;
+        let mut locks = vec![lock(path)?];
         let stored = read_meta(path, node)?;
         check_cluster(path, stored.as_ref(), cluster)?;
         let clean = path.join(CLEAN);
-        let clean_from = match has_logs(path) {
-            true => read_clean(&clean)?,
-            false => Some(NO_LOGS),
-        };
         let last_shutdown = match &stored {
             None => LastShutdown::None,
             Some(_) if clean.exists() => LastShutdown::Clean,
             Some(_) => LastShutdown::Unclean,
         };
-        let meta = next_life(stored, node, cluster)?;
+        let mut meta = next_life(stored, node, cluster)?;
+        let directories = match Discovery::of(path, &meta, settings)? {
+            Some(discovery) => discovery.open(&mut meta, &mut locks)?,
+            None => DirectorySet::single(path),
+        };
+        let may_have_logs =
+            |it: &Arc<DirectoryState>| it.failure().is_some() || has_logs(it.path());
+        let clean_from =
+            match directories.all().iter().any(may_have_logs) && !directories.is_rebuilt() {
+                true => read_clean(&clean)?,
+                false => Some(NO_LOGS),
+            };
+        remove_unfinished_journals(path);
         write_meta(path, &meta)?;
         match fs::remove_file(&clean) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -217,7 +273,8 @@ impl DataDir {
             meta,
             last_shutdown,
             clean_from,
-            _lock: lock,
+            directories: Arc::new(directories),
+            _locks: locks,
         })
     }
 
@@ -251,12 +308,27 @@ impl DataDir {
     }
 
     fn write_clean(&self, text: &str) -> Result<(), DataDirError> {
+        // A directory that has failed may lack records that were acknowledged from memory.
+        if self
+            .directories
+            .all()
+            .iter()
+            .any(|it| it.failure().is_some())
+        {
+            return Ok(());
+        }
         let path = self.path.join(CLEAN);
         let mut file = File::create(&path).map_err(io_error("create", &path))?;
         file.write_all(text.as_bytes())
             .map_err(io_error("write", &path))?;
         file.sync_all().map_err(io_error("sync", &path))?;
         sync_directory(&self.path)
+    }
+
+    /// Returns all directories of the broker.
+    #[must_use]
+    pub fn directories(&self) -> &Arc<DirectorySet> {
+        &self.directories
     }
 
     /// Returns the directory's path.
@@ -299,10 +371,14 @@ impl Meta {
             cluster_id,
             node_id,
             epoch,
+            id,
+            metadata_id,
         } = self;
         let mut text = format!(
             "version={version}\ncluster.id={cluster_id}\nnode.id={node_id}\nstart.epoch={epoch}\n"
         );
+        text.extend(id.map(|id| format!("directory.id={id}\n")));
+        text.extend(metadata_id.map(|id| format!("metadata.directory.id={id}\n")));
         let checksum = crc32c::crc32c(text.as_bytes());
         writeln!(text, "checksum={checksum:08x}").expect("writing to a string does not fail");
         text
@@ -324,17 +400,20 @@ impl Meta {
                 .map_err(|_| damaged(format!("{key} is not a number")))
         };
         let version = number("version")?;
-        if !(FIRST_LAYOUT..=LAYOUT_WITH_COMPANIONS).contains(&version) {
+        if !(FIRST_LAYOUT..=LAYOUT_WITH_EVICTIONS).contains(&version) {
             return Err(DataDirError::Version {
                 path: path.to_owned(),
                 version,
             });
         }
+        let id = |key: &str| value(key).ok()?.parse().ok();
         let meta = Self {
             version,
             cluster_id: value("cluster.id")?.to_owned(),
             node_id: number("node.id")?,
             epoch: number("start.epoch")?,
+            id: id("directory.id"),
+            metadata_id: id("metadata.directory.id"),
         };
         if meta.to_text() != text {
             return Err(damaged("its checksum does not match".to_owned()));
@@ -368,6 +447,15 @@ pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
 /// `meta.properties` is corrupt, or an I/O error occurred.
 pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_COMPANIONS)
+}
+
+/// Durably raises the layout version of this process's data directory so that the start of a log
+/// may be only in an object store. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_evictions(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_EVICTIONS)
 }
 
 fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {
@@ -408,6 +496,8 @@ fn next_life(
                 cluster_id: cluster.to_string(),
                 node_id: node.0,
                 epoch: 1,
+                id: None,
+                metadata_id: None,
             })
         }
     }
@@ -435,6 +525,20 @@ fn has_logs(path: &Path) -> bool {
     match fs::read_dir(path.join(millrace_storage::LOGS_DIR)) {
         Ok(mut entries) => entries.next().is_some(),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+/// Removes journals whose creation was interrupted. They hold no records.
+fn remove_unfinished_journals(directory: &Path) {
+    let entries = fs::read_dir(directory.join("journal"))
+        .into_iter()
+        .flatten();
+    for path in entries.flatten().map(|entry| entry.path()) {
+        if path.extension().is_some_and(|it| it == "new")
+            && let Err(error) = fs::remove_file(&path)
+        {
+            millrace_log::warn!(path = %path.display(), %error, "cannot remove an unfinished journal");
+        }
     }
 }
 
@@ -524,9 +628,13 @@ fn check_unused(directory: &Path) -> Result<(), DataDirError> {
 
 /// Replaces `meta.properties`. The rename is durable once the directory is synced.
 fn write_meta(directory: &Path, meta: &Meta) -> Result<(), DataDirError> {
-    let (new, path) = (directory.join(NEW_META), directory.join(META));
+    replace_file(directory, META, &meta.to_text())
+}
+
+fn replace_file(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    let (new, path) = (directory.join(format!("{name}.new")), directory.join(name));
     let mut file = File::create(&new).map_err(io_error("create", &new))?;
-    file.write_all(meta.to_text().as_bytes())
+    file.write_all(text.as_bytes())
         .map_err(io_error("write", &new))?;
     file.sync_all().map_err(io_error("sync", &new))?;
     fs::rename(&new, &path).map_err(io_error("rename", &new))

@@ -581,6 +581,7 @@ fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
         Command::BeginShutdown { broker, .. }
         | Command::AlterPartitions { broker, .. }
         | Command::ResignLeaders { broker, .. }
+        | Command::ReportReplicas { broker, .. }
         | Command::AllocateProducerIds { broker, .. } => *broker == from,
         // Only the quorum leader founds the cluster and decides which brokers are alive.
         Command::Found { .. }

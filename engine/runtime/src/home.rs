@@ -10,15 +10,11 @@ use std::time::Instant;
 
 use crate::bell::{Bell, Waking};
 use crate::operation::{Operations, Request};
-use crate::pool::{Job, Pool};
+use crate::pool::{BLOCKING_THREADS, Job, Pool};
 use crate::portable::Epoll;
 use crate::stats::Stats;
 use crate::timer::Timers;
 use crate::uring::{self, Ring};
-
-/// Threads for [`crate::blocking`]. Opening a log takes a few blocking steps, so a single thread
-/// would serialize the opening of many logs.
-const BLOCKING_THREADS: usize = 4;
 
 /// A shard's runtime state: its backend, operations, timers and blocking pool.
 pub(crate) struct Home {
@@ -203,6 +199,17 @@ impl Home {
     pub(crate) fn unpark(&self) {
         if let Backend::Uring(ring) = &self.backend {
             ring.unpark();
+        }
+    }
+
+    /// Sets the thread limits to `factor` times their defaults.
+    pub(crate) fn scale_threads(&self, factor: usize) {
+        self.blocking.set_limit(BLOCKING_THREADS * factor);
+        match &self.backend {
+            Backend::Uring(ring) => ring.scale_workers(factor),
+            Backend::Portable(epoll) => epoll.scale_threads(factor),
+            #[cfg(feature = "simulated")]
+            Backend::Simulated(_) => {}
         }
     }
 

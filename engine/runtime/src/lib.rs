@@ -57,7 +57,7 @@ pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
 pub use operation::{Ready, readable, writable};
 pub use place::{ExecutorId, place};
-pub use pool::{blocking, quiesce};
+pub use pool::{BLOCKING_THREADS, FILE_THREADS, blocking, quiesce, reserve_threads};
 pub use random::{random, random_bits};
 pub use start::{Kind, Lacking, Running, Start, kind, probe, run, start};
 pub use stats::{Stats, take_stats};

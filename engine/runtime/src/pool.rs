@@ -1,5 +1,6 @@
 //! A shard's thread pool for blocking work.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};
@@ -11,6 +12,13 @@ use crate::bell::across;
 use crate::home::current;
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
 use crate::timer::sleep;
+
+/// Threads for [`blocking`]. Opening a log takes a few blocking steps, so a single thread would
+/// serialize the opening of many logs.
+pub const BLOCKING_THREADS: usize = 4;
+
+/// Maximum threads for file I/O, the same as the kernel's workers for a ring.
+pub const FILE_THREADS: usize = 64;
 
 /// An idle thread exits after this time.
 const IDLE: Duration = Duration::from_secs(10);
@@ -24,7 +32,7 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 #[derive(Debug)]
 pub(crate) struct Pool {
     shared: Arc<Shared>,
-    most: usize,
+    most: Cell<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -48,8 +56,12 @@ impl Pool {
     pub(crate) fn new(most: usize) -> Self {
         Self {
             shared: Arc::default(),
-            most,
+            most: Cell::new(most),
         }
+    }
+
+    pub(crate) fn set_limit(&self, most: usize) {
+        self.most.set(most);
     }
 
     /// Queues `job`. Jobs start in the order in which they were queued.
@@ -60,7 +72,7 @@ impl Pool {
             self.shared.wanted.notify_one();
             return;
         }
-        if state.threads == self.most {
+        if state.threads >= self.most.get() {
             return;
         }
         state.threads += 1;
@@ -175,6 +187,12 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         // Panic again on the shard, because a shard's panic terminates the process.
         Err(panicked) => panic!("{panicked}"),
     }
+}
+
+/// Raises this shard's thread limits so that each of `disks` disks can block [`FILE_THREADS`] file
+/// operations and [`BLOCKING_THREADS`] jobs without delaying other work. Threads start on demand.
+pub fn reserve_threads(disks: usize) {
+    current().scale_threads(disks + 1);
 }
 
 /// Waits until all [`blocking`] work of this shard has finished.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use millrace_config::config::Config;
+use millrace_config::data_dir::DirectorySet;
 use millrace_controller::ControllerIdentity;
 use millrace_kafka_server::{ListenerUsage, ProduceMailboxes};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
@@ -33,6 +34,7 @@ pub(super) struct SharedShardInputs {
     pub(super) cluster_id: Arc<str>,
     pub(super) controller: ControllerIdentity,
     pub(super) config: Arc<Config>,
+    pub(super) directories: Arc<DirectorySet>,
     /// The audit file.
     pub(super) trail: Arc<Trail>,
     pub(super) stores: SharedStores,
@@ -67,7 +69,10 @@ impl SharedShardInputs {
         let throttle = Throttle::new(None, None);
         bound(&throttle, &self.config);
         let throttle = Arc::new(throttle);
-        let journals = Journals::new(self.config.journal, self.shards);
+        let journals = self.directories.all().iter();
+        let journals: Vec<_> = journals
+            .map(|_| Journals::new(self.config.journal, self.shards))
+            .collect();
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
@@ -94,7 +99,8 @@ impl SharedShardInputs {
                 peer: self.identity.peer().cloned(),
                 founding: founding.remove(0),
                 throttle: Arc::clone(&throttle),
-                journal: journals.of(ShardId(id)),
+                directories: Arc::clone(&self.directories),
+                journals: journals.iter().map(|it| it.of(ShardId(id))).collect(),
                 rules: Arc::clone(&rules),
                 accounts: Arc::clone(&accounts),
                 trail: Arc::clone(&self.trail),

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::or;
-use millrace_config::config::{Config, DiskMode};
+use millrace_config::config::Config;
+use millrace_config::data_dir::{DirectorySet, METADATA_DIR};
 use millrace_controller::{
     Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published,
     ShardTime,
@@ -32,25 +33,20 @@ use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{across, quiesce, sleep};
 use millrace_shard::audit::Trail;
 use millrace_shard::clock;
-use millrace_shard::partition::JournalGroup;
 use millrace_shard::partition::replicas::Throttle;
+use millrace_shard::partition::{DirectoryParts, JournalGroup};
 use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
-use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
-use millrace_storage::Storage;
+use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition};
 use millrace_storage::disk::ShardDisk;
-use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
 use millrace_tier::Bucket;
 
-use super::StartError;
 use super::stores::SharedStores;
-
-/// Subdirectory of the data directory in which shard 0 stores the metadata.
-const METADATA_DIR: &str = "metadata";
+use super::{StartError, directories};
 
 /// Upper bound on the QUIC idle timeout, regardless of `connections.max.idle.ms`. A live native
 /// client sends several keep-alives in this time, unlike an idle Kafka client, so the state of a
@@ -88,8 +84,9 @@ pub(crate) struct ShardInputs {
     pub(crate) founding: StartupRole,
     /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
-    /// The shard's journal in the data directory.
-    pub(crate) journal: Arc<JournalGroup>,
+    pub(crate) directories: Arc<DirectorySet>,
+    /// The shard's journal in each data directory.
+    pub(crate) journals: Vec<Arc<JournalGroup>>,
     /// The access rules, shared by all shards.
     pub(crate) rules: Arc<SharedRules>,
     /// Client quota usage, shared by all shards.
@@ -145,19 +142,19 @@ pub(crate) enum StartupRole {
     Member(flume::Receiver<InitialMetadata>),
 }
 
-/// Runs a shard until it stops, on `disk` and `bucket` or else on the configured ones. Calls
+/// Runs a shard until it stops, on `disks` and `bucket` or else on the configured ones. Calls
 /// `started` once the shard is serving.
 ///
 /// Returns the number of logs with accepted records that were not written.
 pub(crate) async fn run(
     inputs: ShardInputs,
-    disk: Option<ShardDisk>,
+    disks: Option<Vec<ShardDisk>>,
     bucket: Option<Rc<dyn Bucket>>,
     started: impl FnOnce(&Rc<Shard>),
 ) -> usize {
     task_watch::install(Arc::clone(&inputs.task_watch));
     let ready = inputs.ready.clone();
-    match start(inputs, disk, bucket).await {
+    match start(inputs, disks, bucket).await {
         Ok((shard, endpoint)) => {
             started(&shard);
             // The send fails only if the starting thread is gone.
@@ -173,19 +170,21 @@ pub(crate) async fn run(
 
 async fn start(
     inputs: ShardInputs,
-    disk: Option<ShardDisk>,
+    disks: Option<Vec<ShardDisk>>,
     bucket: Option<Rc<dyn Bucket>>,
 ) -> Result<(Rc<Shard>, ShardEndpoint), StartError> {
-    let disk = match disk {
-        Some(disk) => disk,
-        None => open_disk(&inputs.config).await?.into(),
+    let disks = match disks {
+        Some(disks) => disks,
+        None => directories::open_disks(&inputs).await?,
     };
-    let storage = storage(disk.clone(), &inputs.config, inputs.shards);
-    let (founding, controller) = found(&inputs, disk.clone(), &storage).await?;
-    journal::open(&storage, inputs.id, &inputs.journal, inputs.epoch).await?;
+    // The metadata log bypasses the queue of its directory.
+    let disk = disks[0].clone();
+    let directories = directories::assemble(&inputs, disks);
+    let (founding, controller) = found(&inputs, disk.clone(), &directories).await?;
+    directories::open_journals(&inputs, &directories).await?;
     let identity = inputs.identity.clone();
     let dev = inputs.dev.clone();
-    let (shard, entrance) = compose(inputs, bucket, founding, storage);
+    let (shard, entrance) = compose(inputs, bucket, founding, directories);
     if let Some(controller) = controller {
         let publisher = Rc::clone(&shard);
         let publish = async move |published: Published| publisher.publish(published).await;
@@ -212,7 +211,7 @@ fn compose(
     inputs: ShardInputs,
     bucket: Option<Rc<dyn Bucket>>,
     founding: InitialMetadata,
-    storage: Storage<ShardDisk>,
+    directories: Vec<DirectoryParts>,
 ) -> (Rc<Shard>, ShardListeners) {
     let entrance = inputs.entrance;
     let [groups, transactions] = coordinator::services();
@@ -232,12 +231,12 @@ fn compose(
         certificates: inputs.certificates,
         peer: inputs.peer,
         throttle: inputs.throttle,
-        journal: inputs.journal,
+        directory_set: inputs.directories,
         rules: inputs.rules,
         accounts: inputs.accounts,
         trail: inputs.trail,
         task_watch: inputs.task_watch,
-        storage,
+        directories,
         epoch: inputs.epoch,
         published: founding.published,
         controller: founding.controller,
@@ -309,24 +308,13 @@ fn open_to_clients(
     Ok(endpoint)
 }
 
-async fn open_disk(config: &Config) -> Result<FileDisk, StartError> {
-    match (config.disk_mode, probe(&config.data_dir).await?) {
-        (DiskMode::Buffered, _) => Ok(FileDisk::buffered()),
-        (DiskMode::Direct, DirectIo::Supported) => Ok(FileDisk::direct()),
-        (DiskMode::Direct, DirectIo::Refused(source)) => {
-            let data_dir = config.data_dir.clone();
-            Err(StartError::NoDirectIo { data_dir, source })
-        }
-    }
-}
-
 type ShardController = Controller<DiskMetadataLog<ShardDisk>, ShardTime>;
 
 /// Loads the metadata, or waits until shard 0 has loaded it.
 async fn found(
     inputs: &ShardInputs,
     disk: ShardDisk,
-    storage: &Storage<ShardDisk>,
+    directories: &[DirectoryParts],
 ) -> Result<(InitialMetadata, Option<ShardController>), StartError> {
     match &inputs.founding {
         StartupRole::Member(founder) => {
@@ -350,7 +338,7 @@ async fn found(
             };
             bootstrap::check(&inputs.config, &founding.published.cluster).await?;
             // No shard has opened a log yet.
-            journal::drain_others(storage, &inputs.journal).await?;
+            directories::drain_journals(directories).await?;
             for member in members {
                 // A failed shard reports its own error.
                 let _ = member.send(founding.clone());

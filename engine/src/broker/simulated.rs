@@ -9,6 +9,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use millrace_config::config::Config;
+use millrace_config::data_dir::DirectorySet;
 use millrace_model::{
     BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, LogId, Offset, ShardCount,
 };
@@ -58,6 +59,9 @@ pub struct Setup {
     pub incarnation: IncarnationId,
     /// The disk shared by all shards.
     pub disk: ShardDisk,
+    /// The disks of the further entries of `data.dirs`. Their placement table does not survive a
+    /// restart.
+    pub further_disks: Vec<ShardDisk>,
 }
 
 /// The state of a partition on one broker.
@@ -119,6 +123,10 @@ impl SimulatedBroker {
             certificates: LoadedCertificates::default(),
             epoch: setup.epoch,
             cluster_id: startup.cluster_id.to_string().into(),
+            directories: Arc::new(match setup.further_disks.is_empty() {
+                true => DirectorySet::single(&config.data_dir),
+                false => DirectorySet::in_memory(&config.data_dirs.0),
+            }),
             config: Arc::new(config),
             trail: Arc::default(),
             stores: SharedStores::default(),
@@ -128,12 +136,13 @@ impl SimulatedBroker {
         let entrances = (0..shards.get()).map(|_| ShardListeners::Simulated { quic, kafka });
         let (all_inputs, inboxes, ready) = all_inputs.all(entrances.collect());
         let shards = Rc::<RefCell<Vec<_>>>::default();
+        let disks = [vec![setup.disk], setup.further_disks].concat();
         let begin = |inputs: life::ShardInputs| {
-            let (shard, disk) = (ShardId(inputs.id.0.into()), setup.disk.clone());
+            let (shard, disks) = (ShardId(inputs.id.0.into()), disks.clone());
             let shards = Rc::clone(&shards);
             let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
             let bucket = setup.bucket.clone();
-            let living = async move { life::run(inputs, Some(disk), bucket, started).await };
+            let living = async move { life::run(inputs, Some(disks), bucket, started).await };
             world.start(process, shard, living)
         };
         let ends = all_inputs.into_iter().map(begin).collect();

@@ -197,6 +197,7 @@ impl Cluster {
             let broker_epoch = self.broker(member.broker).map(|broker| broker.epoch);
             // A broker that is shutting down may stay in the set but may not join it.
             let may_be = is_in || self.is_active(member.broker);
+            let may_be = may_be && !self.is_offline(alter.log, member.broker);
             let may_be = may_be || is_planted(Planted::FencedInSync);
             if broker_epoch != Some(member.epoch) || !may_be {
                 return Err(ErrorCode::IneligibleReplica);

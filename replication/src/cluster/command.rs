@@ -14,7 +14,7 @@ use rkyv::rancor;
 
 use super::{
     Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, QuotaChange, QuotaEntity,
-    Registration, RemoteChange, TokenChange,
+    Registration, RemoteChange, ReplicaReport, TokenChange,
 };
 use crate::metadata::{
     COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
@@ -192,6 +192,18 @@ pub enum Command {
     /// Restores a topic from an object store or advances its deletion there. Requires feature level
     /// [`super::TIERED_STORAGE`].
     AlterRemote(Box<RemoteChange>),
+    /// Records the state of replicas after a fault of their data directory. Requires feature level
+    /// [`super::TIERED_STORAGE`].
+    ReportReplicas {
+        /// The new state.
+        report: ReplicaReport,
+        /// The broker that holds the replicas.
+        broker: BrokerId,
+        /// The broker epoch.
+        epoch: BrokerEpoch,
+        /// The partitions.
+        partitions: Vec<LogId>,
+    },
 }
 
 /// The resignation of one partition's leader.

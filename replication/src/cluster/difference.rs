@@ -21,6 +21,7 @@ impl Cluster {
         }
         changes.extend(self.broker_changes(later));
         changes.extend(self.config_changes(later));
+        changes.extend(self.replica_fault_changes(later));
         changes.extend(self.named_changes(later));
         changes.extend(self.access.changes_to(&later.access));
         changes.extend((self.tokens != later.tokens).then_some(Changed::Tokens));

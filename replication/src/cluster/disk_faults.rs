@@ -6,12 +6,12 @@
 //! The fault is stored as a setting of the broker, which earlier versions store without reading it, so no feature level is needed.
 //! The value names the broker epoch: a restart clears the fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use millrace_model::{BrokerEpoch, BrokerId};
 
-use super::{Cluster, Command, ConfigChange, ConfigOwner, Resignation};
+use super::{Cluster, Command, ConfigChange, ConfigOwner, ReplicaFault, Resignation};
 use crate::partition::in_sync_floor;
 use crate::planted::{Planted, is_planted};
 
@@ -79,21 +79,30 @@ impl Cluster {
         fault.filter(|_| is_current && !is_planted(Planted::DiskFaultIgnored))
     }
 
-    /// Returns the commands that move leaderships off brokers with a disk fault, for partitions
+    /// Returns the commands that move leaderships off replicas with a disk fault, for partitions
     /// with enough healthy in-sync replicas.
     #[must_use]
     pub fn handovers(&self) -> Vec<Command> {
-        let faulty = self.brokers().filter(|it| self.disk_fault(it.id).is_some());
+        let degraded = self
+            .replica_faults
+            .iter()
+            .filter(|(_, it)| **it == ReplicaFault::Degraded);
+        let degraded: BTreeSet<BrokerId> = degraded.map(|((broker, _), _)| *broker).collect();
+        let faulty = self
+            .brokers()
+            .filter(|it| self.disk_fault(it.id).is_some() || degraded.contains(&it.id));
         let mut faulty: BTreeMap<_, _> = faulty.map(|it| (it.id, (it.epoch, Vec::new()))).collect();
         if faulty.is_empty() {
             return Vec::new();
         }
         for topic in self.topics() {
             for (log, partition) in topic.logs() {
-                let Some(leader) = partition.leader.filter(|it| faulty.contains_key(it)) else {
+                let has_fault =
+                    |id: &BrokerId| faulty.contains_key(id) && self.has_disk_fault(log, *id);
+                let Some(leader) = partition.leader.filter(has_fault) else {
                     continue;
                 };
-                let is_healthy = |id: &&BrokerId| self.is_active(**id) && !faulty.contains_key(id);
+                let is_healthy = |id: &&BrokerId| self.is_active(**id) && !has_fault(id);
                 let healthy = partition.in_sync.iter().filter(is_healthy).count();
                 if healthy >= in_sync_floor(self.min_in_sync(topic), partition.replicas.len())
                     && let Some((_, resignations)) = faulty.get_mut(&leader)

@@ -25,9 +25,10 @@ pub(super) enum ElectionPolicy {
     Unclean,
 }
 
-/// The topic settings that affect elections.
+/// The partition of an election, and the topic settings that affect it.
 #[derive(Clone, Copy)]
 struct Rules {
+    log: LogId,
     min_in_sync: usize,
     unclean: bool,
 }
@@ -43,6 +44,7 @@ impl Cluster {
         let topic = self.topic(log.topic)?;
         let before = self.partition(log)?;
         let rules = Rules {
+            log,
             min_in_sync: self.min_in_sync(topic),
             unclean: self.allows_unclean_leader(topic)
                 || policy == ElectionPolicy::Unclean
@@ -51,6 +53,7 @@ impl Cluster {
         let completed = complete_reassignment(&mut next, rules.min_in_sync);
         next.in_sync = among(&next.replicas, &next.in_sync);
         populate_eligible(before, &mut next, rules);
+        next.eligible.retain(|it| !self.lacks_records(log, *it));
         self.elect(&mut next, rules, policy);
         drop_eligible(&mut next, rules);
         if next == *before {
@@ -67,6 +70,9 @@ impl Cluster {
         next.partition_epoch = next.partition_epoch.next();
         debug_assert_eq!(next.check(), Ok(()), "{next:?}");
         let changed = Changed::partition(log, &next);
+        if removed {
+            self.clear_replica_faults(|broker, it| it == log && !next.replicas.contains(&broker));
+        }
         self.replace_partition(log, next)?;
         Some(changed)
     }
@@ -117,7 +123,8 @@ impl Cluster {
         policy: ElectionPolicy,
     ) -> Option<(BrokerId, bool)> {
         let target = next.target();
-        let can_lead = |broker: &BrokerId| self.is_active(*broker);
+        let can_lead =
+            |broker: &BrokerId| self.is_active(*broker) && !self.is_offline(rules.log, *broker);
         // A replica that is being removed is the last candidate.
         let candidates = || target.iter().chain(&next.removing).copied();
         let present = next.leader.filter(|leader| {

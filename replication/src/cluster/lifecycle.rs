@@ -73,6 +73,7 @@ impl Cluster {
         let id = registration.id;
         let was_clean = |known: &Broker| registration.clean_from == Some(known.epoch);
         let is_clean = self.broker(id).is_some_and(was_clean);
+        self.clear_replica_faults(|broker, _| broker == id);
         let mut changes = self.leave_in_sync_sets(id);
         if is_clean {
             return changes;

@@ -60,6 +60,7 @@ mod place;
 mod plan;
 mod reassign;
 mod remote_topics;
+mod replica_faults;
 mod shard_balance;
 mod snapshot;
 mod tally;
@@ -91,6 +92,7 @@ pub use peer::{
 };
 pub use plan::ClusterRequest;
 pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};
+pub use replica_faults::{ReplicaFault, ReplicaReport};
 pub use shard_balance::Reorderings;
 pub use snapshot::ClusterSnapshotError;
 pub use tokens::{DelegationToken, TokenChange};
@@ -185,6 +187,7 @@ pub struct Cluster {
     names: TopicsImage,
     deleted: SharedMap<TopicId, DeletedTopic>,
     tally: Tally,
+    replica_faults: replica_faults::ReplicaFaults,
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,
     named_configs: SharedMap<NamedOwner, Vec<Override>>,
     access: Access,
@@ -252,6 +255,12 @@ impl Cluster {
                 epoch,
                 partitions,
             } => self.resign_leaders(*broker, *epoch, partitions),
+            Command::ReportReplicas {
+                report,
+                broker,
+                epoch,
+                partitions,
+            } => self.report_replicas(*broker, *epoch, *report, partitions),
             Command::AlterNamedConfigs { owner, changes } => {
                 self.alter_named_configs(owner, changes)
             }

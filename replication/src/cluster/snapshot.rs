@@ -6,7 +6,8 @@
 //! that older brokers can read the snapshots of a cluster without it. Version 4 has the layout of
 //! version 3 and is written at feature level [`LARGE_METADATA`]. Version 5 prepends the topics'
 //! companion logs and the delegation tokens, and is written from feature level [`QUEUES`].
-//! Version 6 prepends the deleted tiered topics, and is written from [`TIERED_STORAGE`].
+//! Version 6 prepends the deleted tiered topics and the faults of replicas, and is written from
+//! [`TIERED_STORAGE`].
 //!
 //! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
 //! whole.
@@ -14,14 +15,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, ClusterId, Companions, TopicId};
+use millrace_model::{BrokerId, ClusterId, Companions, LogId, TopicId};
 use rkyv::rancor;
 
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
 use super::{
     Broker, Cluster, ClusterTopic, ConfigOwner, DelegationToken, DeletedTopic, LARGE_METADATA,
-    NamedOwner, Partition, PartitionFault, QUEUES, TIERED_STORAGE,
+    NamedOwner, Partition, PartitionFault, QUEUES, ReplicaFault, TIERED_STORAGE,
 };
 use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
 use crate::quorum::Index;
@@ -58,6 +59,7 @@ struct Image {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct TieredImage {
     deleted: Vec<DeletedTopic>,
+    replica_faults: Vec<((BrokerId, LogId), ReplicaFault)>,
     rest: QueuesImage,
 }
 
@@ -188,7 +190,11 @@ impl Cluster {
     /// # Errors
     /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
-        let TieredImage { deleted, rest } = match decode(MAGIC, VERSION, bytes) {
+        let TieredImage {
+            deleted,
+            replica_faults,
+            rest,
+        } = match decode(MAGIC, VERSION, bytes) {
             Ok(body) => rkyv::from_bytes::<TieredImage, rancor::Error>(&body)
                 .map_err(|error| damaged(error.to_string()))?,
             Err(_) => before_tiering(bytes)?,
@@ -209,6 +215,7 @@ impl Cluster {
             applied: Index(image.applied),
             next_producer_id: image.next_producer_id,
             access: Access::from_image(access).map_err(|refusal| damaged(refusal.message))?,
+            replica_faults: Arc::new(replica_faults.into_iter().collect()),
             ..Self::default()
         };
         state.brokers = Arc::new(brokers_of(image.brokers, state.applied)?);
@@ -253,6 +260,11 @@ impl Cluster {
         }
         let image = TieredImage {
             deleted: self.deleted_topics().cloned().collect(),
+            replica_faults: self
+                .replica_faults
+                .iter()
+                .map(|(key, fault)| (*key, *fault))
+                .collect(),
             rest,
         };
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
@@ -318,6 +330,7 @@ fn before_tiering(bytes: &[u8]) -> Result<TieredImage, ClusterSnapshotError> {
     };
     Ok(TieredImage {
         deleted: Vec::new(),
+        replica_faults: Vec::new(),
         rest,
     })
 }

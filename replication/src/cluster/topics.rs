@@ -65,6 +65,7 @@ impl Cluster {
         let Some(topic) = self.remove_topic(id) else {
             return unknown(id);
         };
+        self.clear_replica_faults(|_, log| log.topic == id);
         self.record_deletion(&topic);
         Ok(Applied::done(vec![topic.deleted()]))
     }

@@ -63,6 +63,10 @@ identity!(
     /// retried registration from a second process with the same broker id.
     IncarnationId
 );
+identity!(
+    /// Identifies one of a broker's several data directories, wherever it is mounted.
+    DirectoryId
+);
 
 /// The text was not 32 hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

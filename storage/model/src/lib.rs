@@ -32,7 +32,9 @@ pub use batch::{
     ProducerStamp, Record, RecordBatch, TimestampType, TransactionMarker, TransactionResult,
 };
 pub use cleanup::{CleanupPolicy, DirtyRatio, NotARatio};
-pub use cluster_ids::{BrokerEpoch, ClusterId, IdentityError, IncarnationId, PartitionEpoch};
+pub use cluster_ids::{
+    BrokerEpoch, ClusterId, DirectoryId, IdentityError, IncarnationId, PartitionEpoch,
+};
 pub use companion::{Companion, Companions};
 pub use coordinator::coordinator_partition;
 pub use epochs::{EpochStart, LeaderEpochs};

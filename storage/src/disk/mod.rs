@@ -20,12 +20,16 @@ mod buffer;
 pub mod files;
 pub mod memory;
 #[cfg(feature = "files")]
+mod queue;
+#[cfg(feature = "files")]
 mod shard;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 pub use buffer::{Buffer, Page};
+#[cfg(feature = "files")]
+pub use queue::{IoDelay, IoKind, IoQueue};
 #[cfg(feature = "files")]
 pub use shard::*;
 

@@ -15,14 +15,14 @@ mod either {
     use std::path::Path;
     use std::pin::pin;
     use std::rc::Rc;
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
 
     use millrace_runtime::simulated::counts::{Cost, count, uncounted};
     use millrace_runtime::{random, sleep};
 
     use crate::disk::files::{FileDisk, OpenFile};
     use crate::disk::memory::{MemoryDisk, MemoryFile};
-    use crate::disk::{Buffer, DirEntry, Disk, DiskError, File, OpenMode, Page};
+    use crate::disk::{Buffer, DirEntry, Disk, DiskError, File, IoKind, IoQueue, OpenMode, Page};
 
     /// The maximum write latency of a healthy disk.
     const WRITE: Duration = Duration::from_millis(2);
@@ -35,6 +35,11 @@ mod either {
         totals: Rc<Cell<WriteTotals>>,
         /// Whether this clone belongs to an open journal file.
         is_journal: bool,
+        /// The write rate in bytes per second, if it is limited.
+        rate: Rc<Cell<Option<u32>>>,
+        /// When the writes so far will have passed at that rate.
+        idle_at: Rc<Cell<Option<Instant>>>,
+        queue: Option<IoQueue>,
     }
 
     /// The writes that a simulated disk has received.
@@ -64,6 +69,11 @@ mod either {
             self.hangs.set(hangs);
         }
 
+        /// Limits the write rate.
+        pub fn limit_rate(&self, bytes_per_second: u32) {
+            self.rate.set(Some(bytes_per_second));
+        }
+
         fn count_write(&self, page: &Page) {
             let mut totals = self.totals.get();
             totals.writes += 1;
@@ -72,7 +82,28 @@ mod either {
             self.totals.set(totals);
         }
 
-        async fn pass(&self) {
+        /// Waits as long as a write of `len` bytes takes.
+        async fn pass(&self, len: usize) -> Result<(), DiskError> {
+            let delay = pin!(async {
+                self.delay(len).await;
+                Ok(())
+            });
+            let passed = IoQueue::run(self.queue.as_ref(), IoKind::Transfer, delay).await;
+            passed.map_err(|source| DiskError {
+                operation: "write",
+                path: "a simulated disk".into(),
+                source,
+            })
+        }
+
+        async fn delay(&self, len: usize) {
+            if let Some(rate) = self.rate.get() {
+                let now = millrace_runtime::now();
+                let start = self.idle_at.get().map_or(now, |at| at.max(now));
+                let end = start + Duration::from_secs(len as u64) / rate;
+                self.idle_at.set(Some(end));
+                sleep(end - now).await;
+            }
             let longest = WRITE + self.slower_by.get();
             let part = f64::from(random() as u32) / f64::from(u32::MAX);
             sleep(longest.mul_f64(part)).await;
@@ -89,6 +120,23 @@ mod either {
         Files(FileDisk),
         /// A simulated in-memory disk.
         Memory(MemoryDisk, Pace),
+    }
+
+    impl ShardDisk {
+        /// Passes the operations that can hang through `queue`.
+        #[must_use]
+        pub fn with_queue(self, queue: IoQueue) -> Self {
+            match self {
+                Self::Files(disk) => Self::Files(disk.with_queue(queue)),
+                Self::Memory(disk, pace) => Self::Memory(
+                    disk,
+                    Pace {
+                        queue: Some(queue),
+                        ..pace
+                    },
+                ),
+            }
+        }
     }
 
     impl From<FileDisk> for ShardDisk {
@@ -200,7 +248,7 @@ mod either {
                     count(Cost::DeviceWrite);
                     pace.count_write(page);
                     let mut writing = pin!(async {
-                        pace.pass().await;
+                        pace.pass(page.as_ref().len()).await?;
                         file.write_at(page, pos).await
                     });
                     poll_fn(|cx| uncounted(|| writing.as_mut().poll(cx))).await
@@ -226,7 +274,7 @@ mod either {
             match self {
                 Self::File(file) => file.sync().await,
                 Self::Memory(file, pace) => {
-                    pace.pass().await;
+                    pace.pass(0).await?;
                     file.sync().await
                 }
             }

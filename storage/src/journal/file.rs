@@ -102,7 +102,12 @@ pub(super) async fn open_or_make<D: Disk>(
     }
     make(storage, name, plan).await?;
     let opened = open(storage, name).await?;
-    Ok(opened.expect("the journal was just created"))
+    // The disk may have been unmounted in the meantime.
+    opened.ok_or_else(|| DiskError {
+        operation: "open the journal",
+        path: path(storage, name),
+        source: io::ErrorKind::NotFound.into(),
+    })
 }
 
 /// Opens a journal that another shard has read. Every handle holds the lock, because any of them

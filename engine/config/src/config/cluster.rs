@@ -16,7 +16,7 @@ use millrace_replication::cluster::MAX_REPLICAS;
 use super::addresses::{host_and_port, host_and_port_text};
 use super::keys::Config;
 use super::value::{Expected, OptionalPath, Setting, is_none};
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{DataDir, DataDirError, DirectorySettings};
 
 /// Maximum number of voters in the metadata quorum. More than a few only make it slower.
 const MAX_VOTERS: usize = 31;
@@ -210,12 +210,18 @@ impl Config {
     /// As for [`DataDir::open_in`].
     pub fn open_data_dir(&self) -> Result<DataDir, DataDirError> {
         let broker = BrokerId(self.node_id);
-        match DataDir::open_in(&self.data_dir, broker, self.cluster_id) {
+        let settings = DirectorySettings {
+            log_dirs: &self.data_dirs.0,
+            lost: &self.lost_log_dirs.0,
+            timeout: self.log_dir_failure_timeout.0,
+            has_peers: self.cluster().is_some(),
+        };
+        match DataDir::open_all(&self.data_dir, broker, self.cluster_id, &settings) {
             Err(DataDirError::Cluster { found, .. }) if self.cluster().is_none() => {
                 millrace_log::warn!(
                     "cluster.id has no effect: the data directory keeps its ID, {found}"
                 );
-                DataDir::open(&self.data_dir, broker)
+                DataDir::open_all(&self.data_dir, broker, None, &settings)
             }
             opened => opened,
         }

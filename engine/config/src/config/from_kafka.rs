@@ -146,7 +146,13 @@ fn meaning(name: &str, text: &str) -> Result<Meaning, String> {
             let (name, text) = (setting.row.name, text.to_owned());
             return Ok(Meaning::Kept { name, text });
         }
-        ("log.dirs" | "log.dir", _) => one_directory(text)?,
+        ("log.dirs" | "log.dir", _) => match one_directory(text) {
+            Some(only) => only.to_owned(),
+            None => {
+                let rank = 1 + u8::from(name == "log.dir");
+                return Ok(of_key("data.dirs", text.to_owned(), rank));
+            }
+        },
         ("authorizer.class.name", _) if !AUTHORIZERS.contains(&text) => {
             return Err(format!(
                 "Java plugins are not supported: ACLs work as in {}",
@@ -201,13 +207,11 @@ fn in_unit(text: String, unit: Unit) -> String {
     }
 }
 
-/// Accepts exactly one directory: partitions are spread over shards, not over directories.
-fn one_directory(text: &str) -> Result<String, String> {
+/// Returns the only element of a list of directories.
+fn one_directory(text: &str) -> Option<&str> {
     let mut directories = text.split(',').map(str::trim).filter(|one| !one.is_empty());
-    match (directories.next(), directories.next()) {
-        (Some(only), None) => Ok(only.to_owned()),
-        _ => Err("a broker has one data directory; combine several disks with LVM, or run one broker per disk".to_owned()),
-    }
+    let first = directories.next().unwrap_or_default();
+    directories.next().is_none().then_some(first)
 }
 
 /// Reports an unknown name. It is an error in a source that only Millrace reads. Elsewhere it may
@@ -289,7 +293,6 @@ mod tests {
     #[test]
     fn unsupported_requests_are_refused() {
         for (name, text, why) in [
-            ("log.dirs", "/a,/b", "one data directory"),
             ("authorizer.class.name", "a.B", "Java plugins"),
             ("principal.builder.class", "a.B", "Java plugins"),
             ("create.topic.policy.class.name", "a.B", "Java plugins"),

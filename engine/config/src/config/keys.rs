@@ -18,6 +18,7 @@ use millrace_security::delegation::DelegationKey;
 use super::addresses::{Advertised, Listener};
 use super::budgets::Budgets;
 use super::cluster::{Rack, ReplicaSelector, VoterTarget, Voters};
+use super::directories::{DirectoryIds, Paths};
 use super::groups::Assignors;
 use super::hosts::Hosts;
 use super::listeners::KafkaListener;
@@ -222,8 +223,19 @@ impl Config {
 }
 
 settings! {
-    /// Directory in which the broker stores all its data.
+    /// Directory in which the broker stores its data. With several data directories it holds the
+    /// metadata, and defaults to the first of them.
     data_dir: PathBuf = "data.dir", "./data", Restart;
+    /// Comma-separated directories for partitions, one for each disk, or none to use data.dir. A
+    /// list in log.dirs sets this.
+    data_dirs: Paths = "data.dirs", "none", Restart;
+    /// Comma-separated IDs of data directories whose data is permanently lost, or none. An empty
+    /// directory may take their place, and their replicas are recreated empty, even the last replica
+    /// of a partition.
+    lost_log_dirs: DirectoryIds = "lost.log.dirs", "none", Restart;
+    /// With several data directories, a directory fails if one operation takes this long. The broker
+    /// exits if it then cannot hand over that directory's leaderships within this time.
+    log_dir_failure_timeout: Period = "log.dir.failure.timeout.ms", "30s", Restart;
     /// Listen address of the native protocol (QUIC over UDP). 0.0.0.0 listens on all IPv4 and IPv6
     /// addresses. Port 0 selects a free port.
     quic: SocketAddr = "quic", "0.0.0.0:9644", Restart;

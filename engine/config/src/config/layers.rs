@@ -17,7 +17,7 @@ use super::images::Images;
 use super::keys::{Config, KEYS};
 use super::listeners::{self, Table};
 use super::stated::{Layer, Origin, Report, SourcedValue};
-use super::{quorum, stores, variables};
+use super::{directories, quorum, stores, variables};
 use crate::catalogue;
 
 /// The keys that the constraints of a cluster member involve.
@@ -146,6 +146,7 @@ impl Layers {
         }
         from_kafka::refuse_placeholders(&layer, &self.entries, &mut report);
         let quorum = quorum::resolve(&mut layer, &table, &mut report);
+        directories::resolve(&mut layer, &mut report);
         let mut config = Config::parse(&layer, &mut report);
         config.derives_peer_keys = quorum.derives_peer_keys;
         config.kafka_cluster_id = quorum.kafka_cluster_id;
@@ -190,6 +191,13 @@ fn check(config: &Config, layer: &Layer, report: &mut Report) {
     if config.shard_memory_bytes.0 < config.message_max_bytes.0 {
         report.conflict(
             "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch",
+        );
+    }
+    if config.log_dir_failure_timeout.0.is_zero() {
+        report.reject(
+            layer
+                .winner("log.dir.failure.timeout.ms")
+                .invalid("a time greater than 0"),
         );
     }
     if config.otlp_interval.0.is_zero() {

@@ -17,13 +17,14 @@
 //! (`hints`). An unknown variable is only a warning, because other programs share the environment,
 //! unless it looks like a security setting.
 //!
-//! This module does not touch the data directory or bind sockets; [`crate::checks`] verifies that
+//! This module does not modify the data directory or bind sockets; [`crate::checks`] verifies that
 //! the values are usable. It does resolve host names in listeners, and it reads JAAS files,
 //! password files and key stores.
 
 mod addresses;
 mod budgets;
 mod cluster;
+mod directories;
 mod documentation;
 mod effective;
 mod error;
@@ -56,6 +57,7 @@ pub use addresses::{Advertised, Listener};
 pub use budgets::Budgets;
 pub use budgets::{MemoryLimit, Resources, Shortfall};
 pub use cluster::{ClusterConfig, Rack, ReplicaSelector, Voter, Voters};
+pub use directories::{DirectoryIds, Paths};
 pub use effective::Effective;
 pub use error::{ConfigError, Source};
 pub use groups::Assignors;

@@ -89,7 +89,7 @@ impl SourcedValue {
         }
     }
 
-    fn overrides(&self, before: &Self) -> bool {
+    pub(super) fn overrides(&self, before: &Self) -> bool {
         // Kafka's images append the variables to the file, so Kafka's order of aliases applies
         // across both.
         let are_merged = (before.origin, self.origin)

@@ -358,9 +358,9 @@ fn no_hint_proposes_another_meaning_and_errors_have_the_name_that_was_written() 
     };
     let error = properties("num.partition=3").unwrap_err().to_string();
     assert!(error.contains("did you mean `num.partitions`?"), "{error}");
-    let error = properties("log.dirs=/a,/b").unwrap_err().to_string();
+    let error = properties("log.dirs=/a,/a/b").unwrap_err().to_string();
     assert!(
-        error.starts_with("log.dirs (server.properties): a broker has one"),
+        error.contains("log.dirs") && error.contains("none inside another"),
         "{error}"
     );
 }

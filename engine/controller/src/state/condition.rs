@@ -87,7 +87,7 @@ impl FullFiles {
     /// Returns whether any file is out of space, or has been since the last call. The latter
     /// matters if the free space is unknown or limited by a quota: a log then reports space as
     /// available right after each failed write.
-    pub(crate) fn any(&self) -> bool {
+    pub fn any(&self) -> bool {
         self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.now.load(Ordering::Relaxed) > 0
     }
 }

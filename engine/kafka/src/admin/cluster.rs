@@ -9,7 +9,7 @@ use millrace_kafka::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     DescribeTopicPartitionsTopicRequest as TopicRequest,
 };
-use millrace_model::{ErrorCode, is_internal_topic};
+use millrace_model::{ErrorCode, LogId, is_internal_topic};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::is_legal;
 use millrace_replication::cluster::{Cluster, Operation, Partition};
@@ -216,13 +216,11 @@ impl TopicPage<'_> {
             name: Some(name),
             topic_id: topic.id,
             is_internal: is_internal_topic(&topic.name),
-            partitions: (0..)
-                .zip(&topic.partitions)
+            partitions: topic
+                .logs()
                 .skip(first as usize)
                 .take(taken as usize)
-                .map(|(index, partition)| {
-                    described(&cluster, &self.without_listener, index, partition)
-                })
+                .map(|(log, partition)| described(&cluster, &self.without_listener, log, partition))
                 .collect(),
             topic_authorized_operations,
             ..DescribeTopicPartitionsResponseTopic::default()
@@ -233,20 +231,20 @@ impl TopicPage<'_> {
 fn described(
     cluster: &Cluster,
     without_listener: &WithoutListener,
-    index: i32,
+    log: LogId,
     partition: &Partition,
 ) -> DescribeTopicPartitionsResponsePartition {
     let last_leader = partition.last_leader.into_iter();
     let mut described = DescribeTopicPartitionsResponsePartition {
         error_code: leader_error(partition),
-        partition_index: index,
+        partition_index: log.partition.0.cast_signed(),
         leader_id: signed_id(partition.leader),
         leader_epoch: signed_epoch(partition.leader_epoch),
         replica_nodes: signed_ids(&partition.replicas),
         isr_nodes: signed_ids(&partition.in_sync),
         eligible_leader_replicas: Some(signed_ids(&partition.eligible)),
         last_known_elr: Some(last_leader.map(|id| signed_id(Some(id))).collect()),
-        offline_replicas: offline_replicas(cluster, partition),
+        offline_replicas: offline_replicas(cluster, log, partition),
     };
     let fields = PartitionFields {
         error_code: &mut described.error_code,

@@ -1,13 +1,12 @@
 //! Metadata: brokers, topics, partitions and their leaders, and automatic topic creation.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use millrace_kafka::{
     ApiKey, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use millrace_model::{ErrorCode, TopicId, is_internal_topic};
+use millrace_model::{ErrorCode, LogId, TopicId, is_internal_topic};
 use millrace_operations::operations::names::{KAFKAS_METADATA, is_legal};
 use millrace_operations::operations::topics::{self, NewTopic};
 use millrace_operations::operations::{Caller, Intent};
@@ -227,20 +226,20 @@ fn refused(name: String, code: ErrorCode) -> MetadataResponseTopic {
 }
 
 fn describe(cluster: &Cluster, topic: &ClusterTopic) -> MetadataResponseTopic {
-    let partition = |(index, partition): (i32, &Arc<Partition>)| MetadataResponsePartition {
+    let partition = |(log, partition): (LogId, &Partition)| MetadataResponsePartition {
         error_code: leader_error(partition),
-        partition_index: index,
+        partition_index: log.partition.0.cast_signed(),
         leader_id: signed_id(partition.leader),
         leader_epoch: signed_epoch(partition.leader_epoch),
         replica_nodes: signed_ids(&partition.replicas),
         isr_nodes: signed_ids(&partition.in_sync),
-        offline_replicas: offline_replicas(cluster, partition),
+        offline_replicas: offline_replicas(cluster, log, partition),
     };
     MetadataResponseTopic {
         name: Some(topic.name.to_string()),
         topic_id: topic.id,
         is_internal: is_internal_topic(&topic.name),
-        partitions: (0..).zip(&topic.partitions).map(partition).collect(),
+        partitions: topic.logs().map(partition).collect(),
         ..Default::default()
     }
 }

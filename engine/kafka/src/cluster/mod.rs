@@ -9,7 +9,7 @@ use millrace_kafka::{
     ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Coordinator,
     FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 use millrace_operations::coordinator::groups::Groups;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::transactions;
@@ -135,14 +135,14 @@ pub(crate) fn signed_ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| signed_id(Some(*id))).collect()
 }
 
-/// Returns the replicas whose brokers are fenced or unregistered.
-pub(crate) fn offline_replicas(cluster: &Cluster, partition: &Partition) -> Vec<i32> {
+/// Returns the replicas whose brokers are fenced or unregistered, or whose directory has failed.
+pub(crate) fn offline_replicas(cluster: &Cluster, log: LogId, partition: &Partition) -> Vec<i32> {
     let is_there = |id: &BrokerId| {
         let broker = cluster.broker(*id);
         broker.is_some_and(|broker| broker.state != BrokerState::Fenced)
     };
     let replicas = partition.replicas.iter();
-    let offline = replicas.filter(|id| !is_there(id));
+    let offline = replicas.filter(|id| !is_there(id) || cluster.is_offline(log, **id));
     offline.map(|id| signed_id(Some(*id))).collect()
 }
 

@@ -97,6 +97,10 @@ impl Epoll {
         self.files.close(file);
     }
 
+    pub(crate) fn scale_threads(&self, factor: usize) {
+        self.files.scale_threads(factor);
+    }
+
     fn wait_for(&self, descriptor: RawFd, key: usize, events: c_short) {
         let mut sockets = self.sockets.borrow_mut();
         let Ok(at) = usize::try_from(descriptor) else {

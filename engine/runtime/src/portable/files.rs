@@ -5,10 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::bell::Bell;
 use crate::operation::Request;
-use crate::pool::Pool;
-
-/// Maximum threads for file I/O, the same as the kernel's workers for a ring.
-const THREADS: usize = 64;
+use crate::pool::{FILE_THREADS, Pool};
 
 /// Completed operations, as key and result.
 type Results = Vec<(usize, i32)>;
@@ -35,7 +32,7 @@ impl Sent {
 impl Files {
     pub(super) fn new() -> Self {
         Self {
-            threads: Pool::new(THREADS),
+            threads: Pool::new(FILE_THREADS),
             done: Arc::default(),
         }
     }
@@ -50,6 +47,10 @@ impl Files {
             drop(done);
             bell.ring();
         }));
+    }
+
+    pub(super) fn scale_threads(&self, factor: usize) {
+        self.threads.set_limit(FILE_THREADS * factor);
     }
 
     pub(super) fn close(&self, file: OwnedFd) {

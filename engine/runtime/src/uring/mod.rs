@@ -157,6 +157,12 @@ impl Ring {
         self.push(&cancel.user_data(IGNORED));
     }
 
+    pub(crate) fn scale_workers(&self, factor: usize) {
+        if let Some(uring) = self.uring.borrow().as_ref() {
+            have_workers(uring, WORKERS * factor as u32);
+        }
+    }
+
     pub(crate) fn close(&self, file: OwnedFd) {
         if self.uring.borrow().is_none() {
             return;
@@ -398,7 +404,7 @@ fn set_up() -> io::Result<IoUring> {
     let mut quiet = builder.clone();
     quiet.setup_coop_taskrun().setup_taskrun_flag();
     let uring = quiet.build(ENTRIES).or_else(|_| builder.build(ENTRIES))?;
-    have_workers(&uring);
+    have_workers(&uring, WORKERS);
     let mut watched = libc::pollfd {
         fd: uring.as_raw_fd(),
         events: libc::POLLIN,
@@ -411,14 +417,14 @@ fn set_up() -> io::Result<IoUring> {
     Ok(uring)
 }
 
-/// Raises this thread's limit of kernel workers, across all its rings, to [`WORKERS`].
-fn have_workers(uring: &IoUring) {
+/// Raises this thread's limit of kernel workers, across all its rings, to `workers`.
+fn have_workers(uring: &IoUring, workers: u32) {
     let submitter = uring.submitter();
     // Zeros leave the limits unchanged and return their current values.
     let mut most = [0, 0];
     let asked = submitter.register_iowq_max_workers(&mut most);
-    if asked.is_ok() && most[0] < WORKERS {
-        let _ = submitter.register_iowq_max_workers(&mut [WORKERS, 0]);
+    if asked.is_ok() && most[0] < workers {
+        let _ = submitter.register_iowq_max_workers(&mut [workers, 0]);
     }
 }
 

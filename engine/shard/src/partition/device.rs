@@ -1,7 +1,7 @@
 //! Decides how long a shard spins for a write that has a waiter.
 //!
-//! The estimate comes from all writes of the shard, so the shard sleeps instead if the device is
-//! slow or the writes are large.
+//! The estimate comes from the shard's writes to one directory, so the shard sleeps instead if the
+//! device is slow or the writes are large.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -15,8 +15,6 @@ pub struct DeviceWatch {
     spinner: Spinner,
     wait_estimate: WaitEstimate,
     totals: Cell<(u64, Duration)>,
-    /// The memory held by writes that are delayed on purpose.
-    pub(super) delayed_bytes: Cell<usize>,
 }
 
 /// Measures the consecutive writes of one log.
@@ -33,7 +31,6 @@ impl DeviceWatch {
             spinner,
             wait_estimate,
             totals: Cell::default(),
-            delayed_bytes: Cell::default(),
         }
     }
 

@@ -59,7 +59,7 @@ impl Partition {
 
     async fn settle_while_delayed(&self, end: Offset) {
         let limit = self.context.budget.limit() / PART_OF_MEMORY;
-        let total = &self.context.device.delayed_bytes;
+        let total = &self.context.delayed_bytes;
         let mut bytes = DelayedBytes { total, own: 0 };
         while self.log.written_end() < end
             && self.log.may_delay_write()

@@ -17,6 +17,7 @@ mod damage;
 mod delays;
 mod deletion;
 mod device;
+mod directory;
 mod dirty;
 mod frame_memory;
 mod held_back;
@@ -37,7 +38,7 @@ mod waiting;
 mod watchers;
 mod writer;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -65,6 +66,8 @@ use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
 pub use device::DeviceWatch;
+pub(crate) use directory::Intake;
+pub use directory::{Directory, DirectoryParts};
 use frame_memory::FrameMemory;
 pub use held_back::BlockingTransaction;
 use journaling::Member;
@@ -93,6 +96,7 @@ pub struct Partition {
     /// The `topic-partition` name, for messages.
     name: Rc<str>,
     log: PartitionLog,
+    directory: RefCell<Rc<Directory>>,
     /// A reference to itself, for spawned tasks.
     me: Weak<Self>,
     role: RoleState,
@@ -193,7 +197,12 @@ pub fn end_unknown() -> Refusal {
 
 impl Partition {
     /// Creates the partition for a newly opened log. It has no role yet.
-    pub fn new(id: LogId, log: PartitionLog, context: &Rc<ReplicaContext>) -> Rc<Self> {
+    pub fn new(
+        id: LogId,
+        log: PartitionLog,
+        directory: Rc<Directory>,
+        context: &Rc<ReplicaContext>,
+    ) -> Rc<Self> {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
@@ -204,6 +213,7 @@ impl Partition {
             role: RoleState::new(log.log_start()),
             delays: DelayState::of(id, &log.settings()),
             log,
+            directory: RefCell::new(directory),
             companions: Cell::default(),
             waiting: Waiting::default(),
             memory: FrameMemory::default(),
@@ -320,9 +330,12 @@ impl Partition {
             self.lose(acks, Offset::ZERO, why);
         }
         self.leave();
-        self.context
-            .troubles
-            .note(self.id, None, clock::timestamp());
+        self.context.troubles.note(
+            self.id,
+            None,
+            &self.directory().full_files,
+            clock::timestamp(),
+        );
     }
 
     /// Confirms that this broker is still the leader, using a query that starts after this call.
@@ -337,7 +350,7 @@ impl Partition {
     /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
     /// backpressure that limits producers to the device's speed.
     pub async fn room(&self, len: usize) {
-        while !self.log.has_room(len) && self.ended_with().is_none() {
+        while !self.log.has_room(len) && self.ended_with().is_none() && self.accepts_produced() {
             let changed = self.log.changed();
             let ended = async {
                 self.ended().await;
@@ -380,6 +393,11 @@ impl Partition {
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
+            if !self.accepts_produced() {
+                return Err(self
+                    .directory()
+                    .refusal("is not keeping up with its writes"));
+            }
             if self.upload.refuses_appends.get() {
                 self.admit_with_backlog(sent)?;
             }
@@ -438,7 +456,7 @@ impl Partition {
         let name = self.name();
         let message = match self.log.trouble() {
             Some(Trouble::Latched(Latch::Full)) => {
-                let (broker, space) = (self.context.broker, self.context.space());
+                let (broker, space) = (self.context.broker, self.directory().describe_space());
                 format!(
                     "{name}: the disk of broker {broker} is full ({space}); records are refused until there is room"
                 )

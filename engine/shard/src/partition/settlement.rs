@@ -55,13 +55,15 @@ impl Partition {
         if !self.reports.note_trouble(trouble.as_ref()) {
             return;
         }
-        let news = self
-            .context
-            .troubles
-            .note(self.id, trouble.as_ref(), clock::timestamp());
+        let news = self.context.troubles.note(
+            self.id,
+            trouble.as_ref(),
+            &self.directory().full_files,
+            clock::timestamp(),
+        );
         match (news, trouble) {
             (TroubleChange::Begins(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
+                let space = self.directory().describe_space();
                 millrace_log::error!(
                     partition = self.name(),
                     %space,
@@ -71,7 +73,7 @@ impl Partition {
                 self.context.wake_for(self.id, clock::timestamp());
             }
             (TroubleChange::Ends(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
+                let space = self.directory().describe_space();
                 millrace_log::info!(partition = self.name(), %space, "there is room again: records are accepted");
             }
             (TroubleChange::Begins(_), Some(trouble)) => {

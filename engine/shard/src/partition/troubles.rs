@@ -63,14 +63,13 @@ pub struct Troubles {
     known: RefCell<BTreeMap<LogId, TroubleEntry>>,
     /// Whether a log has found the disk full since retention last checked.
     filled: Cell<bool>,
-    full_files: FullFiles,
 }
 
 struct TroubleEntry {
     kind: TroubleKind,
     since: Timestamp,
     what: Arc<str>,
-    /// Tells the controller that the disk is full.
+    /// Reports that the disk is full.
     _full: Option<FullFile>,
 }
 
@@ -86,15 +85,14 @@ pub enum TroubleChange {
 }
 
 impl Troubles {
-    pub fn new(full_files: FullFiles) -> Self {
-        Self {
-            full_files,
-            ..Self::default()
-        }
-    }
-
     /// Records a log's current problem, or `None` if the log is healthy.
-    pub fn note(&self, log: LogId, trouble: Option<&LogTrouble>, now: Timestamp) -> TroubleChange {
+    pub fn note(
+        &self,
+        log: LogId,
+        trouble: Option<&LogTrouble>,
+        full_files: &FullFiles,
+        now: Timestamp,
+    ) -> TroubleChange {
         let mut known = self.known.borrow_mut();
         let Some(trouble) = trouble else {
             return match known.remove(&log) {
@@ -115,7 +113,7 @@ impl Troubles {
             Some(_) => TroubleChange::Nothing,
             None => TroubleChange::Begins(kind),
         };
-        let _full = (kind == TroubleKind::DiskFull).then(|| self.full_files.add());
+        let _full = (kind == TroubleKind::DiskFull).then(|| full_files.add());
         known.insert(
             log,
             TroubleEntry {
@@ -177,7 +175,8 @@ mod tests {
         let since = || troubles.known.borrow().get(&log).map(|known| known.since);
         let full = LogTrouble::Latched(Latch::Full);
         let failed = LogTrouble::Latched(Latch::Failed("EIO".into()));
-        let note = |trouble, now| troubles.note(log, trouble, Timestamp(now));
+        let note =
+            |trouble, now| troubles.note(log, trouble, &FullFiles::default(), Timestamp(now));
         assert_eq!(note(None, 1), TroubleChange::Nothing);
         assert_eq!(
             note(Some(&full), 2),

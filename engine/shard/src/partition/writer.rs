@@ -54,7 +54,11 @@ impl Partition {
                 // The journal has become usable during the wait for the permit.
                 break;
             }
-            let own_write = Some(self.context.journaling.own_write(self.log.volatile_bytes()));
+            let own_write = Some(
+                self.directory()
+                    .journaling
+                    .own_write(self.log.volatile_bytes()),
+            );
             match turn.is_for_one_write {
                 true => self.write_to_log(own_write, self.log.write_next()).await,
                 false => self.write_to_log(own_write, self.log.write_pending()).await,
@@ -78,7 +82,8 @@ impl Partition {
         own_write: Option<OwnWrite>,
         writing: impl Future<Output = ()>,
     ) {
-        let writes = self.context.device.begin(self.log.written_end());
+        let directory = self.directory();
+        let writes = directory.device.begin(self.log.written_end());
         let settling = self.settle_on_change(&writes, own_write.as_ref());
         or(writing, settling).await;
         self.settle();

@@ -19,10 +19,10 @@ use crate::planted::{Planted, is_planted};
 /// The probe file in the data directory. Its content is never read.
 const PROBE_FILE: &str = "disk-probe";
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Writes in one probe while the disk is slow. A disk with a low IOPS limit passes a single write once its load is gone.
-const WRITES_WHILE_SLOW: usize = 4;
+pub(super) const WRITES_WHILE_SLOW: usize = 4;
 
 /// Runs on shard 0 until the broker shuts down.
 pub async fn watch(shard: Rc<Shard>, disk: ShardDisk) {
@@ -57,7 +57,8 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
     }
 }
 
-async fn write<D: Disk>(
+/// Durably writes one block to a probe file, which stays `open` if that succeeds.
+pub(super) async fn write<D: Disk>(
     disk: &D,
     path: &Path,
     open: &mut Option<D::File>,

@@ -75,14 +75,14 @@ async fn remove_waiting(shard: Rc<Shard>) {
             return deleted.has_task.set(false);
         }
         if logs.len() >= LEAST_LISTED.max(deleted.listed.get() / ENTRIES_PER_LOOKUP)
-            && let Ok(found) = shard.storage.directories().await
+            && let Ok(found) = shard.log_directories().await
         {
             deleted.listed.set(found.len());
             let wanted: HashSet<LogId> = logs.into_iter().collect();
             logs = found.into_iter().filter(|it| wanted.contains(it)).collect();
         }
         for log in logs {
-            if stint.awaiting(shard.storage.may_have_log(log)).await {
+            if stint.awaiting(shard.may_have_log(log)).await {
                 remove_directory(&shard, log).await;
             }
             stint.go_on().await;

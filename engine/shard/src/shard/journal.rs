@@ -1,4 +1,4 @@
-//! The shard's journal: creates and opens its file, and destages its batches to the logs.
+//! The shard's journal in each directory: creates and opens it, and destages its batches.
 //!
 //! The file is created when it is first needed. From then on it is read at every start, before any
 //! log is opened. `partition/journaling` decides which batches go to the journal.
@@ -10,18 +10,18 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_config::data_dir::admit_journals;
+use millrace_config::data_dir::{DirectorySet, admit_journals};
 use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{JournalPlan, Storage};
 
 use super::Shard;
-use super::opening::remove_files;
+use super::opening::remove_files_in;
 use super::partitions::RETRY_AFTER;
 use crate::clock;
 use crate::join::Together;
-use crate::partition::{JournalGroup, Journaling};
+use crate::partition::{Directory, DirectoryParts, JournalGroup, Journaling};
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
 /// `shard.memory.bytes` divided by `PART_OF_MEMORY`.
@@ -61,7 +61,7 @@ const MOST_SHARES: u8 = 4;
 #[error(
     "{0}; the journal may hold the only copy of acknowledged records, so the broker does not start without it. Restore the file, or move it away and lose those records"
 )]
-pub struct JournalError(String);
+pub struct JournalError(pub String);
 
 impl JournalError {
     fn of(error: impl std::fmt::Display) -> Self {
@@ -122,11 +122,12 @@ pub async fn drain_others(
 
 /// Opens a shard's journal if it exists. Must run before any log is opened.
 pub async fn open(
-    storage: &Storage<ShardDisk>,
+    directory: &DirectoryParts,
+    set: &DirectorySet,
     shard: ShardId,
-    group: &JournalGroup,
     epoch: LeaderEpoch,
 ) -> Result<(), JournalError> {
+    let (storage, group) = (&directory.storage, &directory.journal);
     let plan = plan(group, epoch, 0);
     let name = group.name();
     let journals = storage.journals().await.map_err(JournalError::of)?;
@@ -136,6 +137,12 @@ pub async fn open(
     let owns = |log: LogId| log.shard(group.shards()) == shard;
     let found = storage.share_journal(name, &plan, &group.file, owns).await;
     let found = found.map_err(JournalError::of)?;
+    for log in storage.journal_logs() {
+        // A log that has moved took its entries with it.
+        if set.directory_of(log) != Some(directory.state.index()) {
+            storage.remove_log(log).await.map_err(JournalError::of)?;
+        }
+    }
     if found.is_damaged {
         millrace_log::error!(
             journal = name,
@@ -152,15 +159,15 @@ pub async fn open(
 }
 
 /// Waits until a journal is first needed and creates it, retrying until that succeeds.
-pub(super) async fn make(shard: Rc<Shard>) {
-    let journaling = Rc::clone(&shard.replicas().journaling);
+pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
+    let journaling = Rc::clone(&directory.journaling);
     loop {
         let wanted = journaling.wanted();
         if !journaling.is_wanted() {
             wanted.await;
             continue;
         }
-        match make_now(&shard).await {
+        match make_now(&shard, &directory).await {
             Ok(()) => {
                 millrace_log::info!(
                     "small batches of many partitions go through a journal from now on"
@@ -179,11 +186,11 @@ pub(super) async fn make(shard: Rc<Shard>) {
     }
 }
 
-async fn make_now(shard: &Shard) -> Result<(), String> {
-    let directory = shard.config().data_dir.clone();
-    let admitted = blocking(move || admit_journals(&directory)).await;
+async fn make_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
+    let path = shard.config().data_dir.clone();
+    let admitted = blocking(move || admit_journals(&path)).await;
     admitted.map_err(|error| error.to_string())?;
-    let (group, storage) = (&shard.journal, &shard.storage);
+    let (group, storage) = (directory.journal(), directory.storage());
     let owns = |log: LogId| log.shard(group.shards()) == shard.id();
     let plan = plan(group, shard.info.epoch(), shard.budget().limit());
     let made = storage
@@ -194,8 +201,8 @@ async fn make_now(shard: &Shard) -> Result<(), String> {
 
 /// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
 /// no timer while the journal is empty.
-pub(super) async fn destage(shard: Rc<Shard>) {
-    let journaling = Rc::clone(&shard.replicas().journaling);
+pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
+    let journaling = Rc::clone(&directory.journaling);
     let mut counted = None;
     loop {
         let holds = journaling.holds();
@@ -207,7 +214,7 @@ pub(super) async fn destage(shard: Rc<Shard>) {
         }
         let begun = millrace_runtime::now();
         counted.take_if(|(at, _): &mut (Instant, f64)| begun - *at >= COUNT_AGAIN);
-        let (_, filled) = *counted.get_or_insert_with(|| (begun, shard.filled()));
+        let (_, filled) = *counted.get_or_insert_with(|| (begun, shard.filled(&directory)));
         journaling.fill(filled >= 1.0);
         let pause = journaling.pause(filled);
         let group = LEAST_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
@@ -226,14 +233,14 @@ async fn destage_next(journaling: &Journaling, count: usize) {
 
 /// Opens, one at a time, the logs that have journal entries from before the restart, so that the
 /// journal's space is freed even if no client uses them.
-pub(super) async fn bring_in_the_rest(shard: Rc<Shard>) {
+pub(super) async fn bring_in_the_rest(shard: Rc<Shard>, directory: Rc<Directory>) {
     // Until then, the broker does not know which logs it owns.
     shard.joined().wait().await;
-    let mut left = shard.storage.journal_logs();
-    while !left.is_empty() {
+    let mut left = directory.storage().journal_logs();
+    while !left.is_empty() && directory.is_online() {
         let mut again = Vec::new();
         for log in left {
-            if !shard.bring_in(log).await {
+            if !shard.bring_in(&directory, log).await {
                 again.push(log);
             }
         }
@@ -246,11 +253,11 @@ pub(super) async fn bring_in_the_rest(shard: Rc<Shard>) {
 
 impl Shard {
     /// Destages a log's journal entries. Returns `false` if this should be retried.
-    async fn bring_in(self: &Rc<Self>, log: LogId) -> bool {
+    async fn bring_in(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
         if !self.metadata.is_held(log) {
             if !self.partitions.is_in_use(log) {
                 // Remove any remaining files. This also drops the log's journal entries.
-                remove_files(self, log).await;
+                remove_files_in(directory, log).await;
             }
             return true;
         }
@@ -264,12 +271,20 @@ impl Shard {
         }
     }
 
+    /// Returns the number of equal shares into which the memory for held batches is divided.
+    fn journal_shares(&self) -> usize {
+        let holding = self
+            .online_directories()
+            .filter(|it| it.journaling.held_logs() > 0);
+        holding.count().max(1)
+    }
+
     /// Returns the journal's fill level as a fraction of its limit.
-    fn filled(&self) -> f64 {
-        let Some(stats) = self.storage.journal_stats() else {
+    fn filled(&self, directory: &Directory) -> f64 {
+        let Some(stats) = directory.storage().journal_stats() else {
             return 0.0;
         };
-        let most = most_held(self.budget().limit()).max(1);
+        let most = (most_held(self.budget().limit()) / self.journal_shares()).max(1);
         let held = stats.held_bytes as f64 / most as f64;
         let taken = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
         held.max(taken / (1.0 - FREE_PART))
@@ -277,9 +292,9 @@ impl Shard {
 
     /// Destages the whole journal during an orderly shutdown, so that the next start finds it
     /// empty.
-    pub(super) async fn empty_journal(self: &Rc<Self>) {
+    pub(super) async fn empty_journal(self: &Rc<Self>, directory: &Directory) {
         let begun = millrace_runtime::now();
-        for log in self.storage.journal_logs() {
+        for log in directory.storage().journal_logs() {
             if millrace_runtime::elapsed(begun) > self.config().shutdown_timeout.0 {
                 // Just after a crash, many logs may still be unopened. The next start reads what is
                 // left.
@@ -290,13 +305,13 @@ impl Shard {
                 let _ = partition.log().vouch().await;
             }
         }
-        match self.storage.close_journal(clock::timestamp()).await {
+        match directory.storage().close_journal(clock::timestamp()).await {
             Ok(true) => {}
             Ok(false) => millrace_log::debug!("the journal is not empty"),
             Err(error) => {
                 millrace_log::warn!(%error, "cannot close the journal; it will be read at the next start")
             }
         }
-        self.storage.leave_journal();
+        directory.storage().leave_journal();
     }
 }

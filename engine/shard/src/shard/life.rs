@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_config::config::Config;
+use millrace_config::data_dir::DirectorySet;
 use millrace_controller::{ControllerClient, Published};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
@@ -17,6 +18,7 @@ use super::budgets::ShardBudgets;
 use super::certificates::LoadedCertificates;
 use super::companions::CompanionLogs;
 use super::deleted_logs::DeletedLogs;
+use super::directories::Directories;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
 use super::info::ShardInfo;
@@ -36,7 +38,7 @@ use crate::audit::{Audit, Trail};
 use crate::join::Together;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
-use crate::partition::JournalGroup;
+use crate::partition::DirectoryParts;
 use crate::partition::replicas::Throttle;
 use crate::peers::Peers;
 use crate::tasks;
@@ -54,8 +56,6 @@ pub struct ShardParts {
     pub peer: Option<PeerIdentity>,
     /// The limit on follower catch-up.
     pub throttle: Arc<Throttle>,
-    /// The shard's journal in the data directory.
-    pub journal: Arc<JournalGroup>,
     /// The ACL index shared by all shards.
     pub rules: Arc<SharedRules>,
     /// The quota accounts shared by all shards.
@@ -64,8 +64,10 @@ pub struct ShardParts {
     pub trail: Arc<Trail>,
     /// Publishes which task the shard is running.
     pub task_watch: Arc<TaskWatch>,
-    /// The shard's log storage. Its journal, if there is one, is already open.
-    pub storage: Storage<ShardDisk>,
+    /// The shard's part of each data directory. The journals that exist are already open.
+    pub directories: Vec<DirectoryParts>,
+    /// The placement table shared by all shards.
+    pub directory_set: Arc<DirectorySet>,
     /// Increases with every start of the broker.
     pub epoch: LeaderEpoch,
     /// The initial cluster metadata.
@@ -97,7 +99,7 @@ fn producer_bytes(shard_memory: usize, shards: u64) -> usize {
     ((BROKER_FLOOR / shards) as usize).clamp(shard_memory / 4, shard_memory / 2)
 }
 
-/// Creates the storage for one of `shards` shards in the data directory.
+/// Creates the storage for one of `shards` shards in the metadata directory.
 pub fn storage(disk: ShardDisk, config: &Config, shards: ShardCount) -> Storage<ShardDisk> {
     let limits = limits(config, u64::from(shards.get()));
     Storage::new(disk, config.data_dir.clone(), limits)
@@ -110,8 +112,21 @@ impl Shard {
         let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
         let (lender, returned) = Lender::new();
         let config = parts.config;
-        let storage = parts.storage;
-        storage.set_spawner(Rc::new(tasks::catch_up_detached));
+        let (budgets, spinner) = (
+            ShardBudgets::new(&config),
+            Spinner::new(config.shard_spin.0),
+        );
+        let openings = Openings::new(
+            config.shard_memory_bytes.as_usize(),
+            parts.directories.len(),
+        );
+        let directories = Directories::new(
+            parts.directory_set,
+            parts.directories,
+            spinner,
+            parts.controller.full_files(),
+            budgets.requests(),
+        );
         let cluster = parts.published.cluster.clone();
         let peers = parts.peer.map(|identity| {
             let voters = &config.controller_quorum_voters.0;
@@ -127,13 +142,12 @@ impl Shard {
                 parts.cluster_id,
                 parts.epoch,
             ),
-            storage,
+            directories,
             partitions: Partitions::default(),
             companions: CompanionLogs::default(),
-            openings: Openings::new(config.shard_memory_bytes.as_usize()),
+            openings,
             replicas: OnceCell::new(),
             throttle: parts.throttle,
-            journal: parts.journal,
             membership: Membership::new(parts.published.broker_epoch),
             metadata: MetadataImage::new(
                 parts.broker,
@@ -147,10 +161,10 @@ impl Shard {
             ownership: Ownership::default(),
             mesh,
             lender,
-            budgets: ShardBudgets::new(&config),
+            budgets,
             audit: Rc::new(Audit::new(metrics.clone(), parts.trail)),
             metrics,
-            spinner: Spinner::new(config.shard_spin.0),
+            spinner,
             services: parts.services,
             stores: parts.stores,
             peers,
@@ -189,10 +203,17 @@ impl Shard {
             tasks::background(named(Work::Compaction, compacting));
         }
         tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
-        tasks::background(journal::make(Rc::clone(self)));
-        tasks::background(journal::bring_in_the_rest(Rc::clone(self)));
-        // Runs in the foreground, because producers wait for it once the journal is full.
-        self.spawn(named(Work::WriteJournal, journal::destage(Rc::clone(self))));
+        for directory in self.online_directories() {
+            tasks::background(journal::make(Rc::clone(self), Rc::clone(directory)));
+            tasks::background(journal::bring_in_the_rest(
+                Rc::clone(self),
+                Rc::clone(directory),
+            ));
+            // Runs in the foreground, because producers wait for it once the journal is full.
+            let destaging = journal::destage(Rc::clone(self), Rc::clone(directory));
+            self.spawn(named(Work::WriteJournal, destaging));
+        }
+        self.watch_directories();
         let minutes = maintenance::keep_minutes(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));
         let history = maintenance::keep_history(Rc::clone(self));
@@ -249,7 +270,9 @@ impl Shard {
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }
-        self.empty_journal().await;
+        for directory in self.online_directories() {
+            self.empty_journal(directory).await;
+        }
         unwritten
     }
 }

@@ -11,7 +11,6 @@
 //! no log is open and no client transfer is in progress, only the slow scan of unopened logs has a
 //! timer.
 
-use millrace_config::file_system;
 use millrace_runtime::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -147,9 +146,19 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
 /// deadline.
 async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
+    if partition.directory().is_stalled.get() {
+        // Waiting for this disk would delay the logs on the others.
+        let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
+        return shard
+            .maintenance
+            .deadlines
+            .looked_at(partition.id(), Some(retry), retry);
+    }
+    let space = || partition.directory().state().space();
     let deadline = log.next_deadline();
     let was_full = log.lacks_space();
-    if is_round || log.is_outgrown() && shard.is_short_of_space() {
+    if is_round || log.is_outgrown() && space().is_some_and(|it| it.usable < it.total / SHORT_PART)
+    {
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
         log.maintain_due(clock::timestamp()).await;
@@ -157,7 +166,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.write();
     }
     let is_full = log.lacks_space();
-    if is_full && shard.free_space().is_none_or(|free| free >= SPACE_BACK) {
+    if is_full && space().is_none_or(|it| it.usable >= SPACE_BACK) {
         log.space_is_back();
         partition.settle();
         partition.write();
@@ -218,7 +227,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
     let mut known: HashMap<LogId, Closed> = HashMap::default();
     loop {
         pass_interval(&shard).await;
-        let found = match shard.storage.directories().await {
+        let found = match shard.log_directories().await {
             Ok(found) => found,
             Err(error) => {
                 millrace_log::warn!(%error, "retention could not list the logs");
@@ -285,17 +294,6 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
 }
 
 impl Shard {
-    /// Returns the free bytes for logs, if the file system reports them.
-    fn free_space(&self) -> Option<u64> {
-        let space = file_system::space(&self.config().data_dir).ok()?;
-        Some(space.usable)
-    }
-
-    fn is_short_of_space(&self) -> bool {
-        let space = file_system::space(&self.config().data_dir);
-        space.is_ok_and(|space| space.usable < space.total / SHORT_PART)
-    }
-
     /// Returns whether a log has hit a full disk since the last call.
     fn has_filled_up(&self) -> bool {
         let host = self.replicas.get();

@@ -12,6 +12,7 @@ mod companions;
 pub mod condition;
 mod deadlines;
 mod deleted_logs;
+mod directories;
 pub mod dynamic;
 mod endpoints;
 mod features;
@@ -56,8 +57,6 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId, ShardCount, ShardI
 use millrace_net::Spinner;
 use millrace_net::task_watch::TaskWatch;
 use millrace_replication::Refusal;
-use millrace_storage::Storage;
-use millrace_storage::disk::{DiskError, ShardDisk};
 
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
@@ -73,6 +72,7 @@ use budgets::ShardBudgets;
 use certificates::Certificates;
 use companions::CompanionLogs;
 use deleted_logs::DeletedLogs;
+use directories::Directories;
 use dynamic::LiveConfig;
 use endpoints::ClientEndpoints;
 use info::ShardInfo;
@@ -101,7 +101,7 @@ pub use rounds::Switchboard;
 pub struct Shard {
     info: ShardInfo,
     config: LiveConfig,
-    storage: Storage<ShardDisk>,
+    directories: Directories,
     partitions: Partitions,
     companions: CompanionLogs,
     openings: Openings,
@@ -109,7 +109,6 @@ pub struct Shard {
     replicas: OnceCell<Rc<ReplicaContext>>,
     /// The limit on follower catch-up.
     throttle: Arc<Throttle>,
-    journal: Arc<crate::partition::JournalGroup>,
     metadata: MetadataImage,
     access: Access,
     quotas: ShardQuotas,
@@ -211,10 +210,6 @@ impl Shard {
         &self.lender
     }
 
-    pub fn storage(&self) -> &Storage<ShardDisk> {
-        &self.storage
-    }
-
     pub fn budget(&self) -> &MemoryBudget {
         self.budgets.requests()
     }
@@ -275,11 +270,6 @@ impl Shard {
 
     pub fn draining(&self) -> Awaited<'_, ()> {
         self.shutdown.draining()
-    }
-
-    /// Lists all logs that have a directory.
-    pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
-        self.storage.directories().await
     }
 
     /// Returns the shard that owns a partition.

@@ -7,7 +7,7 @@ use millrace_controller::Published;
 use millrace_model::{Companions, ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Changed, ClusterTopic, NamedKind};
+use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind};
 use millrace_runtime::sleep;
 use millrace_storage::disk::DiskError;
 use millrace_storage::{OpenError, RecoveryReport};
@@ -18,7 +18,7 @@ use super::quotas::is_about_quotas;
 use super::{Shard, dynamic, partition_count};
 use crate::clock;
 use crate::partition::replicas::FindPartition;
-use crate::partition::{Partition, Remedy, partition_name, skip_damage};
+use crate::partition::{Directory, Partition, Remedy, partition_name, skip_damage};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
@@ -56,10 +56,24 @@ impl Shard {
         }
         loop {
             let settings = self.metadata.settings(id)?;
+            let directory = self.directory_of(id);
+            directory.map_or(Ok(()), |it| it.check_online())?;
+            let hung = || {
+                self.directory_of(id)
+                    .filter(|it| it.state().fault() == Some(DiskFault::Hung))
+            };
             match self.partitions.find(id) {
                 Lookup::Open(partition) => return Ok(partition),
                 Lookup::Failed(refusal) => return Err(refusal),
-                Lookup::Opening => self.partitions.opened_or_removed(id).await,
+                Lookup::Opening => match hung() {
+                    // The opening continues without the caller.
+                    Some(directory) => return Err(directory.refusal("does not respond")),
+                    None => {
+                        self.partitions
+                            .opened_or_removed(id, || hung().is_some())
+                            .await
+                    }
+                },
                 Lookup::ToOpen => self.start_opening(id, settings),
             }
         }
@@ -90,7 +104,13 @@ impl Shard {
         for log in self.metadata.companions(id.topic).logs(id) {
             bytes += match self.partitions.open(log) {
                 Some(partition) => partition.log().stats().disk_bytes,
-                None => self.storage.closed_log_bytes(log).await?,
+                None => match self
+                    .directory_of(log)
+                    .filter(|it| it.is_online() && !it.is_stalled.get())
+                {
+                    Some(directory) => directory.storage().closed_log_bytes(log).await?,
+                    None => 0,
+                },
             };
         }
         Ok(bytes)
@@ -211,6 +231,7 @@ impl Shard {
 
     /// Closes the partitions of deleted topics and removes their files.
     pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
+        logs.iter().for_each(|log| self.note_unassigned(*log));
         let gone = logs.iter().copied();
         for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
             let doing = Work::RemoveLog.on(partition.id());
@@ -253,7 +274,7 @@ impl Shard {
     /// Removes this shard's directories that belong to no topic or to no replica of this broker.
     /// The broker must have joined its cluster.
     pub(super) async fn remove_directories(self: &Rc<Self>) {
-        let found = match self.storage.directories().await {
+        let found = match self.log_directories().await {
             Ok(found) => found,
             Err(error) => {
                 millrace_log::warn!(%error, "cannot list the directories of deleted topics");
@@ -290,23 +311,30 @@ fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
 }
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
-    let turn = shard.openings.turn().await;
+    let directory = match shard.place(id).await {
+        Ok(directory) => directory,
+        Err(refusal) => return finish_opening(shard, id, Err(refusal)).await,
+    };
+    let turn = shard.openings.turn(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
-    let result = Box::pin(recover(&shard, id, settings)).await;
+    let result = Box::pin(recover(&shard, directory, id, settings)).await;
     drop(turn);
     finish_opening(shard, id, result).await;
 }
 
 async fn recover(
     shard: &Rc<Shard>,
+    directory: Rc<Directory>,
     id: LogId,
     settings: Rc<TopicSettings>,
 ) -> Result<Rc<Partition>, Refusal> {
     shard.prepare_layout(id).await?;
+    // Without its disk, the log would be created empty below the mount point.
+    shard.check_mounted(&directory).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
-    let result = shard
-        .storage
+    let result = directory
+        .storage()
         .open_log(id, of_log(settings, id), epoch, clock::timestamp())
         .await;
     match result {
@@ -317,7 +345,8 @@ async fn recover(
             if log.has_damage() && shard.has_the_only_copy(id) {
                 skip_damage(&name, &log).await;
             }
-            let partition = Partition::new(id, log, shard.replicas());
+            shard.check_mounted(&directory).await?;
+            let partition = Partition::new(id, log, directory, shard.replicas());
             if !shard.has_the_only_copy(id) {
                 partition.bound_cleanup();
             }
@@ -391,8 +420,18 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
     shard.partitions.left(id);
 }
 
+/// Removes a log from every online directory, because an interrupted move leaves two copies.
 pub(super) async fn remove_files(shard: &Shard, id: LogId) {
-    match shard.storage.remove_log(id).await {
+    let placed = shard.directory_of(id).map(|it| it.index());
+    for directory in shard.online_directories() {
+        if placed == Some(directory.index()) || directory.storage().may_have_log(id).await {
+            remove_files_in(directory, id).await;
+        }
+    }
+}
+
+pub(super) async fn remove_files_in(directory: &Directory, id: LogId) {
+    match directory.storage().remove_log(id).await {
         Ok(()) => millrace_log::debug!(log = %id, "removed the log of a deleted topic"),
         // Remaining files are removed at the next start.
         Err(error) => {

@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::LogId;
 
 use super::Shard;
@@ -24,25 +25,31 @@ const MOST_TURNS: usize = 32;
 
 /// Limits how many logs a shard recovers at a time.
 pub(super) struct Openings {
-    turns: MemoryBudget,
+    /// The permits of each directory, so that a hung disk does not take those of the others.
+    turns: Vec<MemoryBudget>,
+    most_workers: usize,
     queue: RefCell<VecDeque<LogId>>,
     workers: Cell<usize>,
 }
 
 impl Openings {
     /// Creates the limit for a shard with this `shard.memory.bytes`.
-    pub(super) fn new(shard_memory: usize) -> Self {
+    pub(super) fn new(shard_memory: usize, directories: usize) -> Self {
         let turns = (shard_memory / BYTES_PER_OPENING).clamp(LEAST_TURNS, MOST_TURNS);
+        let each = (turns / directories).max(2);
         Self {
-            turns: MemoryBudget::new(turns, usize::MAX),
+            turns: (0..directories)
+                .map(|_| MemoryBudget::new(each, usize::MAX))
+                .collect(),
+            most_workers: turns / 2,
             queue: RefCell::default(),
             workers: Cell::new(0),
         }
     }
 
     /// Waits until one more log may be recovered.
-    pub(super) async fn turn(&self) -> Permit {
-        let turn = self.turns.acquire(1).await;
+    pub(super) async fn turn(&self, directory: DirectoryIndex) -> Permit {
+        let turn = self.turns[usize::from(directory.0)].acquire(1).await;
         turn.expect("one permit is within the limit, and the number of waiters is unlimited")
     }
 
@@ -56,7 +63,7 @@ impl Shard {
     pub(super) fn open_in_turn(self: &Rc<Self>, log: LogId) {
         let openings = &self.openings;
         openings.queue.borrow_mut().push_back(log);
-        if openings.workers.get() >= openings.turns.limit() / 2 {
+        if openings.workers.get() >= openings.most_workers {
             return;
         }
         openings.workers.set(openings.workers.get() + 1);

@@ -83,16 +83,21 @@ impl Partitions {
         wanted
     }
 
-    /// Waits until `id` is neither being opened nor being removed.
-    pub(super) async fn opened_or_removed(&self, id: LogId) {
+    /// Waits until `id` is neither being opened nor being removed, or `gives_up` returns true.
+    pub(super) async fn opened_or_removed(&self, id: LogId, gives_up: impl Fn() -> bool) {
         loop {
             let changed = self.changed.notified();
             let is_opening = matches!(self.slots.borrow().get(&id), Some(Slot::Opening));
-            if !is_opening && !self.leaving.borrow().contains(&id) {
+            if !is_opening && !self.leaving.borrow().contains(&id) || gives_up() {
                 return;
             }
             changed.await;
         }
+    }
+
+    /// Makes the callers of [`Self::opened_or_removed`] check their condition again.
+    pub(super) fn wake_waiters(&self) {
+        self.changed.notify();
     }
 
     /// Returns the partition if it is open.

@@ -17,7 +17,7 @@ use super::opening::remove;
 use crate::partition::replicas::{
     Incoming, Link, Outgoing, ProducerLoad, ReplicaContext, ReplicaContextParts, StreamEnded, image,
 };
-use crate::partition::{DeviceWatch, Journaling, Partition, partition_name};
+use crate::partition::{Partition, partition_name};
 use crate::peers::{PeerConnection, Peers};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
@@ -71,11 +71,6 @@ impl Shard {
                 move || Box::pin(produced(shard.clone()))
             }),
             metrics: self.metrics.clone(),
-            device: DeviceWatch::new(self.spinner),
-            journaling: Rc::new(Journaling::new(
-                self.storage.clone(),
-                Arc::clone(&self.journal),
-            )),
             budget: match is_planted(Planted::SharedMemory) {
                 true => self.budget().clone(),
                 false => self.budgets.new_follower_budget(),
@@ -100,8 +95,6 @@ impl Shard {
                     .upgrade()
                     .map_or(0, |it| it.metadata.cluster().feature_level())
             }),
-            data_dir: self.config().data_dir.clone(),
-            full_files: self.controller.full_files().clone(),
             propose: Box::new(move |command| {
                 let controller = controller.clone();
                 Box::pin(async move { controller.propose(command).await })
@@ -118,7 +111,7 @@ impl Shard {
         ) else {
             return;
         };
-        let standings = image::standings(&cluster, state);
+        let standings = image::standings(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
         partition.assigned(state, standings, broker_epoch);
     }
@@ -137,7 +130,7 @@ impl Shard {
         let cluster = self.metadata.cluster();
         for partition in self.partitions.all_open() {
             if let Some(state) = cluster.partition_of(partition.id()) {
-                partition.standings(&image::standings(&cluster, state));
+                partition.standings(&image::standings(&cluster, partition.id(), state));
             }
         }
     }
@@ -157,6 +150,7 @@ impl Shard {
         if let Some(partition) = self.partitions.open(log) {
             self.assign(&partition);
         }
+        self.note_unassigned(log);
         match self.metadata.is_held(log) {
             true => self.open_if_replicated(log),
             // Most changes concern partitions that this broker never had.

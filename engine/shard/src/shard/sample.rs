@@ -37,7 +37,8 @@ impl Shard {
         let counter = |counter| self.metrics.counter(counter);
         let acks = self.metrics.acknowledged();
         let durable = self.metrics.counts(Stage::Device);
-        let writes = self.replicas.get().map(|it| it.device.totals());
+        let writes = self.directories().iter().map(|it| it.device.totals());
+        let writes = writes.reduce(|sum, next| (sum.0 + next.0, sum.1 + next.1));
         let (log_writes, log_write_time) = writes.unwrap_or_default();
         ShardCounters {
             cpu_us: counter(Counter::CpuMicros),

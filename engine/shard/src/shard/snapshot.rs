@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use millrace_model::{LogId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
+use millrace_storage::JournalStats;
 
 use super::Shard;
 use crate::clock;
@@ -148,7 +149,7 @@ impl Shard {
     }
 
     fn gather_memory(&self) {
-        let storage = self.storage.stats();
+        let storage = self.storage().stats();
         let budget = self.budget();
         self.metrics
             .set(Gauge::TailBytes, storage.tail_bytes as u64);
@@ -167,26 +168,29 @@ impl Shard {
 
 impl Shard {
     pub(super) fn gather_journal(&self) {
-        let Some(stats) = self.storage.journal_stats() else {
+        let directories = || self.directories().iter();
+        let journals: Vec<_> = directories()
+            .filter_map(|it| it.storage().journal_stats())
+            .collect();
+        if journals.is_empty() {
             return;
-        };
+        }
+        let sum = |field: fn(&JournalStats) -> u64| journals.iter().map(field).sum::<u64>();
         let metrics = &self.metrics;
-        metrics.reach(Counter::JournalWrites, stats.writes);
-        metrics.reach(Counter::JournalRuns, stats.runs);
-        metrics.reach(Counter::JournalWriteBytes, stats.written_bytes);
-        metrics.reach(Counter::JournalCarriedBytes, stats.carried_bytes);
-        metrics.set(Gauge::JournalHeldBytes, stats.held_bytes);
-        let logs = self.storage.journal_logs().len() as u64;
-        metrics.set(Gauge::JournalHeldLogs, logs);
-        let oldest = self.replicas.get().map_or(Duration::ZERO, |replicas| {
-            replicas.journaling.longest_wait()
-        });
-        let oldest = u64::try_from(oldest.as_millis()).unwrap_or(u64::MAX);
+        metrics.reach(Counter::JournalWrites, sum(|it| it.writes));
+        metrics.reach(Counter::JournalRuns, sum(|it| it.runs));
+        metrics.reach(Counter::JournalWriteBytes, sum(|it| it.written_bytes));
+        metrics.reach(Counter::JournalCarriedBytes, sum(|it| it.carried_bytes));
+        metrics.set(Gauge::JournalHeldBytes, sum(|it| it.held_bytes));
+        let logs = directories().map(|it| it.storage().journal_logs().len() as u64);
+        metrics.set(Gauge::JournalHeldLogs, logs.sum());
+        let oldest = directories().map(|it| it.journaling.longest_wait()).max();
+        let oldest = u64::try_from(oldest.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
         metrics.set(Gauge::JournalOldestMillis, oldest);
-        let free = match stats.has_failed {
+        let free = sum(|it| match it.has_failed {
             true => 0,
-            false => u64::from(stats.free_blocks) * BLOCK_LEN,
-        };
+            false => u64::from(it.free_blocks) * BLOCK_LEN,
+        });
         metrics.set(Gauge::JournalFreeBytes, free);
     }
 }

@@ -19,11 +19,14 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use millrace_runtime::{Access, Handle, blocking};
 
-use super::{BLOCK_LEN, Buffer, DirEntry, Disk, DiskError, Durability, File, OpenMode, Page};
+use super::{
+    BLOCK_LEN, Buffer, DirEntry, Disk, DiskError, Durability, File, IoKind, IoQueue, OpenMode, Page,
+};
 
 pub use self::probe::{DirectIo, probe};
 
@@ -33,6 +36,7 @@ pub struct FileDisk {
     caching: Caching,
     /// Directories that this disk has made durable, including all their ancestors.
     durable: Rc<RefCell<HashSet<PathBuf>>>,
+    queue: Option<IoQueue>,
 }
 
 /// Whether file content goes through the kernel's page cache.
@@ -57,10 +61,18 @@ impl FileDisk {
         Self::new(Caching::Buffered)
     }
 
+    /// Passes all operations through `queue`.
+    #[must_use]
+    pub fn with_queue(mut self, queue: IoQueue) -> Self {
+        self.queue = Some(queue);
+        self
+    }
+
     fn new(caching: Caching) -> Self {
         Self {
             caching,
             durable: Rc::default(),
+            queue: None,
         }
     }
 
@@ -116,12 +128,14 @@ impl Disk for FileDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> Result<OpenFile, DiskError> {
-        let opened = millrace_runtime::open(path, self.access(mode)).await;
+        let open = pin!(millrace_runtime::open(path, self.access(mode)));
+        let opened = transfer_in(self.queue.as_ref(), open).await;
         let handle = opened.map_err(|source| error("open", path, source))?;
         Ok(OpenFile {
             handle,
             path: path.to_owned(),
             syncs_each_write: self.syncs_each_write(mode),
+            queue: self.queue.clone(),
         })
     }
 
@@ -133,7 +147,10 @@ impl Disk for FileDisk {
         let owned = path.to_owned();
         let parent = path.parent().map(Path::to_owned).unwrap_or_default();
         let known = self.durable.borrow().contains(&parent);
-        let made = blocking(move || create_durable_dirs(&owned, known)).await;
+        let made = blocking_in(self.queue.as_ref(), move || {
+            create_durable_dirs(&owned, known)
+        })
+        .await;
         made.map_err(|source| error("create directory", path, source))?;
         self.durable.borrow_mut().insert(parent);
         Ok(())
@@ -141,19 +158,19 @@ impl Disk for FileDisk {
 
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         let owned = path.to_owned();
-        let found = blocking(move || list_sorted(&owned)).await;
+        let found = blocking_in(self.queue.as_ref(), move || list_sorted(&owned)).await;
         found.map_err(|source| error("list", path, source))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
         let (old, new) = (from.to_owned(), to.to_owned());
-        let renamed = blocking(move || fs::rename(old, new)).await;
+        let renamed = blocking_in(self.queue.as_ref(), move || fs::rename(old, new)).await;
         renamed.map_err(|source| error("rename", from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         let owned = path.to_owned();
-        let removed = blocking(move || fs::remove_file(owned)).await;
+        let removed = blocking_in(self.queue.as_ref(), move || fs::remove_file(owned)).await;
         removed.map_err(|source| error("remove", path, source))
     }
 
@@ -162,7 +179,7 @@ impl Disk for FileDisk {
             .borrow_mut()
             .retain(|dir| !dir.starts_with(path));
         let owned = path.to_owned();
-        match blocking(move || fs::remove_dir_all(owned)).await {
+        match blocking_in(self.queue.as_ref(), move || fs::remove_dir_all(owned)).await {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(error("remove", path, source))
             }
@@ -171,11 +188,12 @@ impl Disk for FileDisk {
     }
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
-        let sync = async {
+        let sync = pin!(async {
             let directory = millrace_runtime::open_directory(path).await?;
             millrace_runtime::sync_all(&directory).await
-        };
-        sync.await
+        });
+        transfer_in(self.queue.as_ref(), sync)
+            .await
             .map_err(|source| error("sync directory", path, source))
     }
 }
@@ -185,13 +203,14 @@ pub struct OpenFile {
     handle: Handle,
     path: PathBuf,
     syncs_each_write: bool,
+    queue: Option<IoQueue>,
 }
 
 impl OpenFile {
     async fn lock_with(&self, lock: fn(&fs::File) -> io::Result<()>) -> Result<(), DiskError> {
         // The lock belongs to the open file description, which both descriptors share.
         let locked = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
-            Ok(file) => blocking(move || lock(&file)).await,
+            Ok(file) => blocking_in(self.queue.as_ref(), move || lock(&file)).await,
             Err(source) => Err(source),
         };
         match locked {
@@ -249,21 +268,22 @@ impl File for OpenFile {
 
     async fn read_at(&self, pos: u64, len: usize) -> Result<Page, DiskError> {
         assert_aligned(pos, len);
-        self.read(pos, len)
+        transfer_in(self.queue.as_ref(), pin!(self.read(pos, len)))
             .await
             .map_err(|source| self.error("read", source))
     }
 
     async fn write_at(&self, page: &Page, pos: u64) -> Result<(), DiskError> {
         assert_aligned(pos, page.as_ref().len());
-        let write = async {
+        let write = pin!(async {
             self.write_all(page, pos).await?;
             match self.syncs_each_write {
                 true => millrace_runtime::sync(&self.handle).await,
                 false => Ok(()),
             }
-        };
-        write.await.map_err(|source| self.error("write", source))
+        });
+        let written = transfer_in(self.queue.as_ref(), write).await;
+        written.map_err(|source| self.error("write", source))
     }
 
     async fn lock(&self) -> Result<(), DiskError> {
@@ -275,12 +295,14 @@ impl File for OpenFile {
     }
 
     async fn sync(&self) -> Result<(), DiskError> {
-        let synced = millrace_runtime::sync(&self.handle).await;
+        let sync = pin!(async { millrace_runtime::sync(&self.handle).await });
+        let synced = transfer_in(self.queue.as_ref(), sync).await;
         synced.map_err(|source| self.error("sync", source))
     }
 
     async fn allocate(&self, len: u64) -> Result<(), DiskError> {
-        match millrace_runtime::allocate(&self.handle, len).await {
+        let allocate = pin!(async { millrace_runtime::allocate(&self.handle, len).await });
+        match transfer_in(self.queue.as_ref(), allocate).await {
             Err(source) if source.kind() == io::ErrorKind::Unsupported => Ok(()),
             done => done.map_err(|source| self.error("allocate", source)),
         }
@@ -289,7 +311,7 @@ impl File for OpenFile {
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
         // The blocking thread needs its own descriptor.
         let cut = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
-            Ok(file) => blocking(move || file.set_len(len)).await,
+            Ok(file) => blocking_in(self.queue.as_ref(), move || file.set_len(len)).await,
             Err(source) => Err(source),
         };
         cut.map_err(|source| self.error("truncate", source))
@@ -298,6 +320,20 @@ impl File for OpenFile {
     async fn len(&self) -> Result<u64, DiskError> {
         self.stat_len().map_err(|source| self.error("stat", source))
     }
+}
+
+fn transfer_in<'a, T>(
+    queue: Option<&'a IoQueue>,
+    operation: Pin<&'a mut impl Future<Output = io::Result<T>>>,
+) -> impl Future<Output = io::Result<T>> {
+    IoQueue::run(queue, IoKind::Transfer, operation)
+}
+
+async fn blocking_in<T: Send + 'static>(
+    queue: Option<&IoQueue>,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    IoQueue::run(queue, IoKind::Blocking, pin!(blocking(work))).await
 }
 
 /// Creates missing directories from the top down and makes every entry on the path durable. This

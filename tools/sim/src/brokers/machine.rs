@@ -40,6 +40,8 @@ pub(super) struct Machine {
     seed: u64,
     disk: RefCell<MemoryDisk>,
     pub(super) pace: Pace,
+    /// The disks of the further entries of `data.dirs`.
+    pub(super) further_disks: RefCell<Vec<ShardDisk>>,
     lives: Cell<u32>,
     /// The most recent run that was asked to stop.
     stops_in: Cell<Option<u32>>,
@@ -67,6 +69,7 @@ impl Machine {
             seed,
             disk: RefCell::new(MemoryDisk::new(seed)),
             pace: Pace::default(),
+            further_disks: RefCell::default(),
             lives: Cell::new(0),
             stops_in: Cell::new(None),
             broker: RefCell::default(),
@@ -161,6 +164,7 @@ impl Machine {
             clean_from: self.clean_from.take(),
             incarnation: self.incarnation(),
             disk: ShardDisk::Memory(self.disk(), self.pace.clone()),
+            further_disks: self.further_disks.borrow().clone(),
         };
         let broker = SimulatedBroker::start(world, self.process, setup);
         self.broker.replace(Some(broker));

@@ -1,6 +1,6 @@
 //! Kafka settings for metadata and replication that have no effect in Millrace.
 
-use super::super::row::{Family, boolean, int, list, long, string};
+use super::super::row::{Family, boolean, int, list, long};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
@@ -61,7 +61,6 @@ pub(super) const FAMILIES: &[Family] = &[
             long("leader.imbalance.check.interval.seconds")
                 .is("300")
                 .from(1),
-            string("metadata.log.dir"),
             long("metadata.log.max.record.bytes.between.snapshots")
                 .is("20971520")
                 .from(1),

@@ -28,7 +28,6 @@ pub(super) const FAMILIES: &[Family] = &[
         help: "Log files and indexes.",
         without_effect: Some("Millrace has its own log format, to which this does not apply"),
         rows: &[
-            long("log.dir.failure.timeout.ms").is("30000").from(1),
             int("log.flush.offset.checkpoint.interval.ms")
                 .is("60000")
                 .from(0),

@@ -693,7 +693,7 @@ fn protective_variables_are_refused_in_a_file() {
 
 #[test]
 fn all_errors_are_reported_at_once() {
-    let file = "listeners=SSL://:1,A://:2\nnum.partitions=none\nlog.dirs=/a,/b\nnum.partition=1
+    let file = "listeners=SSL://:1,A://:2\nnum.partitions=none\nlog.dirs=/a,/a\nnum.partition=1
         ssl.keystore.location=/missing/k.jks\nssl.truststore.location=/missing/t.jks\nssl.client.auth=required
         ssl.principal.mapping.rules=RULE:a";
     let error = layers(file, "")

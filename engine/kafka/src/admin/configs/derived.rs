@@ -22,6 +22,19 @@ pub(super) fn settings(config: &Config) -> Vec<Layer> {
         METADATA_RELEASE,
         ConfigSource::Default,
     )];
+    if !config.data_dirs.0.is_empty() {
+        let paths: Vec<_> = config
+            .data_dirs
+            .0
+            .iter()
+            .map(|it| it.to_string_lossy())
+            .collect();
+        settings.push(Layer::new(
+            "log.dirs",
+            &paths.join(","),
+            ConfigSource::StaticBroker,
+        ));
+    }
     if !config.named_listeners.is_empty() {
         settings.extend(of_listeners(&config.named_listeners));
     }

@@ -70,7 +70,7 @@ impl Partition {
     /// Returns whether it did.
     pub(in crate::partition) fn join_journal(&self) -> bool {
         let (new, pending) = (self.log.volatile_bytes(), self.log.pending_bytes());
-        let journaling = &self.context.journaling;
+        let journaling = &self.directory().journaling;
         if !journaling.takes(new, pending) {
             return false;
         }
@@ -95,7 +95,7 @@ impl Partition {
     /// Adds the new frames of a log that already waits for the journal to the next journal write.
     /// If they are too large, the log writes them when that wait ends.
     pub(in crate::partition) fn rejoin_journal(&self) {
-        let journaling = &self.context.journaling;
+        let journaling = &self.directory().journaling;
         if journaling.takes(self.log.volatile_bytes(), 0) && self.log.join_journal() {
             journaling.write();
         }
@@ -104,7 +104,7 @@ impl Partition {
     /// Waits for a permit to write directly. Returns `None` if the log has joined the journal
     /// meanwhile or has nothing left to write.
     pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
-        let journaling = &self.context.journaling;
+        let journaling = &self.directory().journaling;
         if !journaling.has_turns() {
             return Some(WritePermit {
                 permit: None,
@@ -141,7 +141,8 @@ impl Partition {
         };
         self.member.standing.set(JournalMembership::Joining);
         let beginning = async move {
-            let turn = partition.context.journaling.joins.acquire(1).await;
+            let directory = partition.directory();
+            let turn = directory.journaling.joins.acquire(1).await;
             let standing = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
@@ -165,7 +166,7 @@ impl Partition {
         };
         let end = self.log.durable_end();
         if self.member.durable.replace(end) < end {
-            self.context.journaling.note_journaled();
+            self.directory().journaling.note_journaled();
             self.note_held();
         }
         self.settle();
@@ -180,7 +181,7 @@ impl Partition {
     /// accepts writes again.
     pub(crate) fn note_held(&self) {
         if self.is_held() && !self.log.is_latched() && !self.member.is_in_line.replace(true) {
-            self.context.journaling.hold(&self.me);
+            self.directory().journaling.hold(&self.me);
         }
     }
 

@@ -1,14 +1,11 @@
 //! The shard services that partitions use.
 
 use std::cell::{Cell, OnceCell};
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_config::file_system;
-use millrace_controller::FullFiles;
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, ShardId, Timestamp};
 use millrace_replication::partition::{
     FollowerInput, FollowerMessage, Input, Proposal, ReplicaSettings, SessionId,
@@ -26,10 +23,10 @@ use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
+use crate::partition::Partition;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::troubles::Troubles;
-use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
@@ -55,10 +52,6 @@ pub struct ReplicaContextParts {
     pub produced: AskProduced,
     /// The shard's metrics.
     pub metrics: ShardMetrics,
-    /// Decides how long the shard spins for a write.
-    pub device: DeviceWatch,
-    /// The journal that the shard's logs share.
-    pub journaling: Rc<Journaling>,
     /// The shard's memory budget.
     pub budget: MemoryBudget,
     /// Schedules maintenance of a log at a wall-clock time.
@@ -69,10 +62,6 @@ pub struct ReplicaContextParts {
     pub name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     /// Returns the cluster's feature level.
     pub(crate) feature_level: Box<dyn Fn() -> u16>,
-    /// The data directory.
-    pub data_dir: PathBuf,
-    /// Counts the logs that are out of disk space.
-    pub(crate) full_files: FullFiles,
 }
 
 /// The state and services that all partitions of a shard share.
@@ -84,8 +73,8 @@ pub struct ReplicaContext {
     pub broker_epoch: Cell<BrokerEpoch>,
     pub settings: ReplicaSettings,
     pub metrics: ShardMetrics,
-    pub device: DeviceWatch,
-    pub journaling: Rc<Journaling>,
+    /// The memory held by writes that are delayed on purpose.
+    pub(crate) delayed_bytes: Cell<usize>,
     pub budget: MemoryBudget,
     /// Paces the catch-up streams against the device, and leaves most of `budget` to live frames.
     pub(super) catch_up_window: MemoryBudget,
@@ -96,7 +85,6 @@ pub struct ReplicaContext {
     pub(super) feature_level: Box<dyn Fn() -> u16>,
     wake_for: Box<dyn Fn(LogId, Timestamp)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
-    data_dir: PathBuf,
     proposals: Rc<Proposals>,
     resignations: Rc<Resignations>,
     /// The highest session number used by any removed replica.
@@ -122,8 +110,7 @@ impl ReplicaContext {
             broker_epoch: Cell::default(),
             settings: parts.settings,
             metrics: parts.metrics,
-            device: parts.device,
-            journaling: parts.journaling,
+            delayed_bytes: Cell::default(),
             budget: parts.budget,
             catch_up_window: MemoryBudget::new(window, usize::MAX),
             refused_sequences: RefusedSequences::default(),
@@ -132,14 +119,13 @@ impl ReplicaContext {
             feature_level: parts.feature_level,
             wake_for: parts.wake_for,
             name_of: parts.name_of,
-            data_dir: parts.data_dir,
             resignations: Rc::new(Resignations::new(Rc::clone(&proposals))),
             proposals,
             sessions: Cell::default(),
             pullers: OnceCell::new(),
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
-            troubles: Troubles::new(parts.full_files),
+            troubles: Troubles::default(),
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),
             begun: millrace_runtime::now(),
@@ -177,13 +163,9 @@ impl ReplicaContext {
         (self.name_of)(log)
     }
 
-    /// Describes the data directory and its free space for error messages.
-    pub fn space(&self) -> String {
-        let dir = self.data_dir.display();
-        match file_system::space(&self.data_dir) {
-            Ok(space) => format!("{} bytes free in {dir}", space.usable),
-            Err(_) => format!("in {dir}"),
-        }
+    /// Returns whether a stream from a leader waits for memory.
+    pub(crate) fn awaits_memory(&self) -> bool {
+        self.budget.waiters() > 0 || self.catch_up_window.waiters() > 0
     }
 
     /// Schedules maintenance of a log at the wall-clock time `deadline`.

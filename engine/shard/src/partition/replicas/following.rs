@@ -263,6 +263,10 @@ impl<I: Incoming> Reader<'_, I> {
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };
+        if !partition.accepts_within(&self.context.budget) {
+            refuse(&partition, session, memory);
+            return Ok(());
+        }
         match ReplicaRun::check(log, chunks) {
             Ok(run) => partition.store(
                 session,
@@ -279,7 +283,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 }
 
-/// Ends a session in which the leader sent invalid data. The replica retries after a backoff.
+/// Ends a session whose data is invalid or cannot be stored. The replica retries after a backoff.
 fn refuse(partition: &Partition, session: SessionId, memory: Permit) {
     drop(memory);
     let message = LeaderMessage::Refused(ErrorCode::CorruptMessage);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, LogId};
 use millrace_replication::cluster::{BrokerState, Cluster, Partition};
 use millrace_replication::partition::{Assignment, BrokerStatus};
 
@@ -18,15 +18,19 @@ pub fn assignment(partition: &Partition) -> Assignment {
 }
 
 /// Returns the state of each broker that holds a replica.
-pub fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, BrokerStatus> {
+pub fn standings(
+    cluster: &Cluster,
+    log: LogId,
+    partition: &Partition,
+) -> BTreeMap<BrokerId, BrokerStatus> {
     let brokers = partition
         .replicas
         .iter()
         .filter_map(|id| cluster.broker(*id));
     let standing = |broker: &millrace_replication::cluster::Broker| BrokerStatus {
         broker_epoch: broker.epoch,
-        eligible: broker.state == BrokerState::Active,
-        has_disk_fault: cluster.disk_fault(broker.id).is_some(),
+        eligible: broker.state == BrokerState::Active && !cluster.is_offline(log, broker.id),
+        has_disk_fault: cluster.has_disk_fault(log, broker.id),
     };
     brokers
         .map(|broker| (broker.id, standing(broker)))

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use millrace_config::config::JournalUse;
+use millrace_config::data_dir::DirectorySet;
 use millrace_model::{
     BatchBuilder, BatchSpec, BrokerEpoch, BrokerId, ClusterId, ErrorCode, Header, IncarnationId,
     LeaderEpoch, LogId, Offset, PartitionId, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
@@ -38,7 +39,7 @@ use super::super::{
 use crate::budget::MemoryBudget;
 use crate::lane::{LaneSlot, Outcome, Settle};
 use crate::metrics::ShardMetrics;
-use crate::partition::{BatchInput, DeviceWatch, Journaling, Journals, Partition, ProducedBatch};
+use crate::partition::{BatchInput, Directory, DirectoryParts, Journals, Partition, ProducedBatch};
 
 pub(super) const LOG: LogId = LogId {
     topic: TopicId([9; 16]),
@@ -228,7 +229,6 @@ impl World {
             broker: id,
             shard: ShardId(0),
             cluster: CLUSTER,
-            full_files: Default::default(),
             settings: ReplicaSettings {
                 min_backoff_ms: 5,
                 max_backoff_ms: 50,
@@ -248,11 +248,6 @@ impl World {
                 }
             }),
             metrics,
-            device: DeviceWatch::new(Spinner::new(Duration::ZERO)),
-            journaling: Rc::new(Journaling::new(
-                storage,
-                Journals::new(JournalUse::Auto, millrace_model::ShardCount::MIN).of(ShardId(0)),
-            )),
             budget: MemoryBudget::new(BUDGET, 100),
             wake_for: Box::new(|_, _| {}),
             name_of: Box::new(|log| log.to_string().into()),
@@ -260,7 +255,6 @@ impl World {
                 let level = Rc::clone(&self.level);
                 move || level.get()
             }),
-            data_dir: std::env::temp_dir(),
             propose: Box::new(move |command| {
                 let world = world.upgrade();
                 Box::pin(async move {
@@ -281,7 +275,7 @@ impl World {
             world: Rc::downgrade(self),
             from: id,
         });
-        let partition = Partition::new(LOG, log, &context);
+        let partition = Partition::new(LOG, log, directory(storage), &context);
         Rc::new(Broker {
             id,
             context,
@@ -309,7 +303,7 @@ impl World {
         let after = Broker {
             id: before.id,
             context: Rc::clone(&before.context),
-            partition: Partition::new(LOG, log, &before.context),
+            partition: Partition::new(LOG, log, before.partition.directory(), &before.context),
             broker_epoch: before.broker_epoch,
         };
         self.brokers.borrow_mut()[n - 1] = Rc::new(after);
@@ -351,7 +345,7 @@ impl World {
         };
         for broker in self.brokers.borrow().iter() {
             if cluster.is_active(broker.id) {
-                let standings = image::standings(&cluster, partition);
+                let standings = image::standings(&cluster, LOG, partition);
                 let state = partition.clone();
                 let told = Rc::clone(broker);
                 let telling = async move {
@@ -722,4 +716,20 @@ pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
 async fn open_log(storage: &Storage<ShardDisk>, settings: TopicSettings) -> Log<ShardDisk> {
     let opened = storage.open_log(LOG, Rc::new(settings), LeaderEpoch(0), Timestamp(1));
     opened.await.unwrap().0
+}
+
+fn directory(storage: Storage<ShardDisk>) -> Rc<Directory> {
+    let parts = DirectoryParts {
+        state: Arc::clone(&DirectorySet::single(&std::env::temp_dir()).all()[0]),
+        disk: ShardDisk::from(FileDisk::buffered()),
+        queue: Default::default(),
+        storage,
+        journal: Journals::new(JournalUse::Auto, millrace_model::ShardCount::MIN).of(ShardId(0)),
+    };
+    Directory::new(
+        parts,
+        Spinner::new(Duration::ZERO),
+        Default::default(),
+        MemoryBudget::new(BUDGET, 100),
+    )
 }

@@ -1,0 +1,137 @@
+//! The settings for several data directories.
+
+use std::path::PathBuf;
+
+use millrace_model::DirectoryId;
+
+use super::stated::{Layer, Report};
+use super::value::{Expected, Setting, is_none};
+use crate::data_dir::METADATA_DIR;
+
+/// Maximum number of data directories. Each adds journals, threads and a probe.
+const MAX_DIRECTORIES: usize = 64;
+
+/// A comma-separated list of directories, or `none`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Paths(pub Vec<PathBuf>);
+
+impl Setting for Paths {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        let paths: Vec<PathBuf> = elements(text)
+            .map(PathBuf::parse)
+            .collect::<Result<_, _>>()?;
+        let overlaps = |path: &PathBuf| paths.iter().filter(|it| it.starts_with(path)).count() > 1;
+        if paths.len() > MAX_DIRECTORIES || paths.iter().any(overlaps) {
+            return Err(format!(
+                "at most {MAX_DIRECTORIES} distinct directories, none inside another"
+            )
+            .into());
+        }
+        Ok(Self(paths))
+    }
+
+    fn text(&self) -> String {
+        list(self.0.iter().map(Setting::text))
+    }
+}
+
+/// A comma-separated list of directory IDs, or `none`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DirectoryIds(pub Vec<DirectoryId>);
+
+impl Setting for DirectoryIds {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        let ids: Result<_, _> = elements(text).map(str::parse).collect();
+        ids.map(Self)
+            .map_err(|_| "none, or directory IDs of 32 hexadecimal digits".into())
+    }
+
+    fn text(&self) -> String {
+        list(self.0.iter().map(DirectoryId::to_string))
+    }
+}
+
+fn elements(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',')
+        .map(str::trim)
+        .filter(|it| !it.is_empty() && !is_none(text))
+}
+
+fn list(elements: impl Iterator<Item = String>) -> String {
+    let joined = elements.reduce(|list, next| format!("{list},{next}"));
+    joined.unwrap_or_else(|| "none".to_owned())
+}
+
+/// Sets `data.dir` to the directory that holds the metadata.
+pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
+    let (one, several) = (
+        layer.winner("data.dir").clone(),
+        layer.winner("data.dirs").clone(),
+    );
+    let is_alias = one.name != "data.dir";
+    if let Some(first) = elements(&several.text).next() {
+        if is_alias && one.overrides(&several) {
+            layer.replace("data.dirs", one.with_text("none"));
+        } else if is_alias || layer.is_default("data.dir") {
+            layer.replace("data.dir", several.with_text(first));
+        }
+    }
+    let Some(wanted) = layer.kafka("metadata.log.dir").cloned() else {
+        return;
+    };
+    let current = layer.winner("data.dir").clone();
+    let path = PathBuf::parse(current.text.trim());
+    if path == PathBuf::parse(wanted.text.trim()) {
+        return;
+    }
+    // Earlier releases ignored the setting, and their directories must still open.
+    if path.is_ok_and(|it| it.join(METADATA_DIR).is_dir()) {
+        return report.remark(format!(
+            "metadata.log.dir applies only to a new broker: the metadata stays in {}",
+            current.text
+        ));
+    }
+    if elements(&layer.winner("data.dirs").text).next().is_none() {
+        layer.replace("data.dirs", current);
+    }
+    layer.replace("data.dir", wanted);
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::Layers;
+
+    fn directories(file: &str) -> [String; 2] {
+        let layers = Layers::default().toml(file, Path::new("server.properties"));
+        let config = layers.unwrap().build().unwrap().config;
+        [config.data_dir.text(), config.data_dirs.text()]
+    }
+
+    #[test]
+    fn the_first_directory_holds_the_metadata_unless_another_is_named() {
+        for (file, expected) in [
+            ("log.dirs=/a,", ["/a", "none"]),
+            ("log.dirs=/a, /b", ["/a", "/a,/b"]),
+            ("log.dirs=/a,/b\nlog.dir=/c", ["/a", "/a,/b"]),
+            ("log.dirs=/c\nlog.dir=/a,/b", ["/c", "none"]),
+            ("log.dirs=/a,/b\ndata.dir=/m", ["/m", "/a,/b"]),
+            ("log.dirs=/a,/b\nmetadata.log.dir=/b", ["/b", "/a,/b"]),
+            ("log.dirs=/a\nmetadata.log.dir=/m", ["/m", "/a"]),
+        ] {
+            assert_eq!(directories(file), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn existing_metadata_stays_where_it_is() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(METADATA_DIR)).unwrap();
+        let path = dir.path().to_str().unwrap();
+        let file = format!("log.dirs={path}\nmetadata.log.dir=/m");
+        assert_eq!(directories(&file), [path, "none"]);
+    }
+}

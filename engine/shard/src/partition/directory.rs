@@ -1,0 +1,162 @@
+//! A shard's resources in one data directory, and the limits that keep a faulty directory from
+//! taking the memory of the others.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_config::data_dir::{DirectoryIndex, DirectoryState};
+use millrace_controller::FullFiles;
+use millrace_model::ErrorCode;
+use millrace_net::Spinner;
+use millrace_replication::Refusal;
+use millrace_replication::partition::Acks;
+use millrace_storage::Storage;
+use millrace_storage::disk::{IoQueue, ShardDisk};
+
+use super::{DeviceWatch, JournalGroup, Journaling, Partition};
+use crate::budget::MemoryBudget;
+
+/// The parts of a [`Directory`] that exist before its shard does.
+pub struct DirectoryParts {
+    /// The state that all shards share.
+    pub state: Arc<DirectoryState>,
+    pub disk: ShardDisk,
+    /// The queue of `disk`. A broker's only directory does not use it.
+    pub queue: IoQueue,
+    pub storage: Storage<ShardDisk>,
+    /// The shard's journal in this directory.
+    pub journal: Arc<JournalGroup>,
+}
+
+/// One data directory, as one shard uses it.
+pub struct Directory {
+    parts: DirectoryParts,
+    pub(crate) journaling: Rc<Journaling>,
+    pub(crate) device: DeviceWatch,
+    pub(super) full_files: FullFiles,
+    pub(crate) intake: Cell<Intake>,
+    /// Whether the disk has recently stopped completing operations.
+    pub(crate) is_stalled: Cell<bool>,
+    /// The shard's budget for requests.
+    requests: MemoryBudget,
+}
+
+/// The batches that a directory accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intake {
+    /// All.
+    Open,
+    /// The disk is slow or stalled: only while half of the shard's budget is free.
+    Limited,
+    /// None, because the directory has unwritten batches that no budget counts.
+    Closed,
+}
+
+impl Directory {
+    /// `full_files` counts the logs that are out of space. The journal, if any, must be open.
+    pub(crate) fn new(
+        parts: DirectoryParts,
+        spinner: Spinner,
+        full_files: FullFiles,
+        requests: MemoryBudget,
+    ) -> Rc<Self> {
+        let journaling = Journaling::new(parts.storage.clone(), Arc::clone(&parts.journal));
+        Rc::new(Self {
+            parts,
+            journaling: Rc::new(journaling),
+            device: DeviceWatch::new(spinner),
+            full_files,
+            intake: Cell::new(Intake::Open),
+            is_stalled: Cell::new(false),
+            requests,
+        })
+    }
+
+    /// Returns the state that all shards share.
+    pub fn state(&self) -> &Arc<DirectoryState> {
+        &self.parts.state
+    }
+
+    pub fn index(&self) -> DirectoryIndex {
+        self.parts.state.index()
+    }
+
+    pub fn storage(&self) -> &Storage<ShardDisk> {
+        &self.parts.storage
+    }
+
+    pub fn disk(&self) -> &ShardDisk {
+        &self.parts.disk
+    }
+
+    /// Returns whether the directory has not failed.
+    pub fn is_online(&self) -> bool {
+        self.state().failure().is_none()
+    }
+
+    /// Returns `KAFKA_STORAGE_ERROR` if the directory has failed.
+    pub fn check_online(&self) -> Result<(), Refusal> {
+        let failure = self.state().failure();
+        failure.map_or(Ok(()), |reason| {
+            Err(self.refusal(&format!("is offline: {reason}")))
+        })
+    }
+
+    pub(crate) fn queue(&self) -> &IoQueue {
+        &self.parts.queue
+    }
+
+    pub(crate) fn journal(&self) -> &JournalGroup {
+        &self.parts.journal
+    }
+
+    /// Builds a retriable error. `problem` completes a sentence about the directory.
+    pub(crate) fn refusal(&self, problem: &str) -> Refusal {
+        let message = format!("data directory {} {problem}", self.state().path().display());
+        Refusal::new(ErrorCode::KafkaStorageError, message)
+    }
+
+    /// Describes the directory and its free space for error messages.
+    pub(super) fn describe_space(&self) -> String {
+        let path = self.state().path().display();
+        match self.state().space() {
+            Some(space) => format!("{} bytes free in {path}", space.usable),
+            None => format!("in {path}"),
+        }
+    }
+}
+
+impl Partition {
+    /// Returns the directory of the partition's log.
+    pub fn directory(&self) -> Rc<Directory> {
+        Rc::clone(&self.directory.borrow())
+    }
+
+    /// Returns whether the directory accepts a batch from a producer.
+    pub(super) fn accepts_produced(&self) -> bool {
+        self.accepts_within(&self.directory.borrow().requests)
+    }
+
+    /// Returns whether the directory accepts data that holds memory of `budget`.
+    pub(super) fn accepts_within(&self, budget: &MemoryBudget) -> bool {
+        match self.directory.borrow().intake.get() {
+            Intake::Open => true,
+            // An idle log takes one batch, so that load on other disks cannot starve it.
+            Intake::Limited => budget.used() <= budget.limit() / 2 || !self.log.has_volatile(),
+            Intake::Closed => false,
+        }
+    }
+
+    /// Returns the memory of the unwritten batches to the budgets, and times out their requests.
+    /// The batches stay in the log, so the directory must be [`Intake::Closed`] until they are written.
+    pub(crate) fn release_unwritten(&self) {
+        self.settle();
+        self.memory.release_all();
+        for acks in [Acks::All, Acks::Leader] {
+            self.lose(acks, self.log.ack_end(), ErrorCode::RequestTimedOut);
+        }
+        // Wake the batches that wait for room.
+        self.log.notify();
+    }
+}

@@ -1,0 +1,255 @@
+//! A shard's data directories, and the placement of its logs in them.
+//!
+//! With several directories, shard 0 probes each one (`probes`), every shard contains the effects of
+//! a fault (`isolation`), and every shard reports its replicas to the cluster (`reports`).
+//!
+//! **Invariant:** a broker with one directory runs none of these tasks.
+
+mod isolation;
+mod probes;
+mod reports;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_config::data_dir::{DirectoryIndex, DirectorySet, admit_evictions};
+use millrace_controller::FullFiles;
+use millrace_model::{ErrorCode, LogId, ShardId};
+use millrace_net::Spinner;
+use millrace_replication::Refusal;
+use millrace_runtime::blocking;
+use millrace_storage::Storage;
+use millrace_storage::disk::{DiskError, ShardDisk};
+
+use super::Shard;
+use crate::budget::MemoryBudget;
+use crate::notice::Notice;
+use crate::partition::{Directory, DirectoryParts};
+use crate::tasks;
+
+/// The interval at which a shard checks its directories.
+const TICK: Duration = Duration::from_millis(250);
+
+/// A shard's state for its directories.
+pub(super) struct Directories {
+    set: Arc<DirectorySet>,
+    all: Vec<Rc<Directory>>,
+    /// One permit, so that the openings of a shard share writes of the table.
+    saving: MemoryBudget,
+    /// Partitions whose entries may be obsolete.
+    unassigned: RefCell<BTreeSet<LogId>>,
+    ticked: Notice,
+    /// Whether the layout version is known to allow evictions.
+    allows_evictions: Cell<bool>,
+}
+
+impl Directories {
+    /// `full_files` marks the whole broker as full, which only a single directory does.
+    pub(super) fn new(
+        set: Arc<DirectorySet>,
+        parts: Vec<DirectoryParts>,
+        spinner: Spinner,
+        full_files: &FullFiles,
+        requests: &MemoryBudget,
+    ) -> Self {
+        let directory = |parts: DirectoryParts| {
+            parts.storage.set_spawner(Rc::new(tasks::catch_up_detached));
+            let full_files = match set.is_several() {
+                true => parts.state.full_files().clone(),
+                false => full_files.clone(),
+            };
+            Directory::new(parts, spinner, full_files, requests.clone())
+        };
+        Self {
+            all: parts.into_iter().map(directory).collect(),
+            set,
+            saving: MemoryBudget::new(1, usize::MAX),
+            unassigned: RefCell::default(),
+            ticked: Notice::default(),
+            allows_evictions: Cell::new(false),
+        }
+    }
+}
+
+impl Shard {
+    /// Returns the directories in the order of their indexes, including those that are offline.
+    pub fn directories(&self) -> &[Rc<Directory>] {
+        &self.directories.all
+    }
+
+    /// Returns the directory of any shard's log, if its partition has been placed.
+    pub fn directory_of(&self, log: LogId) -> Option<&Rc<Directory>> {
+        let index = self.directories.set.directory_of(log)?;
+        Some(&self.directories.all[usize::from(index.0)])
+    }
+
+    /// Returns a storage for what all directories share, such as the reader memory. The files of a
+    /// log belong to [`Self::directory_of`].
+    pub fn storage(&self) -> &Storage<ShardDisk> {
+        self.directories.all[0].storage()
+    }
+
+    /// Lists the logs in the directories that respond.
+    pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
+        let mut logs = Vec::new();
+        for directory in self.online_directories().filter(|it| !it.is_stalled.get()) {
+            logs.extend(directory.storage().directories().await?);
+        }
+        Ok(logs)
+    }
+
+    /// Remembers until the broker stops where a partition that is not placed yet should go.
+    pub fn prefer_directory(&self, log: LogId, to: DirectoryIndex) {
+        self.directories.set.prefer(log, to);
+    }
+
+    /// Durably records that a partition and its companions are in the directory `to`.
+    ///
+    /// # Errors
+    /// The table cannot be written. The change stays in memory, and may or may not be durable.
+    pub async fn set_directory(&self, log: LogId, to: DirectoryIndex) -> Result<(), Refusal> {
+        self.directories.set.assign(log, to);
+        self.save_placement().await
+    }
+
+    /// Durably raises the layout version so that segments may be evicted.
+    pub async fn prepare_evictions(&self) -> Result<(), Refusal> {
+        if !self.directories.allows_evictions.get() {
+            let path = self.config().data_dir.clone();
+            blocking(move || admit_evictions(&path))
+                .await
+                .map_err(storage_error)?;
+            self.directories.allows_evictions.set(true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn online_directories(&self) -> impl Iterator<Item = &Rc<Directory>> {
+        self.directories().iter().filter(|it| it.is_online())
+    }
+
+    /// Returns `false` only if no online directory has the log.
+    pub(super) async fn may_have_log(&self, log: LogId) -> bool {
+        for directory in self.online_directories() {
+            if directory.storage().may_have_log(log).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this
+    /// broker are placed together, which spreads them evenly and takes one write.
+    pub(super) async fn place(&self, log: LogId) -> Result<Rc<Directory>, Refusal> {
+        let set = &self.directories.set;
+        loop {
+            match self.directory_of(log) {
+                Some(directory) if set.is_durable(log) => return Ok(Rc::clone(directory)),
+                Some(_) => self.save_placement().await?,
+                None => {
+                    let cluster = self.metadata.cluster();
+                    let partitions = cluster
+                        .topic(log.topic)
+                        .into_iter()
+                        .flat_map(|it| it.logs());
+                    let held = partitions.filter(|(_, it)| it.replicas.contains(&self.broker()));
+                    set.place(held.map(|(log, _)| log).chain([log.parent()]));
+                }
+            }
+        }
+    }
+
+    /// Checks that one of several directories is still at its path.
+    pub(super) async fn check_mounted(&self, directory: &Directory) -> Result<(), Refusal> {
+        if self.directories.set.is_several() {
+            probes::verify(directory).await.map_err(storage_error)?;
+        }
+        directory.check_online()
+    }
+
+    /// Schedules the removal of a partition's entry if this broker no longer holds it.
+    pub(super) fn note_unassigned(&self, log: LogId) {
+        if self.directories.set.is_several() && !self.metadata.is_held(log) {
+            self.directories
+                .unassigned
+                .borrow_mut()
+                .insert(log.parent());
+        }
+    }
+
+    /// Starts the tasks for several directories.
+    pub(super) fn watch_directories(self: &Rc<Self>) {
+        let (set, is_first) = (&self.directories.set, self.id() == ShardId(0));
+        if is_first && set.is_rebuilt() {
+            let shard = Rc::clone(self);
+            self.spawn(async move {
+                shard.joined().wait().await;
+                shard.directories.set.clear_rebuilt();
+                // After a failure, the next start reports lost logs again, which is safe.
+                let _ = shard.save_placement().await;
+            });
+        }
+        if !set.is_several() {
+            return;
+        }
+        self.spawn(isolation::watch(Rc::clone(self)));
+        self.spawn(reports::run(Rc::clone(self)));
+        tasks::background(remove_obsolete_entries(Rc::clone(self)));
+        for directory in self.online_directories().filter(|_| is_first) {
+            self.spawn(probes::run(Rc::clone(self), Rc::clone(directory)));
+        }
+    }
+
+    async fn save_placement(&self) -> Result<(), Refusal> {
+        let _turn = self.directories.saving.acquire(1).await;
+        let set = Arc::clone(&self.directories.set);
+        if set.is_saved() {
+            return Ok(());
+        }
+        blocking(move || set.save()).await.map_err(|error| {
+            millrace_log::error!(%error, "cannot write the placement table");
+            storage_error(error)
+        })
+    }
+
+    /// Returns this shard's placed partitions.
+    async fn placed_partitions(&self) -> Vec<LogId> {
+        let own = |log| self.owns(log).then_some(log);
+        self.pace()
+            .filter_map(self.directories.set.partitions(), own)
+            .await
+    }
+}
+
+/// Removes the entries of this shard's partitions that the broker no longer holds. Never returns.
+async fn remove_obsolete_entries(shard: Rc<Shard>) {
+    // Until then, the image may lack existing topics.
+    shard.joined().wait().await;
+    let directories = &shard.directories;
+    let mut candidates = shard.placed_partitions().await;
+    loop {
+        let mut has_removed = false;
+        let remove = |log| {
+            if shard.partitions.is_in_use(log) {
+                shard.note_unassigned(log);
+            } else if !shard.metadata.is_held(log) {
+                directories.set.remove(log);
+                has_removed = true;
+            }
+        };
+        shard.pace().for_each(candidates, remove).await;
+        if has_removed {
+            // An obsolete entry is harmless, and the next write omits it.
+            let _ = shard.save_placement().await;
+        }
+        directories.ticked.notified().await;
+        candidates = directories.unassigned.take().into_iter().collect();
+    }
+}
+
+fn storage_error(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+}

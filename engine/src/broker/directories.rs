@@ -1,0 +1,107 @@
+//! Opens a shard's disks, storages and journals, one for each data directory.
+//!
+//! An I/O error in the metadata directory prevents the start. Elsewhere it takes that directory
+//! offline.
+
+use std::sync::Arc;
+
+use millrace_config::config::DiskMode;
+use millrace_config::data_dir::DirectoryState;
+use millrace_shard::partition::DirectoryParts;
+use millrace_shard::shard::journal::{self, JournalError};
+use millrace_shard::shard::storage;
+use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
+use millrace_storage::disk::{IoQueue, ShardDisk};
+
+use super::StartError;
+use super::life::ShardInputs;
+
+/// Opens the disk of each directory.
+pub(super) async fn open_disks(inputs: &ShardInputs) -> Result<Vec<ShardDisk>, StartError> {
+    let mut disks = Vec::new();
+    for directory in inputs.directories.all() {
+        let mode = inputs.config.disk_mode;
+        if directory.failure().is_none() {
+            check_direct_io(directory, mode).await?;
+        }
+        disks.push(ShardDisk::from(match mode {
+            DiskMode::Buffered => FileDisk::buffered(),
+            DiskMode::Direct => FileDisk::direct(),
+        }));
+    }
+    Ok(disks)
+}
+
+async fn check_direct_io(directory: &DirectoryState, mode: DiskMode) -> Result<(), StartError> {
+    match probe(directory.path()).await {
+        Ok(DirectIo::Refused(source)) if mode == DiskMode::Direct => {
+            let data_dir = directory.path().to_owned();
+            return Err(StartError::NoDirectIo { data_dir, source });
+        }
+        Err(error) if directory.holds_metadata() => return Err(error.into()),
+        Err(error) if !error.is_full() => directory.fail(error.to_string()),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Creates the storage of each directory on its disk.
+pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<DirectoryParts> {
+    let (set, mut all) = (&inputs.directories, Vec::<DirectoryParts>::new());
+    if set.is_several() {
+        millrace_runtime::reserve_threads(disks.len());
+    }
+    for ((state, journal), mut disk) in set.all().iter().zip(&inputs.journals).zip(disks) {
+        let queue = IoQueue::default();
+        if set.is_several() {
+            disk = disk.with_queue(queue.clone());
+        }
+        let storage = match all.first() {
+            None => storage(disk.clone(), &inputs.config, inputs.shards),
+            Some(first) => first.storage.sibling(disk.clone(), state.path().to_owned()),
+        };
+        all.push(DirectoryParts {
+            state: Arc::clone(state),
+            disk,
+            queue,
+            storage,
+            journal: Arc::clone(journal),
+        });
+    }
+    all
+}
+
+/// Drains the journals of other shard counts. Must run before any shard opens a log.
+pub(super) async fn drain_journals(all: &[DirectoryParts]) -> Result<(), JournalError> {
+    for directory in online(all) {
+        let drained = journal::drain_others(&directory.storage, &directory.journal).await;
+        drained.or_else(|error| take_offline(directory, error))?;
+    }
+    Ok(())
+}
+
+/// Opens the shard's journals.
+pub(super) async fn open_journals(
+    inputs: &ShardInputs,
+    all: &[DirectoryParts],
+) -> Result<(), JournalError> {
+    for directory in online(all) {
+        let opened = journal::open(directory, &inputs.directories, inputs.id, inputs.epoch).await;
+        opened.or_else(|error| take_offline(directory, error))?;
+    }
+    Ok(())
+}
+
+fn online(all: &[DirectoryParts]) -> impl Iterator<Item = &DirectoryParts> {
+    all.iter().filter(|it| it.state.failure().is_none())
+}
+
+fn take_offline(directory: &DirectoryParts, error: JournalError) -> Result<(), JournalError> {
+    if directory.state.holds_metadata() {
+        return Err(error);
+    }
+    directory
+        .state
+        .fail(format!("a journal cannot be recovered: {}", error.0));
+    Ok(())
+}
