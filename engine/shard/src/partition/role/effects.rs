@@ -1,0 +1,112 @@
+//! Carries out the effects of a replica's state machine.
+
+use millrace_model::{ErrorCode, Offset};
+use millrace_replication::partition::{Acks, Effect, FollowerInput, FollowerMessage, Input};
+
+use super::truncation::Cut;
+use crate::clock;
+use crate::partition::Partition;
+use crate::partition::replicas::Job;
+
+impl Partition {
+    pub(super) fn carry_out(&self, effect: Effect) {
+        let role = &self.role;
+        match effect {
+            // Already handled by `follow_role`.
+            Effect::HighWatermark(_) | Effect::Class(_) => {}
+            Effect::FailWaiting => {
+                let code = ErrorCode::NotEnoughReplicasAfterAppend;
+                self.lose(Acks::All, role.high_watermark.get(), code);
+            }
+            Effect::LeadershipLost => {
+                let code = ErrorCode::NotLeaderOrFollower;
+                self.lose(Acks::All, Offset::ZERO, code);
+                self.lose(Acks::Leader, Offset::ZERO, code);
+                role.followers.borrow_mut().clear();
+                self.tell_ends();
+            }
+            Effect::Propose(proposal) => self.context.propose(&self.me, self.id, proposal),
+            Effect::Send {
+                to,
+                session,
+                message,
+            } => {
+                if let Some((current, stream)) = role.followers.borrow().get(&to)
+                    && *current == session
+                {
+                    stream.tell(self.id, session, message);
+                }
+            }
+            Effect::SendFrames {
+                to,
+                session,
+                from,
+                watermark,
+                class,
+            } => {
+                if let Some((current, stream)) = role.followers.borrow().get(&to)
+                    && *current == session
+                    && let Some(partition) = self.me.upgrade()
+                {
+                    stream.send_frames(Job {
+                        partition,
+                        session,
+                        from,
+                        watermark,
+                        class,
+                    });
+                }
+            }
+            Effect::Resign => {
+                millrace_log::error!(
+                    partition = self.name(),
+                    "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
+                );
+                self.context.resign(&self.me, self.id, role.epoch.get());
+            }
+            Effect::Pull { to, message } => {
+                if matches!(message, FollowerMessage::Subscribe { .. }) {
+                    role.stream.set(role.wanted_stream());
+                }
+                self.context
+                    .pull(&self.me, self.id, to, role.stream.get(), message);
+            }
+            Effect::Append => self.append_incoming(),
+            Effect::Truncate(to) => self.cut(Cut::Truncate(to)),
+            Effect::Reset(to) => self.cut(Cut::Reset(to)),
+            Effect::SetLogStart(to) => {
+                self.bound_cleanup();
+                self.move_start(to);
+            }
+        }
+    }
+
+    fn tell_ends(&self) {
+        let ends = self.ends();
+        self.role.told.set(ends);
+        self.role.inputs.borrow_mut().push_back(Input::Log(ends));
+    }
+
+    fn append_incoming(&self) {
+        let incoming = self.role.incoming.borrow_mut().take();
+        let (run, permits) =
+            incoming.expect("an append is requested only after frames have arrived");
+        match self.log.append_replica(clock::timestamp(), &run) {
+            Ok(()) => {
+                self.memory.hold(run.end(), permits.memory);
+                if let Some(window) = permits.catch_up {
+                    self.memory.hold(run.end(), window);
+                }
+            }
+            Err(error) => {
+                millrace_log::warn!(partition = self.name(), %error, "cannot store frames from the leader");
+                let failed = FollowerInput::AppendFailed(error.code());
+                let mut inputs = self.role.inputs.borrow_mut();
+                inputs.push_back(Input::Follower(failed));
+            }
+        }
+        self.tell_ends();
+        self.write();
+        self.note_deadline();
+    }
+}

@@ -1,0 +1,367 @@
+//! A partition's replica role. Feeds events to the state machine and carries out its effects in
+//! order, before the next input.
+//!
+//! Effects can produce further inputs: an append, for example, is reported back as the next input.
+//! Inputs are therefore queued, and the outermost call drains the queue.
+//!
+//! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
+
+mod effects;
+mod sessions;
+mod status;
+mod truncation;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Timestamp};
+use millrace_replication::cluster;
+use millrace_replication::partition::{
+    Acks, Admission, BrokerStatus, Effect, FollowerInput, Input, Leader, LogEnds, LogView,
+    PullClass, Replica, Role, SessionId,
+};
+use millrace_runtime::collections::HashMap;
+use millrace_storage::{Latch, ProducerSnapshot, ReplicaRun};
+
+use super::Partition;
+use crate::partition::replicas::{FollowerStream, RunPermits, StreamClass, image};
+use crate::planted::{Planted, is_planted};
+
+/// The state of a partition's replica role.
+pub(super) struct RoleState {
+    replica: RefCell<Option<Replica>>,
+    inputs: RefCell<VecDeque<Input>>,
+    effects: RefCell<Vec<Effect>>,
+    /// Whether the input queue is being drained.
+    busy: Cell<bool>,
+    /// The log's end offsets as last reported to the state machine.
+    told: Cell<LogEnds>,
+    /// Whether the state machine has been notified that the log accepts no more writes.
+    failed: Cell<bool>,
+    /// Whether a truncation is in progress.
+    is_cutting: Cell<bool>,
+    high_watermark: Cell<Offset>,
+    /// The epoch in which this broker leads.
+    leads: Cell<Option<LeaderEpoch>>,
+    /// Whether the log writes in bulk, because this follower is catching up.
+    in_bulk: Cell<bool>,
+    /// As a follower: the stream of the latest session.
+    stream: Cell<StreamClass>,
+    /// The latest leader epoch in the metadata.
+    epoch: Cell<LeaderEpoch>,
+    /// Whether this is the only replica.
+    alone: Cell<bool>,
+    /// Whether the metadata lists this replica as in sync.
+    in_sync: Cell<bool>,
+    /// The in-sync and eligible replicas in the metadata, which have all committed records.
+    complete: RefCell<Vec<BrokerId>>,
+    /// Whether the metadata names this broker as the leader.
+    named: Cell<bool>,
+    /// As a follower: the frames that belong to the current input, and their permits.
+    incoming: RefCell<Option<(ReplicaRun, RunPermits)>>,
+    /// As a follower: the producer state that belongs to the current input.
+    snapshot: Cell<Option<Box<ProducerSnapshot>>>,
+    /// As a leader: the latest subscription of each follower, and the stream that serves it.
+    followers: RefCell<HashMap<BrokerId, (SessionId, Rc<FollowerStream>)>>,
+    /// Time of the state machine's next scheduled tick.
+    tick_at: Cell<Option<Timestamp>>,
+}
+
+impl RoleState {
+    pub(super) fn new(high_watermark: Offset) -> Self {
+        Self {
+            replica: RefCell::default(),
+            inputs: RefCell::default(),
+            effects: RefCell::default(),
+            busy: Cell::new(false),
+            told: Cell::default(),
+            failed: Cell::new(false),
+            is_cutting: Cell::new(false),
+            high_watermark: Cell::new(high_watermark),
+            leads: Cell::new(None),
+            in_bulk: Cell::new(false),
+            stream: Cell::new(StreamClass::Live),
+            epoch: Cell::default(),
+            alone: Cell::new(true),
+            in_sync: Cell::new(false),
+            complete: RefCell::default(),
+            named: Cell::new(false),
+            incoming: RefCell::default(),
+            snapshot: Cell::default(),
+            followers: RefCell::default(),
+            tick_at: Cell::new(None),
+        }
+    }
+
+    /// Returns whether the state machine has been notified that the log accepts no more writes.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.get()
+    }
+
+    pub(super) fn is_truncating(&self) -> bool {
+        self.is_cutting.get()
+    }
+
+    /// Returns the stream on which this replica belongs as a follower.
+    fn wanted_stream(&self) -> StreamClass {
+        match self.in_sync.get() || is_planted(Planted::CatchUpOnLiveStream) {
+            true => StreamClass::Live,
+            false => StreamClass::CatchUp,
+        }
+    }
+}
+
+impl Partition {
+    /// Applies the metadata of the partition and its brokers. `broker_epoch` is this broker's
+    /// current epoch and must be the same in every call.
+    pub fn assigned(
+        &self,
+        state: &cluster::Partition,
+        standings: BTreeMap<BrokerId, BrokerStatus>,
+        broker_epoch: BrokerEpoch,
+    ) {
+        let assignment = image::assignment(state);
+        self.context.broker_epoch.set(broker_epoch);
+        let alone = assignment.replicas.len() == 1;
+        self.role.alone.set(alone);
+        let min_in_sync = self.log.settings().min_insync_replicas as usize;
+        self.repair
+            .assign(self.context.broker, &assignment, state, min_in_sync);
+        self.role
+            .complete
+            .replace([&state.in_sync[..], &state.eligible].concat());
+        let named = assignment.leader == Some(self.context.broker);
+        self.role.named.set(named);
+        if self.role.replica.borrow().is_none() {
+            let ends = self.ends();
+            let view = LogView::new(ends, self.log.leader_epochs());
+            let identity = (self.context.broker, self.context.session(broker_epoch));
+            let mut settings = self.context.settings.clone();
+            settings.min_in_sync = self.log.settings().min_insync_replicas;
+            *self.role.replica.borrow_mut() =
+                Some(Replica::new(identity.0, identity.1, view, settings));
+            self.role.told.set(ends);
+        }
+        if self.shares_in_sync()
+            && let Some(replica) = self.role.replica.borrow_mut().as_mut()
+        {
+            replica.share_in_sync();
+        }
+        let epoch = self.role.epoch.get().max(assignment.leader_epoch);
+        self.role.epoch.set(epoch);
+        let in_sync = assignment.in_sync.contains(&self.context.broker);
+        let was_in_sync = self.role.in_sync.replace(in_sync);
+        if !alone {
+            self.input(Input::Standings(standings));
+        }
+        self.hear(Input::Assigned(assignment));
+        self.tell_log();
+        if was_in_sync != in_sync {
+            if self.role.stream.get() != self.role.wanted_stream() {
+                self.hear(Input::Follower(FollowerInput::Resubscribe));
+            }
+            // Wake the consumers that read from this follower.
+            self.log.notify();
+        }
+        self.see_to_damage();
+        self.watchers.notify_all(self.id);
+    }
+
+    /// Applies changed broker states.
+    pub fn standings(&self, standings: &BTreeMap<BrokerId, BrokerStatus>) {
+        if !self.is_alone() {
+            self.hear(Input::Standings(standings.clone()));
+        }
+    }
+
+    /// Feeds an input to the state machine and settles the affected frames.
+    pub fn hear(&self, input: Input) {
+        self.input(input);
+        if !self.role.busy.get() {
+            self.settle();
+        }
+    }
+
+    /// Restarts the state machine if it had failed.
+    pub(super) fn repaired(&self) {
+        if self.role.failed.replace(false) {
+            let ends = self.ends();
+            self.role.told.set(ends);
+            let view = LogView::new(ends, self.log.leader_epochs());
+            self.hear(Input::Repaired(view));
+            self.tell_log();
+        }
+    }
+
+    /// Returns the log's end offsets in the state machine's terms.
+    fn ends(&self) -> LogEnds {
+        let ends = self.log.ends();
+        LogEnds {
+            stored: ends.stored,
+            start: ends.start,
+            durable: ends.acknowledged,
+            streamable: ends.streamable,
+            accepted: ends.accepted,
+        }
+    }
+
+    /// Reports a log failure or changed end offsets to the state machine.
+    fn observe(&self) {
+        let failed = matches!(self.log.latched(), Some(Latch::Failed(_))) || self.has_to_leave();
+        // Report the failure first, because it may have lowered the end offsets. A sole replica
+        // does not report it: its data is still readable, and no other replica could lead.
+        if failed && !self.is_alone() && !self.role.failed.replace(true) {
+            self.input(Input::LogFailed);
+        }
+        let ends = self.ends();
+        if ends != self.role.told.get() {
+            self.role.told.set(ends);
+            self.input(Input::Log(ends));
+        }
+    }
+
+    /// Queues an input and drains the queue, unless an outer call is already doing so.
+    pub(super) fn input(&self, input: Input) {
+        let role = &self.role;
+        if role.replica.borrow().is_none() {
+            return;
+        }
+        role.inputs.borrow_mut().push_back(input);
+        if role.busy.replace(true) {
+            return;
+        }
+        let was_waiting = self.is_new_companion() && self.awaits_subscription();
+        let mut effects = std::mem::take(&mut *role.effects.borrow_mut());
+        loop {
+            let next = role.inputs.borrow_mut().pop_front();
+            let Some(input) = next else { break };
+            if let Some(replica) = role.replica.borrow_mut().as_mut() {
+                replica.handle(self.now(), input, &mut effects);
+            }
+            self.follow_role();
+            for effect in effects.drain(..) {
+                self.carry_out(effect);
+            }
+        }
+        *role.effects.borrow_mut() = effects;
+        role.busy.set(false);
+        self.schedule_wake();
+        if self.shares_in_sync() {
+            self.expand_shared_in_sync();
+            if was_waiting && !self.awaits_subscription() {
+                self.log.notify();
+            }
+        }
+    }
+
+    /// Returns the state machine's time. A sole replica needs no clock.
+    fn now(&self) -> Timestamp {
+        match self.is_alone() {
+            true => Timestamp::NONE,
+            false => self.context.now(),
+        }
+    }
+
+    /// Updates the cached role and high watermark from the state machine.
+    fn follow_role(&self) {
+        let role = &self.role;
+        let (leads, in_bulk, high_watermark) = {
+            let replica = role.replica.borrow();
+            let Some(replica) = replica.as_ref() else {
+                return;
+            };
+            let (leads, in_bulk) = match replica.role() {
+                Role::Leader(leader) => {
+                    let leads = leader.admit(Acks::Leader) != Admission::NotLeader;
+                    (leads.then_some(leader.epoch()), false)
+                }
+                Role::Follower(follower) => {
+                    // A delayed write would occupy the catch-up window, and bulk writes are not delayed.
+                    let is_paced = role.stream.get() == StreamClass::CatchUp;
+                    let must_not_delay = is_paced && self.log.settings().write_caching;
+                    (
+                        None,
+                        must_not_delay || follower.class() == PullClass::CatchUp,
+                    )
+                }
+                Role::Idle(_) => (None, false),
+            };
+            (leads, in_bulk, replica.high_watermark())
+        };
+        if role.in_bulk.replace(in_bulk) != in_bulk {
+            self.log.write_in_bulk(in_bulk);
+        }
+        let moved = role.high_watermark.replace(high_watermark) != high_watermark;
+        let turned = role.leads.replace(leads) != leads;
+        if let Some(epoch) = leads.filter(|_| turned)
+            && let Err(error) = self.log.begin_epoch(epoch)
+        {
+            millrace_log::error!(partition = self.name(), %error, "this broker cannot lead");
+            role.leads.set(None);
+            role.inputs.borrow_mut().push_back(Input::LogFailed);
+        }
+        // A sole replica's high watermark follows the log, which sends its own notifications.
+        if turned || moved && !self.is_alone() {
+            self.tell_log();
+            self.log.notify();
+        }
+    }
+
+    /// Configures the log for the current role: whether followers stream it, and what it may
+    /// remove.
+    fn tell_log(&self) {
+        self.log.stream_writes(self.is_leader() && !self.is_alone());
+        self.bound_cleanup();
+    }
+
+    /// Sets the limits for retention and compaction, which must not touch uncommitted records. On a
+    /// sole replica, all records are committed. A follower deletes only what its leader has
+    /// deleted, so that consumers find the same records on both, but it compacts independently.
+    pub(crate) fn bound_cleanup(&self) {
+        let high_watermark = self.role.high_watermark.get();
+        let replica = self.role.replica.borrow();
+        // A log can be opened before the broker has registered. Its replicas are unknown until then.
+        let is_alone = replica.is_some() && self.is_alone();
+        self.log.compact_below(match is_alone {
+            true => Offset(u64::MAX),
+            false => high_watermark,
+        });
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        let slowest = leader.and_then(Leader::slowest_end);
+        let cursor = self.cursor_kept_from(high_watermark);
+        self.log
+            .keep_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
+        self.log
+            .keep_from(match replica.as_ref().map(Replica::role) {
+                _ if is_alone => cursor,
+                Some(Role::Follower(follower)) => follower.keeps_from().min(high_watermark),
+                _ => high_watermark.min(cursor),
+            });
+    }
+
+    fn schedule_wake(&self) {
+        let deadline = {
+            let replica = self.role.replica.borrow();
+            replica.as_ref().and_then(Replica::next_deadline)
+        };
+        let set = self.role.tick_at.get();
+        let Some(at) = deadline.filter(|at| set.is_none_or(|set| *at < set)) else {
+            return;
+        };
+        // Wait at least 1 ms, so that other tasks can run.
+        let at = at.max(Timestamp(self.context.now().0 + 1));
+        if set.is_none_or(|set| at < set) {
+            self.role.tick_at.set(Some(at));
+            self.context.wake_at(at, &self.me);
+        }
+    }
+
+    /// Handles a timer. Ignores it unless `at` is the currently scheduled time.
+    pub(crate) fn tick(&self, at: Timestamp) {
+        if self.role.tick_at.get() == Some(at) {
+            self.role.tick_at.set(None);
+            self.hear(Input::Tick);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Queries about a replica's role, its high watermark and its followers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_replication::Refusal;
+use millrace_replication::partition::{Acks, Admission, Expansion, Replica};
+use millrace_runtime::sleep;
+
+use crate::partition::{Partition, not_admitted};
+
+/// Maximum time for which producers wait for a leadership to begin, which takes about one write.
+const BEGINNING: Duration = Duration::from_millis(500);
+
+impl Partition {
+    /// Returns whether this broker is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.leads_in().is_some()
+    }
+
+    /// Returns whether the metadata names this broker as the leader, but the leadership has not
+    /// begun because writes are still in flight.
+    pub fn is_about_to_lead(&self) -> bool {
+        let is_lost = self.role.failed.get() || self.ended.raised().is_some();
+        self.role.named.get() && !self.is_leader() && !is_lost
+    }
+
+    /// Waits until a pending leadership has begun or been abandoned, for at most [`BEGINNING`].
+    /// A newly added companion also waits for its followers.
+    pub async fn leadership(&self) {
+        let begun = async {
+            loop {
+                let changed = self.log.changed();
+                if !self.is_about_to_lead() {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        or(begun, sleep(BEGINNING)).await;
+        if self.is_new_companion() {
+            Box::pin(self.followers_subscribed()).await;
+        }
+    }
+
+    /// Returns an error unless this broker is the leader.
+    pub fn check_leads(&self) -> Result<(), Refusal> {
+        match self.is_leader() {
+            true => Ok(()),
+            false => {
+                let code = self.no_leader();
+                Err(Refusal::new(code, not_admitted(code)))
+            }
+        }
+    }
+
+    /// Returns the error code for a request that needs the leader, when this broker is not leading.
+    fn no_leader(&self) -> ErrorCode {
+        // If the metadata still names this broker, no other replica was in sync when the log
+        // failed.
+        match self.role.failed.get() && self.role.named.get() {
+            true => ErrorCode::KafkaStorageError,
+            false => ErrorCode::NotLeaderOrFollower,
+        }
+    }
+
+    /// Returns the leader epoch if this broker is the leader.
+    pub fn leads_in(&self) -> Option<LeaderEpoch> {
+        self.role.leads.get()
+    }
+
+    /// Returns the latest leader epoch in the metadata, regardless of which broker leads.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.role.epoch.get()
+    }
+
+    /// Returns whether this is the only replica.
+    pub fn is_alone(&self) -> bool {
+        self.role.alone.get()
+    }
+
+    /// Checks whether a frame may be appended.
+    ///
+    /// # Errors
+    /// The error code for the producer.
+    pub fn admit(&self, acks: Acks) -> Result<(), ErrorCode> {
+        if let Some(code) = self.ended.raised() {
+            return Err(code);
+        }
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        match leader.map(|leader| leader.admit(acks)) {
+            Some(Admission::Accept) => Ok(()),
+            Some(Admission::NotEnoughReplicas) => Err(ErrorCode::NotEnoughReplicas),
+            Some(Admission::NotLeader) | None => Err(self.no_leader()),
+        }
+    }
+
+    /// Returns the high watermark as known to this broker.
+    pub fn high_watermark(&self) -> Offset {
+        self.observe();
+        self.role.high_watermark.get()
+    }
+
+    /// Like [`Self::high_watermark`], without first reporting changes of the log to the replica.
+    pub fn last_high_watermark(&self) -> Offset {
+        self.role.high_watermark.get()
+    }
+
+    /// Returns the high watermark, or `None` while a new leader does not know how far its
+    /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
+    pub fn visible_end(&self) -> Option<Offset> {
+        self.observe();
+        let replica = self.role.replica.borrow();
+        match replica.as_ref().and_then(Replica::as_leader) {
+            Some(leader) => leader.visible_end(),
+            None => Some(self.role.high_watermark.get()),
+        }
+    }
+
+    /// Returns whether the partition is replicated and this broker is not the leader, so that its
+    /// high watermark may lag.
+    pub fn follows(&self) -> bool {
+        !self.is_alone() && !self.is_leader()
+    }
+
+    /// Returns the in-sync followers and their end offsets, if this broker is the leader.
+    pub fn followers_in_sync(&self) -> Vec<(BrokerId, Offset)> {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.map_or_else(Vec::new, |leader| leader.followers_in_sync().collect())
+    }
+
+    /// See [`millrace_replication::partition::Leader::depends_on`].
+    pub(crate) fn depends_on(&self, follower: BrokerId) -> bool {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.is_some_and(|leader| leader.depends_on(follower))
+    }
+
+    /// Returns the brokers that could have replaced this one, if it considers itself the leader.
+    pub(crate) fn rivals(&self) -> Option<BTreeSet<BrokerId>> {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader)?;
+        Some(leader.rivals())
+    }
+
+    /// Returns the committed in-sync set, if this broker is the leader.
+    #[cfg(test)]
+    pub fn in_sync(&self) -> Option<Vec<BrokerId>> {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader)?;
+        Some(leader.in_sync().iter().copied().collect())
+    }
+
+    /// Returns whether this broker leads and an in-sync follower has not subscribed yet.
+    pub(in crate::partition) fn awaits_subscription(&self) -> bool {
+        !self.unsubscribed_followers().is_empty()
+    }
+
+    /// Returns the in-sync followers that have not subscribed yet, if this broker is the leader.
+    pub(in crate::partition) fn unsubscribed_followers(&self) -> Vec<BrokerId> {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.map_or_else(Vec::new, |leader| leader.unsubscribed().collect())
+    }
+
+    /// Returns whether this broker leads and the follower has lost its session.
+    pub(in crate::partition) fn has_lost_follower(&self, follower: BrokerId) -> bool {
+        let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        leader.is_some_and(|it| it.has_lost(follower))
+    }
+
+    /// Returns the followers that have caught up in this log, if it can propose them immediately.
+    pub(in crate::partition) fn expansion(&self) -> Option<Expansion> {
+        if self.role.busy.get() || self.ended.raised().is_some() {
+            return None;
+        }
+        let replica = self.role.replica.borrow();
+        replica.as_ref()?.as_leader()?.expansion(self.now())
+    }
+}

@@ -1,0 +1,103 @@
+//! The tasks that truncate a follower's log, restart it, or advance its start.
+
+use std::time::Duration;
+
+use millrace_model::Offset;
+use millrace_net::task_watch::{Work, named};
+use millrace_replication::partition::Input;
+use millrace_runtime::{Class, sleep, spawn};
+use millrace_storage::{ChangeError, Latch, ProducerSnapshot};
+
+use crate::partition::Partition;
+
+/// Retry interval for a truncation that could not start because the disk is full.
+const CUT_AGAIN: Duration = Duration::from_millis(500);
+
+/// The part of a log to remove.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cut {
+    /// Remove everything from this offset on.
+    Truncate(Offset),
+    /// Remove everything and continue at this offset.
+    Reset(Offset),
+}
+
+impl Partition {
+    pub(super) fn cut(&self, cut: Cut) {
+        let Some(partition) = self.me.upgrade() else {
+            return;
+        };
+        self.role.is_cutting.set(true);
+        let snapshot = self.role.snapshot.take();
+        let cutting = async move { partition.cut_until_done(cut, snapshot.as_deref()).await };
+        let cutting = named(Work::WriteLog.on(self.id), cutting);
+        spawn(Class::Foreground, cutting).detach();
+    }
+
+    async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&ProducerSnapshot>) {
+        loop {
+            let done = match (cut, snapshot) {
+                (Cut::Truncate(to), _) => self.log.truncate(to).await,
+                (Cut::Reset(to), None) => self.log.reset(to).await,
+                (Cut::Reset(_), Some(snapshot)) => self.log.restore(snapshot.clone()).await,
+            };
+            match (done, cut) {
+                (Ok(()), _) => break,
+                // Retention has already removed everything that this log had in common with the
+                // leader's.
+                (Err(ChangeError::OutOfRange { start, .. }), Cut::Truncate(to)) if to < start => {
+                    cut = Cut::Reset(to);
+                }
+                // The leader sent an invalid offset. Ask it again after a pause.
+                (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
+                    millrace_log::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
+                    sleep(CUT_AGAIN).await;
+                    break;
+                }
+                (Err(error), _) => {
+                    if self.ended.raised().is_some() {
+                        // The partition's files are being deleted anyway.
+                        return;
+                    }
+                    millrace_log::warn!(partition = self.name(), %error, "cannot truncate the log");
+                    if !matches!(self.log.latched(), None | Some(Latch::Full)) {
+                        self.role.is_cutting.set(false);
+                        self.role.failed.set(true);
+                        return self.hear(Input::LogFailed);
+                    }
+                    sleep(CUT_AGAIN).await;
+                }
+            }
+        }
+        millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
+        // No write is pending after a truncation.
+        self.memory.release_all();
+        let ends = self.ends();
+        self.role.told.set(ends);
+        self.role.is_cutting.set(false);
+        self.hear(Input::Cut(ends));
+        self.write();
+        self.see_to_damage();
+    }
+
+    /// Advances the log start offset in a separate task.
+    pub fn move_start(&self, to: Offset) {
+        let Some(partition) = self.me.upgrade() else {
+            return;
+        };
+        let moving = async move {
+            while let Err(error) = partition.log.set_log_start(to).await {
+                millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
+                let is_full = partition.log.latched() == Some(Latch::Full);
+                if !is_full || partition.ended.raised().is_some() {
+                    break;
+                }
+                sleep(CUT_AGAIN).await;
+            }
+            partition.settle();
+            partition.write();
+        };
+        let moving = named(Work::Retention.on(self.id), moving);
+        spawn(Class::CatchUp, moving).detach();
+    }
+}
