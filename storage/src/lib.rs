@@ -39,6 +39,7 @@ mod start_file;
 mod storage;
 mod sync;
 mod tail;
+mod tiered_transfer;
 mod watch;
 
 pub use aborted::AbortedTransaction;

@@ -41,6 +41,7 @@ pub(super) async fn answer(
         TransactionRequest::Describe { id } => describe(shard, caller, id).await,
         TransactionRequest::Join { .. }
         | TransactionRequest::WriteMarkers(_)
+        | TransactionRequest::LocalStart { .. }
         | TransactionRequest::LeaderEpoch { .. }
             if caller.broker().is_none() =>
         {
@@ -58,6 +59,11 @@ pub(super) async fn answer(
             let latest = async move |owner: Rc<Shard>| owner.leader_epoch(log);
             let latest = shard.on(shard.owner(log), latest).await?;
             Ok(TransactionResponse::LeaderEpoch(latest))
+        }
+        TransactionRequest::LocalStart { log } => {
+            let start = async move |owner: Rc<Shard>| owner.final_local_start(log).await;
+            let start = shard.on(shard.owner(log), start).await?;
+            Ok(TransactionResponse::LocalStart(start))
         }
         request => transactions::ask(shard, caller, request).await,
     }

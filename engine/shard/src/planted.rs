@@ -26,6 +26,10 @@ millrace_model::planted_faults! {
     JoinWithOneLog,
     /// Only one log of a partition waits for a follower that is joining the ISR.
     JoinCountedInOneLog,
+    /// A replica that starts after the records in the bucket receives no producer state.
+    NewReplicaForgetsProducers,
+    /// The winner of an unclean election serves without comparing its log with the bucket.
+    UncleanLeaderSkipsClaim,
     /// Replicas outside the ISR use the live stream.
     CatchUpOnLiveStream,
 }

@@ -76,6 +76,19 @@ pub struct ReplicaView {
     pub durable_end: Option<Offset>,
     /// The high watermark known to this broker, or zero if the log is not open.
     pub high_watermark: Offset,
+    /// The offsets of the two tiers, if the log is open.
+    pub tiers: Option<TierView>,
+}
+
+/// The offsets of a replica's local and remote tier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TierView {
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The first offset that is read from the disk.
+    pub local_start: Offset,
+    /// The end of the remote tier, as known to this replica.
+    pub tiered_end: Offset,
 }
 
 /// A handle to a running simulated broker. Dropping it does not stop the broker.
@@ -177,6 +190,11 @@ impl SimulatedBroker {
                 ReplicaView {
                     log,
                     state: state.clone(),
+                    tiers: shard.open_partition(log).map(|it| TierView {
+                        log_start: it.log_start(),
+                        local_start: it.log().local_start(),
+                        tiered_end: it.log().tier().end,
+                    }),
                     durable_end: durable_end(&shard, log),
                     high_watermark: shard
                         .open_partition(log)

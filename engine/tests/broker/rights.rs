@@ -414,6 +414,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             }))),
             transaction(TransactionRequest::WriteMarkers(Vec::new())),
             transaction(TransactionRequest::LeaderEpoch { log }),
+            transaction(TransactionRequest::LocalStart { log }),
             transaction(TransactionRequest::Join {
                 id: g(),
                 producer,

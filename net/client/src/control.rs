@@ -116,6 +116,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | TransactionRequest::Describe { .. }
             | TransactionRequest::Join { .. }
             | TransactionRequest::WriteMarkers(_)
+            | TransactionRequest::LocalStart { .. }
             | TransactionRequest::LeaderEpoch { .. } => true,
         },
         Request::Queue(request) => !matches!(

@@ -63,7 +63,7 @@ pub struct Subscription {
 pub struct ReplicaPosition {
     /// The log end offset. Everything below it is durable.
     pub end: Offset,
-    /// The log start offset.
+    /// The log start offset, or the local start offset if that is higher.
     pub log_start: Offset,
     /// The leader epoch of the last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
@@ -136,6 +136,18 @@ pub enum LeaderSaid {
         /// The offset at which the follower restarts its log.
         offset: Offset,
     },
+    /// The state of the partition's remote tier follows this record. It is sent only once the logs
+    /// are known to match. Requires feature level 8.
+    Tier {
+        /// The length of the state.
+        len: u32,
+    },
+    /// Like `Snapshot`, for a log whose earlier records are in the bucket. The offset, log start
+    /// offset, tier state, leader epochs and producer state follow. Requires feature level 8.
+    TieredStart {
+        /// Their total length, at most [`MAX_RUN_LEN`].
+        len: u32,
+    },
 }
 
 /// The offsets of a leader's log.
@@ -160,7 +172,10 @@ impl LeaderSaid {
     #[must_use]
     pub fn run_len(&self) -> usize {
         match self {
-            Self::Frames { len, .. } | Self::Snapshot { len, .. } => *len as usize,
+            Self::Frames { len, .. }
+            | Self::Snapshot { len, .. }
+            | Self::Tier { len }
+            | Self::TieredStart { len } => *len as usize,
             Self::Watermark(_)
             | Self::Diverging { .. }
             | Self::OutOfRange(_)

@@ -5,7 +5,8 @@
 //! accepts them and forwards them to the coordinator.
 
 use millrace_model::{
-    BrokerId, CoordinatorEpoch, LeaderEpoch, LogId, ProducerEpoch, ProducerId, ShardId, Timestamp,
+    BrokerId, CoordinatorEpoch, LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, ShardId,
+    Timestamp,
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -85,6 +86,12 @@ pub enum TransactionRequest {
         /// The partition.
         log: LogId,
     },
+    /// Sent by a partition's leader to a follower when tiered storage is switched off:
+    /// [`TransactionResponse::LocalStart`]. Only between brokers, from feature level 8.
+    LocalStart {
+        /// The partition.
+        log: LogId,
+    },
 }
 
 /// A transaction marker for some of the transaction's partitions.
@@ -117,6 +124,8 @@ pub enum TransactionResponse {
     Marked(Vec<Vec<i16>>),
     /// The latest leader epoch known to the broker.
     LeaderEpoch(LeaderEpoch),
+    /// The replica's local start offset, or `None` if it may still evict segments.
+    LocalStart(Option<Offset>),
 }
 
 /// The description of a transaction.

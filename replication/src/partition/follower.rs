@@ -226,6 +226,13 @@ impl Follower {
         );
     }
 
+    /// Replaces the view of a log that is being reset.
+    pub(super) fn restored(&mut self, log: LogView) {
+        if self.state == State::Cutting {
+            self.log = log;
+        }
+    }
+
     /// Ends the role. Returns the log, whether a truncation is in progress, and the last session.
     pub(super) fn leave(mut self, effects: &mut Vec<Effect>) -> (LogView, bool, SessionId) {
         self.unsubscribe(effects);

@@ -66,6 +66,9 @@ pub enum LeaderInput {
     /// before each subscription. It is zero for an in-sync or eligible follower, which has all
     /// committed records.
     CompactedEnd(Offset),
+    /// The subscription that follows should restart the follower's log, even if it matches this
+    /// one. Ignored for a follower that counts towards the high watermark.
+    Restart(BrokerId, SessionId),
     /// A message from a follower.
     Message {
         /// The authenticated follower.
@@ -146,6 +149,8 @@ pub struct Leader {
     high_watermark: Offset,
     /// See [`LeaderInput::CompactedEnd`].
     compacted_end: Offset,
+    /// See [`LeaderInput::Restart`].
+    restart: Option<(BrokerId, SessionId)>,
     settings: ReplicaSettings,
     resigned: bool,
     /// Whether other logs have the same in-sync set.
@@ -192,6 +197,7 @@ impl Leader {
             in_sync: InSync::new(leadership.in_sync),
             high_watermark: leadership.high_watermark.min(ends.durable),
             compacted_end: Offset::ZERO,
+            restart: None,
             log,
             settings,
             resigned: false,
@@ -242,6 +248,7 @@ impl Leader {
             } => self.local_ends(now, durable, streamable, effects),
             LeaderInput::LogStart { start, stored } => self.log_start(start, stored),
             LeaderInput::CompactedEnd(end) => self.compacted_end = end,
+            LeaderInput::Restart(follower, session) => self.restart = Some((follower, session)),
             LeaderInput::Message { from, message } => self.message(now, from, message, effects),
             LeaderInput::FramesSent { to, session, next } => {
                 if let Some(member) = self.members.get_mut(&to) {
@@ -330,6 +337,14 @@ impl Leader {
     pub fn unsubscribed(&self) -> impl Iterator<Item = BrokerId> {
         let in_sync = self.in_sync.committed().iter().copied();
         in_sync.filter(|id| self.members.get(id).is_some_and(|it| !it.has_fetched()))
+    }
+
+    /// Returns whether `session` is active, which implies that the follower's log is a prefix of
+    /// this one.
+    #[must_use]
+    pub fn has_verified(&self, follower: BrokerId, session: SessionId) -> bool {
+        let member = self.members.get(&follower);
+        member.is_some_and(|it| it.is_served_in(session))
     }
 
     /// Returns whether a follower has subscribed in this epoch and then lost its session.
@@ -476,7 +491,7 @@ impl Leader {
     fn log_start(&mut self, start: Offset, stored: Offset) {
         let ends = self.log.ends();
         let start = ends.start.max(start).min(ends.durable);
-        let stored = ends.stored.max(stored).min(start);
+        let stored = ends.stored.max(stored).min(ends.durable);
         self.log.set_ends(LogEnds {
             stored,
             start,

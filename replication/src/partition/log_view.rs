@@ -9,7 +9,7 @@ use super::Position;
 pub struct LogEnds {
     /// The first stored offset. It is below `start` if records were deleted from the middle of a
     /// segment. A follower that resets its log copies from here, because it accepts only whole
-    /// batches.
+    /// batches. It is above `start` if earlier records are only in the bucket.
     pub stored: Offset,
     /// The first readable offset.
     pub start: Offset,
@@ -23,6 +23,13 @@ pub struct LogEnds {
 }
 
 impl LogEnds {
+    /// Returns the first offset that is both readable and on this replica's disk. All records
+    /// below it are committed.
+    #[must_use]
+    pub fn local_start(&self) -> Offset {
+        self.start.max(self.stored)
+    }
+
     /// Returns whether `durable` has caught up with `accepted`.
     #[must_use]
     pub fn all_accepted_counts(&self) -> bool {
@@ -32,7 +39,7 @@ impl LogEnds {
 
 /// A log's offsets and leader epochs.
 ///
-/// **Invariant:** `stored <= start <= durable <= streamable <= accepted`.
+/// **Invariant:** `max(stored, start) <= durable <= streamable <= accepted`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogView {
     ends: LogEnds,
@@ -70,7 +77,7 @@ impl LogView {
         Position {
             end: self.ends.durable,
             last_epoch: self.epochs.latest(),
-            log_start: self.ends.start,
+            log_start: self.ends.local_start(),
         }
     }
 
@@ -96,8 +103,7 @@ impl LogView {
 
     pub(super) fn set_ends(&mut self, ends: LogEnds) {
         assert!(
-            ends.stored <= ends.start
-                && ends.start <= ends.durable
+            ends.local_start() <= ends.durable
                 && ends.durable <= ends.streamable
                 && ends.streamable <= ends.accepted,
             "the log start, durable end and accepted end must be in order: {ends:?}"

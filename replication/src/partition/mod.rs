@@ -36,6 +36,10 @@
 //! has subscribed, the leader keeps those from [`Leader::slowest_end`] on, so a follower restarts
 //! at most once per leader epoch.
 //!
+//! With tiered storage, a log stores only the records from [`LogEnds::stored`] on, but knows the
+//! epochs of the earlier ones. A follower that ends below that offset restarts, and receives those
+//! epochs ([`Input::Restored`]).
+//!
 //! # Invariants
 //!
 //! - A follower counts from its first verified subscription in this leader epoch, with the end
@@ -66,8 +70,8 @@
 //! # Out of scope
 //!
 //! The caller handles the frames (it appends those of an input when told to), the streams and their
-//! flow control. The metadata handles elections and stores the in-sync set. Unclean elections need
-//! nothing here beyond the epoch.
+//! flow control. The metadata handles elections and stores the in-sync set. After an unclean
+//! election, the caller reconciles a tiered log with the bucket ([`Input::Suspend`]).
 //!
 //! # Sources
 //!

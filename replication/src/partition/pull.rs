@@ -29,7 +29,7 @@ pub struct Position {
     pub end: Offset,
     /// Epoch of the record before `end`; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The log start offset.
+    /// The [local start offset](super::LogEnds::local_start).
     pub log_start: Offset,
 }
 

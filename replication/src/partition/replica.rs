@@ -54,6 +54,14 @@ pub enum Input {
     Log(LogEnds),
     /// A truncation or reset is durable, and these are the new end offsets.
     Cut(LogEnds),
+    /// Like [`Input::Cut`], for a reset that brought the leader epochs of the records in the bucket.
+    Restored(LogView),
+    /// The caller is about to change the log of a replica that has no role and no truncation in
+    /// progress. No role begins until [`Input::Resume`].
+    Suspend,
+    /// The change has ended. It may have appended records in the epoch in which this replica is
+    /// about to lead.
+    Resume(LogView),
     /// The log accepts no more writes until the broker restarts or the log is repaired.
     LogFailed,
     /// The damage in a failed log has been truncated or skipped, and the rest is durable. The
@@ -119,6 +127,9 @@ pub struct Replica {
     high_watermark: Offset,
     settings: ReplicaSettings,
     failed: bool,
+    is_suspended: bool,
+    /// An epoch whose records were all appended during a suspension, so that none was ever sent.
+    unsent_epoch: Option<LeaderEpoch>,
     shares_in_sync: bool,
 }
 
@@ -136,7 +147,7 @@ impl Replica {
         Self {
             broker,
             session,
-            high_watermark: log.ends().start,
+            high_watermark: log.ends().local_start(),
             role: Role::Idle(Idle {
                 log,
                 awaits: Awaits::Nothing,
@@ -145,6 +156,8 @@ impl Replica {
             standings: BTreeMap::new(),
             settings,
             failed: false,
+            is_suspended: false,
+            unsent_epoch: None,
             shares_in_sync: false,
         }
     }
@@ -170,6 +183,9 @@ impl Replica {
             }
             Input::Log(ends) => self.log_changed(now, ends, effects),
             Input::Cut(ends) => self.was_cut(now, ends, effects),
+            Input::Restored(log) => self.restored(now, log, effects),
+            Input::Suspend => self.is_suspended = true,
+            Input::Resume(log) => self.resume(log),
             Input::LogFailed => self.fail(effects),
             Input::Repaired(log) => self.repaired(log),
             Input::FromFollower { from, message } => {
@@ -324,7 +340,7 @@ impl Replica {
         let is_replica = assignment.replicas.contains(&self.broker);
         let Some(leader) = assignment
             .leader
-            .filter(|_| quiet && is_replica && !self.failed)
+            .filter(|_| quiet && is_replica && !self.failed && !self.is_suspended)
         else {
             return;
         };
@@ -347,7 +363,8 @@ impl Replica {
         // records, and the log was merely reopened.
         let last = log.last_epoch();
         let alone = assignment.replicas.len() == 1;
-        let again = last > Some(epoch) || last == Some(epoch) && !alone;
+        let is_unsent = self.unsent_epoch.take() == last;
+        let again = last > Some(epoch) || last == Some(epoch) && !alone && !is_unsent;
         if again || !assignment.in_sync.contains(&self.broker) {
             *idle = Idle {
                 log,
@@ -395,9 +412,33 @@ impl Replica {
         }
     }
 
+    fn restored(&mut self, now: Timestamp, log: LogView, effects: &mut Vec<Effect>) {
+        let ends = log.ends();
+        match &mut self.role {
+            Role::Idle(idle) if idle.awaits == Awaits::Cut => idle.log = log,
+            Role::Idle(_) | Role::Leader(_) => {}
+            Role::Follower(follower) => follower.restored(log),
+        }
+        self.was_cut(now, ends, effects);
+    }
+
+    fn resume(&mut self, log: LogView) {
+        let Role::Idle(idle) = &mut self.role else {
+            panic!("a suspended replica has no role");
+        };
+        if log.last_epoch() > idle.log.last_epoch() {
+            self.unsent_epoch = log.last_epoch();
+        }
+        let ends = log.ends();
+        self.high_watermark = self.high_watermark.clamp(ends.local_start(), ends.durable);
+        self.is_suspended = false;
+        let awaits = Awaits::Nothing;
+        *idle = Idle { log, awaits };
+    }
+
     fn log_changed(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == Awaits::Cut => {}
+            Role::Idle(idle) if idle.awaits == Awaits::Cut || self.is_suspended => {}
             Role::Idle(idle) => {
                 idle.awaits = Awaits::Nothing;
                 idle.log.set_ends(ends);

@@ -37,6 +37,8 @@ pub(crate) struct Tiering {
     pub(super) copied_compacted_end: Offset,
     /// Whether the head has changed since the last maintenance.
     pub(super) is_changed: bool,
+    /// See [`Log::evict_below`].
+    pub(super) evict_below: Offset,
 }
 
 impl<D: Disk> Log<D> {
@@ -102,6 +104,28 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().keep_from
     }
 
+    /// Allows eviction below `offset` even where [`Log::keep_from`] prevents deletion. A follower
+    /// deletes only what its leader has deleted, but evicts independently.
+    pub fn evict_below(&self, offset: Offset) {
+        self.shared.state.borrow_mut().tiering.evict_below = offset;
+    }
+
+    /// Returns the local start after any running eviction, or `None` if more may follow.
+    pub async fn final_local_start(&self) -> Option<Offset> {
+        let _alone = self.shared.changes.enter().await;
+        (!self.settings().tiers()).then(|| self.local_start())
+    }
+
+    /// Returns the offset of [`Log::tiered_start`] without I/O.
+    #[must_use]
+    pub fn tiered_boundary(&self) -> Option<Offset> {
+        let (state, covered) = (self.shared.state.borrow(), self.evictable_end());
+        let sealed = state.segments.iter().take_while(|it| it.is_sealed());
+        let ends = sealed.map(|segment| segment.end);
+        let last = ends.take_while(|end| *end <= covered).last();
+        Some(last.unwrap_or(state.stored_start())).filter(|at| *at > state.log_start)
+    }
+
     /// Returns the state at the last segment boundary that the bucket covers, where a new replica
     /// begins. Returns `None` if there is no such boundary above the log start offset.
     ///
@@ -109,17 +133,9 @@ impl<D: Disk> Log<D> {
     /// [`DiskError`] if a footer cannot be read.
     pub async fn tiered_start(&self) -> Result<Option<TieredStart>, DiskError> {
         let _alone = self.shared.changes.enter().await;
-        let covered = self.evictable_end();
-        let at = {
-            let state = self.shared.state.borrow();
-            let sealed = state.segments.iter().take_while(|it| it.is_sealed());
-            let ends = sealed.map(|segment| segment.end);
-            let last = ends.take_while(|end| *end <= covered).last();
-            last.unwrap_or(state.stored_start())
-        };
-        if at <= self.log_start() {
+        let Some(at) = self.tiered_boundary() else {
             return Ok(None);
-        }
+        };
         let producers = self.producers_before(at).await?;
         let mut epochs = self.leader_epochs();
         epochs.truncate_end(at);
@@ -157,8 +173,9 @@ impl<D: Disk> Log<D> {
     /// Returns the offset below which the bucket can replace the local records.
     pub(super) fn evictable_end(&self) -> Offset {
         let end = self.tier().end;
+        let allowed = self.shared.state.borrow().tiering.evict_below;
         match self.settings().tiers() && self.precompacted_end() <= end {
-            true => end.min(self.kept_from()),
+            true => end.min(self.kept_from().max(allowed)),
             false => Offset::ZERO,
         }
     }

@@ -1,9 +1,9 @@
 //! Producer state in the form in which one replica sends it to another.
 
-use super::{Producers, decode, encode};
+use super::{Producer, Producers, decode, encode};
 use crate::decoder::DecodeError;
 use bytes::Bytes;
-use millrace_model::Offset;
+use millrace_model::{Offset, ProducerEpoch, ProducerId};
 
 /// The producers and open transactions that result from all batches before an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,23 @@ impl ProducerSnapshot {
         encode(producers, &mut bytes);
         let bytes = bytes.into();
         Self { offset, bytes }
+    }
+
+    /// Creates a state without batches, in which each of these distinct producers has a transaction
+    /// open from the given offset.
+    #[must_use]
+    pub fn with_open_transactions(
+        offset: Offset,
+        open: impl IntoIterator<Item = (ProducerId, Offset)>,
+    ) -> Self {
+        let mut producers = Producers::default();
+        for (id, first) in open {
+            let mut producer = Producer::new(ProducerEpoch(0));
+            producer.transaction.open = Some(first);
+            producers.unstable.begin(first);
+            producers.insert(id, producer);
+        }
+        Self::of(offset, &producers)
     }
 
     /// Returns the offset of the first batch that the snapshot does not include.

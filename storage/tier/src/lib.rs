@@ -20,6 +20,7 @@ mod lifecycle;
 mod lookup;
 pub mod memory;
 pub mod planted;
+mod state;
 mod status;
 mod swap;
 mod writer;

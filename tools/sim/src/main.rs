@@ -35,6 +35,8 @@ enum Simulation {
     Stalls(Histories),
     /// Simulate a cluster with share groups, dead letters and delayed delivery.
     Queues(Histories),
+    /// Simulate a cluster with tiered storage in a faulty bucket.
+    Tiering(Histories),
 }
 
 #[derive(Args)]
@@ -93,6 +95,10 @@ fn main() -> ExitCode {
         Some(Simulation::Queues(histories)) => {
             ("millrace-sim queues", run_brokers(Load::Queues, histories))
         }
+        Some(Simulation::Tiering(histories)) => (
+            "millrace-sim tiering",
+            run_brokers(Load::Tiering, histories),
+        ),
         Some(Simulation::Stalls(histories)) => {
             ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
         }

@@ -152,6 +152,7 @@ impl NativeApi {
                 TransactionRequest::List { .. } => Self::ListTransactions,
                 TransactionRequest::Join { .. }
                 | TransactionRequest::WriteMarkers(_)
+                | TransactionRequest::LocalStart { .. }
                 | TransactionRequest::LeaderEpoch { .. } => Self::BetweenBrokers,
             },
             Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => Self::BetweenBrokers,

@@ -76,6 +76,7 @@ pub use records::{BatchRefusal, ValidationLevel, ValidationSampler};
 pub use repair::Remedy;
 use repair::RepairState;
 use report_filter::ReportFilter;
+pub(crate) use role::BucketEnd;
 use role::RoleState;
 pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;

@@ -106,6 +106,7 @@ impl Partition {
     /// Records a committed head, and schedules the maintenance that acts on it.
     pub fn learn_tier(&self, head: TierState) {
         self.log.set_tier(head);
+        self.announce_tier();
         self.note_deadline();
         self.settle();
     }

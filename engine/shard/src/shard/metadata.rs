@@ -20,6 +20,7 @@ use millrace_replication::{Override, Refusal};
 use millrace_runtime::sleep;
 
 use super::dynamic;
+use super::tiering::leader_recovery::check_recovered;
 use crate::notice::Notice;
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
@@ -172,7 +173,9 @@ impl MetadataImage {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         match partition.leader {
-            Some(leader) if leader == self.broker => Ok(partition.leader_epoch),
+            Some(leader) if leader == self.broker => {
+                check_recovered(topic, partition).map(|()| partition.leader_epoch)
+            }
             leader => Err(not_leader(topic, log, leader)),
         }
     }
@@ -185,7 +188,7 @@ impl MetadataImage {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         if partition.in_sync.contains(&self.broker) {
-            return Ok(());
+            return check_recovered(topic, partition);
         }
         // The only code that makes every client refresh its metadata.
         Err(match partition.replicas.contains(&self.broker) {

@@ -156,7 +156,10 @@ impl Shard {
                     self.forget_descriptor(*id);
                     deleted.extend(self.own_logs_of(*id, *partitions, before.companions(*id)));
                 }
-                Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
+                Changed::TopicConfigs(id) => {
+                    self.apply_settings(Some(*id));
+                    self.recover_leaders(*id);
+                }
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
                 // Per-broker entries record disk faults.
                 Changed::BrokerConfigs(Some(_)) => brokers_changed = true,

@@ -113,6 +113,12 @@ impl Shard {
         };
         let standings = image::standings(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
+        if self.must_recover(partition.id()) {
+            // The leadership begins with the change that clears the mark.
+            let mut state = state.clone();
+            state.leader = None;
+            return partition.assigned(&state, standings, broker_epoch);
+        }
         partition.assigned(state, standings, broker_epoch);
     }
 
@@ -192,8 +198,10 @@ impl Shard {
         }
     }
 
-    /// Opens a partition if it is replicated. A failed opening is retried after a delay.
+    /// Opens a partition if it is replicated or needs leader recovery. A failed opening is retried
+    /// after a delay.
     pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
+        self.recover_leader(log);
         let is_replicated = {
             let cluster = self.metadata.cluster();
             let partition = cluster.partition_of(log);

@@ -123,5 +123,10 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
                 offset: Offset(0x16),
             }),
         ),
+        ("leader.tier", leader(LeaderSaid::Tier { len: 72 })),
+        (
+            "leader.tiered_start",
+            leader(LeaderSaid::TieredStart { len: 96 }),
+        ),
     ]
 }

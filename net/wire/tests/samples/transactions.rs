@@ -77,6 +77,10 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
             "transaction.ask_leader_epoch",
             TransactionRequest::LeaderEpoch { log: super::log() },
         ),
+        (
+            "transaction.ask_local_start",
+            TransactionRequest::LocalStart { log: super::log() },
+        ),
     ];
     all.map(|(name, request)| (name, Request::Transaction(Box::new(request))))
         .into()
@@ -112,6 +116,10 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         (
             "transaction.leader_epoch",
             TransactionResponse::LeaderEpoch(LeaderEpoch(6)),
+        ),
+        (
+            "transaction.local_start",
+            TransactionResponse::LocalStart(Some(millrace_model::Offset(7))),
         ),
     ];
     all.map(|(name, response)| (name, Response::Transaction(Box::new(response))))

@@ -65,7 +65,9 @@ impl Leader {
         session: SessionId,
         position: Position,
     ) -> Result<(), LeaderMessage> {
-        let agreement = match self.may_lack_tombstones(from, position) {
+        let restarts = self.restart == Some((from, session))
+            && self.in_sync.maximal().all(|replica| replica != from);
+        let agreement = match restarts || self.may_lack_tombstones(from, position) {
             true => Err(LeaderMessage::OutOfRange {
                 log_start: self.log.ends().stored,
             }),
@@ -122,7 +124,7 @@ impl Leader {
             // cannot be verified, because they have been deleted here. In an in-sync follower they
             // are committed, and a reset would take its end below the high watermark.
             let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
-            if !is_in_sync || position.end < ends.start || ends.stored == ends.start {
+            if !is_in_sync || position.end < ends.start || ends.stored >= ends.start {
                 return Err(out_of_range);
             }
             return match position.end == ends.start {

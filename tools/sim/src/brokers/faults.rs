@@ -71,6 +71,10 @@ pub enum Fault {
     LongAbsence,
     /// Writes to one companion log fail on one replica.
     FailingCompanion,
+    /// Requests to the bucket are slow, fail, take effect late or return damaged data.
+    FaultyBucket,
+    /// The bucket is unreachable.
+    BucketOutage,
 }
 
 /// The number of occurrences of each fault.

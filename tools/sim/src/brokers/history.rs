@@ -27,6 +27,7 @@ use super::producer::Producer;
 use super::queues;
 use super::replicas;
 use super::setting::{ClientContext, TOPIC};
+use super::tiering::{self, RemoteTier};
 use super::told::MetadataChecker;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
@@ -84,6 +85,9 @@ pub enum Load {
     Stalls,
     /// A share group consumes delayed records; see [`super::queues`].
     Queues,
+    /// Like `Transactions`, or `Cluster` for every fourth seed, with a tiered topic and a faulty
+    /// bucket; see [`super::tiering`].
+    Tiering,
 }
 
 /// The summary of a successful history.
@@ -175,6 +179,8 @@ pub(super) struct History {
     /// The climate of a history with an operator.
     climate: Option<Climate>,
     heirs: ElectabilityChecker,
+    /// The bucket of a history with tiered storage.
+    remote: Option<RemoteTier>,
     /// The number of faults injected into replicas that were about to join the ISR.
     pub(super) ambushed: Cell<usize>,
     /// The setting for the clients of the unreplicated topic, if there is one.
@@ -186,13 +192,18 @@ pub(super) struct History {
 impl History {
     fn run(load: Load, seed: u64) -> Result<Summary, Violation> {
         let mut random = fastrand::Rng::with_seed(seed);
+        let is_tiered = load == Load::Tiering;
+        let load = match load {
+            Load::Tiering if seed % 4 == 3 => Load::Cluster,
+            load => load,
+        };
         // In every other thousand seeds, brokers have enough shards to share journals.
         let shards = random.u8(1..=2) + 2 * u8::from(seed / 1_000 % 2 == 1);
         let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
         let of_three = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
         };
-        let (settings, padding, long_records) = match climate {
+        let (mut settings, padding, long_records) = match climate {
             Some(climate) => (climate.settings(), climate::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
             None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
@@ -200,8 +211,11 @@ impl History {
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),
         };
+        if is_tiered {
+            settings = tiering::broker_settings(&settings);
+        }
         let (voters, machines) = match load {
-            Load::Records | Load::Transactions | Load::Stalls => (3, 3),
+            Load::Records | Load::Transactions | Load::Tiering | Load::Stalls => (3, 3),
             Load::Queues => (3, 4),
             // One or two more brokers may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
@@ -236,7 +250,7 @@ impl History {
             longest_pause_ms: match load {
                 Load::Records | Load::Stalls | Load::Queues => 15,
                 Load::Cluster => 40,
-                Load::Transactions => 200,
+                Load::Transactions | Load::Tiering => 200,
             },
         };
         setting.wishes.begins(voters as usize);
@@ -245,6 +259,7 @@ impl History {
         let history = Self {
             load,
             world: World::new(random.u64(..)),
+            remote: is_tiered.then(|| RemoteTier::attach(&machines, seed)),
             machines,
             climate,
             heirs: ElectabilityChecker::default(),
@@ -299,6 +314,12 @@ impl History {
         mut nemesis: Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Summary, Violation> {
+        if let Some(remote) = &self.remote {
+            self.client(tiering::disturb(
+                remote.bucket.clone(),
+                self.setting.clone(),
+            ));
+        }
         let (working, readers) = match self.climate {
             Some(climate) => self.trouble_cluster(climate, &mut nemesis, random)?,
             None => self.trouble_three(&mut nemesis, random)?,
@@ -306,7 +327,9 @@ impl History {
         nemesis.end(&self.world);
         self.setting.is_quiet.set(true);
         let heal = match self.load {
-            Load::Records | Load::Transactions | Load::Stalls | Load::Queues => HEAL,
+            Load::Records | Load::Transactions | Load::Stalls | Load::Queues | Load::Tiering => {
+                HEAL
+            }
             Load::Cluster => cluster::HEAL,
         };
         let end = self.world.age() + heal;
@@ -346,9 +369,12 @@ impl History {
             reader.ledger.audit(reader.partition, end, is_idempotent);
         }
         self.check()?;
+        if let Some(remote) = &self.remote {
+            self.wait_for_eviction(remote, &mut nemesis, end)?;
+        }
         match self.load {
             Load::Records | Load::Stalls | Load::Queues => {}
-            Load::Transactions => {
+            Load::Transactions | Load::Tiering => {
                 self.setting.transactions.audit(&self.setting.ledger)?;
                 self.compare_replicas(&mut nemesis, end)?;
             }
@@ -380,7 +406,7 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
-        let has_transactions = self.load == Load::Transactions;
+        let has_transactions = self.load != Load::Records;
         if !has_transactions {
             self.client(calm::delete_at_once(self.setting.clone()));
         }
@@ -436,7 +462,7 @@ impl History {
                     let setting = self.setting.clone();
                     self.client(Watcher { setting, partition }.run());
                 }
-                Load::Transactions => {
+                Load::Transactions | Load::Tiering => {
                     readers.push(self.read(&self.setting, partition, IsolationLevel::Committed));
                 }
             }
@@ -599,6 +625,9 @@ impl History {
         if matches!(self.load, Load::Cluster | Load::Queues) {
             self.heirs.check(&self.machines, &self.setting)?;
         }
+        if let Some(remote) = &self.remote {
+            remote.check(&self.machines)?;
+        }
         self.check()
     }
 
@@ -611,9 +640,12 @@ impl History {
         // transaction indexes.
         let segment_ms = match self.load {
             Load::Records | Load::Stalls | Load::Queues => "604800000",
-            Load::Transactions | Load::Cluster => "400",
+            Load::Transactions | Load::Cluster | Load::Tiering => "400",
         };
-        let settings = [("min.insync.replicas", "2"), ("segment.ms", segment_ms)];
+        let mut settings = vec![("min.insync.replicas", "2"), ("segment.ms", segment_ms)];
+        if self.remote.is_some() {
+            settings.extend(tiering::TOPIC_SETTINGS);
+        }
         let created = self.client(async move {
             while !passing::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
                 pause().await;

@@ -1,6 +1,6 @@
 //! A simulated machine: a disk and, when it is running, a broker.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
@@ -8,10 +8,12 @@ use std::rc::Rc;
 use millrace_engine::config::{Config, Layers};
 use millrace_engine::simulated::{ReplicaView, Setup, SimulatedBroker};
 use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
+use millrace_replication::cluster::NO_LOGS;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, World};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{Pace, ShardDisk};
+use millrace_tier::Bucket;
 
 use super::identities;
 
@@ -42,6 +44,8 @@ pub(super) struct Machine {
     pub(super) pace: Pace,
     /// The disks of the further entries of `data.dirs`.
     pub(super) further_disks: RefCell<Vec<ShardDisk>>,
+    /// The remote store, if the broker has one.
+    pub(super) bucket: OnceCell<Rc<dyn Bucket>>,
     lives: Cell<u32>,
     /// The most recent run that was asked to stop.
     stops_in: Cell<Option<u32>>,
@@ -70,6 +74,7 @@ impl Machine {
             disk: RefCell::new(MemoryDisk::new(seed)),
             pace: Pace::default(),
             further_disks: RefCell::default(),
+            bucket: OnceCell::new(),
             lives: Cell::new(0),
             stops_in: Cell::new(None),
             broker: RefCell::default(),
@@ -156,7 +161,7 @@ impl Machine {
         }
         self.lives.set(self.lives.get() + 1);
         let setup = Setup {
-            bucket: None,
+            bucket: self.bucket.get().cloned(),
             config: self.config(),
             identity: identities::of(self.id),
             shards: self.shards,
@@ -189,6 +194,12 @@ impl Machine {
         // Clear the old disk explicitly, because reference cycles in the dead process would keep
         // its memory alive.
         self.disk.replace(left).clear();
+    }
+
+    /// Replaces the disk of a stopped broker with an empty one.
+    pub(super) fn replace_disk(&self) {
+        self.disk.replace(MemoryDisk::new(self.seed)).clear();
+        self.clean_from.set(Some(NO_LOGS));
     }
 
     /// Asks the running broker whether one of its logs is read-only until a restart.

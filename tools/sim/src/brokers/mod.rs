@@ -2,7 +2,7 @@
 //! coordinators and controllers, as processes of one world in virtual time. Each history is
 //! determined by its seed.
 //!
-//! There are five kinds of history, which differ in their client workload; see [`Load`].
+//! There are six kinds of history, which differ in their client workload; see [`Load`].
 //!
 //! A history starts with three brokers of one or more shards. Clients produce, consume and commit
 //! over Kafka's wire protocol, while a [`nemesis`] kills, pauses and isolates brokers, cuts their
@@ -35,6 +35,7 @@
 //!
 //! A [`stalls`] history has one lasting fault instead, and checks how long producers wait.
 //! A [`queues`] history checks share groups and delayed delivery.
+//! A [`tiering`] history adds a faulty bucket.
 //!
 //! QUIC itself, TLS, and the operating system's files and sockets are not simulated.
 
@@ -73,6 +74,7 @@ mod setting;
 mod silence;
 mod stalls;
 mod steady_transactions;
+pub mod tiering;
 mod told;
 mod total;
 mod transactions;

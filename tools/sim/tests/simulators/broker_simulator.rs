@@ -77,8 +77,17 @@ fn queues_and_delays_survive_faults() {
 }
 
 #[test]
+fn a_tiered_topic_reads_like_a_local_one() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    match brokers::run_many(Load::Tiering, 0, HISTORIES, jobs, || {}) {
+        Ok(total) => assert!(total.sum.faults.count(Fault::FaultyBucket) > 0, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
 fn the_same_seed_is_the_same_history() {
-    for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9)] {
+    for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9), (Load::Tiering, 4)] {
         let first = brokers::run_history(load, seed).unwrap();
         assert_eq!(first, brokers::run_history(load, seed).unwrap());
         let other = brokers::run_history(load, seed + 2).unwrap();

@@ -15,3 +15,5 @@ mod planted_broker_faults;
 #[cfg(debug_assertions)]
 mod planted_faults;
 mod produce_timeouts;
+mod tiered_recovery;
+mod tiered_replicas;

@@ -105,6 +105,7 @@ impl<'a> Transactions<'a> {
             | TransactionRequest::Join { id, .. } => id,
             TransactionRequest::List { .. }
             | TransactionRequest::WriteMarkers(_)
+            | TransactionRequest::LocalStart { .. }
             | TransactionRequest::LeaderEpoch { .. } => {
                 let message = "the request has no transactional id";
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));

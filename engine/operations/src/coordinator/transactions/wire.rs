@@ -94,6 +94,7 @@ pub(super) fn request(request: TransactionRequest) -> Option<Request> {
         }
         TransactionRequest::List { .. }
         | TransactionRequest::WriteMarkers(_)
+        | TransactionRequest::LocalStart { .. }
         | TransactionRequest::LeaderEpoch { .. } => return None,
     })
 }

@@ -1,14 +1,16 @@
 //! The shard services that partitions use.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, ShardId, Timestamp};
+use millrace_replication::cluster;
 use millrace_replication::partition::{
-    FollowerInput, FollowerMessage, Input, Proposal, ReplicaSettings, SessionId,
+    FollowerInput, FollowerMessage, Input, Proposal, ProposalId, ReplicaSettings, SessionId,
 };
 
 use millrace_runtime::sleep;
@@ -96,6 +98,8 @@ pub struct ReplicaContext {
     pub troubles: Troubles,
     pub(crate) follower_waits: FollowerWaits,
     pub(crate) sharing_logs: SharingLogs,
+    /// The tiered partitions whose leader recovery is running.
+    pub(crate) recoveries: RefCell<BTreeSet<LogId>>,
     begun: Instant,
 }
 
@@ -128,6 +132,7 @@ impl ReplicaContext {
             troubles: Troubles::default(),
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),
+            recoveries: RefCell::default(),
             begun: millrace_runtime::now(),
         })
     }
@@ -182,6 +187,22 @@ impl ReplicaContext {
     /// Proposes an in-sync set. The response is delivered to the partition.
     pub fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
         self.proposals.add(partition, log.parent(), proposal);
+    }
+
+    /// Asks the controller to clear a partition's recovery mark. The result appears in the metadata.
+    pub(crate) fn report_recovered(
+        &self,
+        log: LogId,
+        state: &cluster::Partition,
+        broker_epoch: BrokerEpoch,
+    ) {
+        let proposal = Proposal {
+            id: ProposalId(0),
+            leader_epoch: state.leader_epoch,
+            partition_epoch: state.partition_epoch,
+            in_sync: [(self.broker, broker_epoch)].into(),
+        };
+        self.proposals.add(&Weak::new(), log, proposal);
     }
 
     /// Resigns the leadership of a partition in `epoch` because its log has failed.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::or;
-use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN, Offset};
+use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN, TierState};
 use millrace_net::Stint;
 use millrace_replication::partition::{FollowerInput, Input, LeaderMessage, SessionId};
 use millrace_storage::ReplicaRun;
@@ -180,10 +180,16 @@ impl<I: Incoming> Reader<'_, I> {
         if let LeaderSaid::Frames { len, mark } = said {
             return self.frames(log, session, len as usize, mark).await;
         }
-        if let LeaderSaid::Snapshot { len, offset } = said {
+        if let LeaderSaid::Tier { len } = said {
+            return Box::pin(self.tier(log, session, len as usize)).await;
+        }
+        if matches!(
+            said,
+            LeaderSaid::Snapshot { .. } | LeaderSaid::TieredStart { .. }
+        ) {
             let puller = self.puller;
             let extending = async { match puller.keep_subscriptions().await {} };
-            let reading = self.snapshot(log, session, len as usize, offset);
+            let reading = self.snapshot(log, session, said);
             return Box::pin(or(reading, extending)).await;
         }
         let message = leader_message(said);
@@ -223,16 +229,23 @@ impl<I: Incoming> Reader<'_, I> {
         Ok((chunks, memory))
     }
 
-    /// Reads `len` bytes of producer state, and restarts the partition's log with it.
-    async fn snapshot(
-        &mut self,
-        log: LogId,
-        session: u64,
-        len: usize,
-        offset: Offset,
-    ) -> Result<(), Why> {
-        let (chunks, memory) = self.run(len).await?;
-        let snapshot = snapshots::check(offset, chunks).await;
+    /// Reads a tier state and passes it to the partition.
+    async fn tier(&mut self, log: LogId, session: u64, len: usize) -> Result<(), Why> {
+        let (chunks, _memory) = self.run(len).await?;
+        let bytes = chunks.concat();
+        let tier = bytes
+            .first_chunk()
+            .ok_or("the leader sent an invalid tier state")?;
+        if let Some((partition, _)) = self.puller.in_session(log, session) {
+            partition.learn_tier(TierState::decode(tier));
+        }
+        Ok(())
+    }
+
+    /// Reads the state that follows `said`, and restarts the partition's log with it.
+    async fn snapshot(&mut self, log: LogId, session: u64, said: LeaderSaid) -> Result<(), Why> {
+        let (chunks, memory) = self.run(said.run_len()).await?;
+        let snapshot = snapshots::check(said, chunks).await;
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };

@@ -8,6 +8,7 @@
 //! | `pull` | this shard's streams to the leaders that it follows |
 //! | `following` | the follower's end of one such stream |
 //! | `snapshots` | producer state for a follower that restarts its log |
+//! | `tier_messages` | the tier state, and restarts of tiered logs |
 //! | `image` | converts the metadata to inputs for a replica |
 //! | `latest_messages` | outgoing messages, only the latest per partition |
 //! | `proposals` | sends proposed in-sync sets to the controller |
@@ -20,8 +21,8 @@
 //! | `stream` | the two halves of a stream, independent of the transport |
 //!
 //! # Limits on a peer
-//! A peer is an authenticated broker of this cluster, but it may still misbehave. At most one
-//! message per partition and two runs of frames are queued for it. Its frames are read one run at a
+//! A peer is an authenticated broker of this cluster, but it may still misbehave. At most two
+//! messages per partition and two runs of frames are queued for it. Its frames are read one run at a
 //! time into memory from the shard's budget, and reading stops until memory is available. A run
 //! that stalls is abandoned. All input is validated: records by the wire codec, frames by
 //! [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, and offsets and epochs by the state
@@ -44,6 +45,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod tier_messages;
 pub mod translate;
 mod wake_times;
 
@@ -55,5 +57,6 @@ pub use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
 pub use pull::Link;
 pub use sending::{FollowerStream, Job};
 pub use serve::{FindPartition, serve_replica_stream};
+pub(crate) use snapshots::Snapshot;
 pub use stream::{Incoming, Outgoing, StreamClass, StreamEnded};
 pub use throttle::{ReplicationRates, Throttle};

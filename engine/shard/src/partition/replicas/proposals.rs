@@ -146,7 +146,7 @@ fn alter(queued: &Queued) -> AlterPartition {
         in_sync: members
             .map(|(&broker, &epoch)| InSyncMember { broker, epoch })
             .collect(),
-        // The leader's log is authoritative, so there is nothing to recover.
+        // Only a tiered log needs recovery, which precedes all proposals.
         recovery: LeaderRecovery::Recovered,
     }
 }

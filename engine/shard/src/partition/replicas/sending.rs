@@ -36,6 +36,7 @@ use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
 use super::throttle::{LOOK_AGAIN, Permission, Throttled};
+use super::tier_messages::TierMessages;
 use super::translate::{leader_said, wire_mark};
 use crate::join::immediately;
 use crate::pages::home_bytes::share;
@@ -106,7 +107,8 @@ struct Read {
 
 /// The outgoing half of a stream to a follower's shard, with its queued messages and reads.
 pub struct FollowerStream {
-    follower: BrokerId,
+    pub(super) follower: BrokerId,
+    pub(super) tiers: TierMessages,
     said: LatestMessages<(SessionId, LeaderSaid)>,
     /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
@@ -124,6 +126,7 @@ impl FollowerStream {
     pub(super) fn new(follower: BrokerId) -> Rc<Self> {
         Rc::new(Self {
             follower,
+            tiers: TierMessages::default(),
             said: LatestMessages::default(),
             is_urgent: Cell::new(false),
             live: RefCell::default(),
@@ -139,9 +142,16 @@ impl FollowerStream {
         if let Some(said) = leader_said(&message) {
             let is_urgent = !matches!(said, LeaderSaid::Watermark(_));
             self.said.put(log, (session, said));
-            if is_urgent && !self.is_urgent.replace(true) {
-                self.said.changed().notify();
+            if is_urgent {
+                self.write_soon();
             }
+        }
+    }
+
+    /// Makes the writer send the queued messages without waiting for frames.
+    pub(super) fn write_soon(&self) {
+        if !self.is_urgent.replace(true) {
+            self.said.changed().notify();
         }
     }
 
@@ -242,7 +252,9 @@ impl FollowerStream {
                 }
             }
             held_since = None;
-            self.is_urgent.set(false);
+            if self.is_urgent.replace(false) {
+                self.tiers.drain(&mut records, &mut chunks);
+            }
             self.put_messages(&mut records, &mut chunks);
             let mut len = 0;
             while len < RUN_LEN
@@ -411,7 +423,10 @@ impl FollowerStream {
                 return;
             };
             let (said, snapshot) = match said {
-                LeaderSaid::OutOfRange(_) => self.out_of_range(log, session),
+                LeaderSaid::OutOfRange(_) => match self.out_of_range(log, session) {
+                    Some(message) => message,
+                    None => continue,
+                },
                 said => (said, None),
             };
             let session = session.number;
@@ -422,16 +437,21 @@ impl FollowerStream {
         }
     }
 
+    /// Returns the message that restarts a follower's log, unless it is queued later.
     #[cold]
     fn out_of_range(
         self: &Rc<Self>,
         log: LogId,
         session: SessionId,
-    ) -> (LeaderSaid, Option<Bytes>) {
+    ) -> Option<(LeaderSaid, Option<Bytes>)> {
         let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
         match partition.filter(|it| it.serves(self.follower, self, session)) {
-            Some(partition) => restart_message(&partition),
-            None => (LeaderSaid::refused(ErrorCode::NotLeaderOrFollower), None),
+            Some(partition) if partition.has_remote_tier() => {
+                self.restart_tiered(partition, session);
+                None
+            }
+            Some(partition) => Some(restart_message(&partition)),
+            None => Some((LeaderSaid::refused(ErrorCode::NotLeaderOrFollower), None)),
         }
     }
 

@@ -5,13 +5,32 @@ use bytes::Bytes;
 use millrace_model::Offset;
 use millrace_replication::cluster::QUEUES;
 use millrace_runtime::blocking;
-use millrace_storage::{DecodeError, ProducerSnapshot};
+use millrace_storage::{DecodeError, ProducerSnapshot, TieredStart};
 use millrace_wire::{LeaderSaid, MAX_RUN_LEN};
 
 use crate::partition::Partition;
 
 /// Maximum size of a snapshot that is validated on the shard instead of another thread.
 const ON_SHARD_BYTES: usize = 64 << 10;
+
+/// The state from which a follower restarts its log.
+#[derive(Clone)]
+pub(crate) enum Snapshot {
+    /// The earlier records are deleted.
+    Deleted(ProducerSnapshot),
+    /// The earlier records are in the bucket.
+    Tiered(Box<TieredStart>),
+}
+
+impl Snapshot {
+    /// Returns the first offset that the follower copies.
+    pub(crate) fn offset(&self) -> Offset {
+        match self {
+            Self::Deleted(producers) => producers.offset(),
+            Self::Tiered(start) => start.producers.offset(),
+        }
+    }
+}
 
 /// Returns the message that restarts a follower's log, and the bytes that follow it.
 pub(super) fn restart_message(partition: &Partition) -> (LeaderSaid, Option<Bytes>) {
@@ -31,15 +50,19 @@ pub(super) fn restart_message(partition: &Partition) -> (LeaderSaid, Option<Byte
     (said, Some(snapshot.bytes().clone()))
 }
 
-/// Validates a received snapshot, on another thread if it is large.
-pub(super) async fn check(
-    offset: Offset,
-    chunks: Vec<Bytes>,
-) -> Result<ProducerSnapshot, DecodeError> {
+/// Validates the snapshot that follows `said`, on another thread if it is large.
+pub(super) async fn check(said: LeaderSaid, chunks: Vec<Bytes>) -> Result<Snapshot, DecodeError> {
     let bytes = Bytes::from(chunks.concat());
     drop(chunks);
-    match bytes.len() <= ON_SHARD_BYTES {
-        true => ProducerSnapshot::check(offset, bytes),
-        false => blocking(move || ProducerSnapshot::check(offset, bytes)).await,
+    let is_small = bytes.len() <= ON_SHARD_BYTES;
+    let check = move || match said {
+        LeaderSaid::Snapshot { offset, .. } => {
+            ProducerSnapshot::check(offset, bytes).map(Snapshot::Deleted)
+        }
+        _ => TieredStart::check(&bytes).map(|start| Snapshot::Tiered(Box::new(start))),
+    };
+    match is_small {
+        true => check(),
+        false => blocking(check).await,
     }
 }

@@ -96,7 +96,10 @@ pub fn leader_said(message: &LeaderMessage) -> Option<LeaderSaid> {
 #[must_use]
 pub fn leader_message(said: LeaderSaid) -> Option<LeaderMessage> {
     Some(match said {
-        LeaderSaid::Frames { .. } | LeaderSaid::Snapshot { .. } => return None,
+        LeaderSaid::Frames { .. }
+        | LeaderSaid::Snapshot { .. }
+        | LeaderSaid::Tier { .. }
+        | LeaderSaid::TieredStart { .. } => return None,
         LeaderSaid::Watermark(mark) => LeaderMessage::Watermark(watermark(mark)),
         LeaderSaid::Diverging { epoch, end } => LeaderMessage::Diverging { epoch, end },
         LeaderSaid::OutOfRange(log_start) => LeaderMessage::OutOfRange { log_start },

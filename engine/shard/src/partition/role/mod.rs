@@ -7,9 +7,13 @@
 //! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
 
 mod effects;
+mod recovery;
 mod sessions;
 mod status;
+mod tiering;
 mod truncation;
+
+pub(crate) use recovery::BucketEnd;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,10 +26,10 @@ use millrace_replication::partition::{
     PullClass, Replica, Role, SessionId,
 };
 use millrace_runtime::collections::HashMap;
-use millrace_storage::{Latch, ProducerSnapshot, ReplicaRun};
+use millrace_storage::{Latch, ReplicaRun};
 
 use super::Partition;
-use crate::partition::replicas::{FollowerStream, RunPermits, StreamClass, image};
+use crate::partition::replicas::{FollowerStream, RunPermits, Snapshot, StreamClass, image};
 use crate::planted::{Planted, is_planted};
 
 /// The state of a partition's replica role.
@@ -61,7 +65,7 @@ pub(super) struct RoleState {
     /// As a follower: the frames that belong to the current input, and their permits.
     incoming: RefCell<Option<(ReplicaRun, RunPermits)>>,
     /// As a follower: the producer state that belongs to the current input.
-    snapshot: Cell<Option<Box<ProducerSnapshot>>>,
+    snapshot: Cell<Option<Box<Snapshot>>>,
     /// As a leader: the latest subscription of each follower, and the stream that serves it.
     followers: RefCell<HashMap<BrokerId, (SessionId, Rc<FollowerStream>)>>,
     /// Time of the state machine's next scheduled tick.
@@ -330,6 +334,7 @@ impl Partition {
         let leader = replica.as_ref().and_then(Replica::as_leader);
         let slowest = leader.and_then(Leader::slowest_end);
         let cursor = self.cursor_kept_from(high_watermark);
+        self.log.evict_below(high_watermark.min(cursor));
         self.log
             .keep_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
         self.log

@@ -7,10 +7,10 @@ use millrace_replication::partition::{
     FollowerInput, FollowerMessage, FramesHeader, Input, LeaderInput, LeaderMessage, SessionId,
     Watermark,
 };
-use millrace_storage::{ProducerSnapshot, ReplicaRun};
+use millrace_storage::ReplicaRun;
 
 use crate::partition::Partition;
-use crate::partition::replicas::{FollowerStream, RunPermits};
+use crate::partition::replicas::{FollowerStream, RunPermits, Snapshot};
 
 impl Partition {
     /// Handles a message from a follower's stream.
@@ -20,7 +20,10 @@ impl Partition {
         stream: &Rc<FollowerStream>,
         message: FollowerMessage,
     ) {
-        let FollowerMessage::Subscribe { session, .. } = message else {
+        let FollowerMessage::Subscribe {
+            session, position, ..
+        } = message
+        else {
             let hear = || self.hear(Input::FromFollower { from, message });
             return self.context.follower_waits.attribute(from, hear);
         };
@@ -36,7 +39,11 @@ impl Partition {
             false => self.log.compacted_end(),
         };
         self.input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
+        if self.restarts_after_tier(from, position) {
+            self.input(Input::Leader(LeaderInput::Restart(from, session)));
+        }
         self.hear(Input::FromFollower { from, message });
+        self.send_tier(from, session, stream);
         self.bound_cleanup();
     }
 
@@ -104,7 +111,7 @@ impl Partition {
     }
 
     /// Handles the leader's request to restart the log from a snapshot.
-    pub(crate) fn restore(&self, session: SessionId, snapshot: ProducerSnapshot) {
+    pub(crate) fn restore(&self, session: SessionId, snapshot: Snapshot) {
         let log_start = snapshot.offset();
         self.role.snapshot.set(Some(Box::new(snapshot)));
         let message = LeaderMessage::OutOfRange { log_start };

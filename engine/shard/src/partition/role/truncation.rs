@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use millrace_model::Offset;
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::partition::Input;
+use millrace_replication::partition::{Input, LogView};
 use millrace_runtime::{Class, sleep, spawn};
-use millrace_storage::{ChangeError, Latch, ProducerSnapshot};
+use millrace_storage::{ChangeError, Latch};
 
 use crate::partition::Partition;
+use crate::partition::replicas::Snapshot;
 
 /// Retry interval for a truncation that could not start because the disk is full.
 const CUT_AGAIN: Duration = Duration::from_millis(500);
@@ -34,15 +35,25 @@ impl Partition {
         spawn(Class::Foreground, cutting).detach();
     }
 
-    async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&ProducerSnapshot>) {
+    async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
         loop {
-            let done = match (cut, snapshot) {
+            let done = match (cut, snapshot.cloned()) {
                 (Cut::Truncate(to), _) => self.log.truncate(to).await,
                 (Cut::Reset(to), None) => self.log.reset(to).await,
-                (Cut::Reset(_), Some(snapshot)) => self.log.restore(snapshot.clone()).await,
+                (Cut::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
+                (Cut::Reset(_), Some(Snapshot::Tiered(start))) => {
+                    self.log.restore_tiered(*start).await
+                }
             };
             match (done, cut) {
                 (Ok(()), _) => break,
+                // The common records are evicted. A reset to `to` would move the log start offset
+                // above them, so start as a new replica.
+                (Err(ChangeError::OutOfRange { .. }), Cut::Truncate(to))
+                    if (self.log.log_start()..self.log.local_start()).contains(&to) =>
+                {
+                    cut = Cut::Reset(Offset::ZERO);
+                }
                 // Retention has already removed everything that this log had in common with the
                 // leader's.
                 (Err(ChangeError::OutOfRange { start, .. }), Cut::Truncate(to)) if to < start => {
@@ -75,7 +86,12 @@ impl Partition {
         let ends = self.ends();
         self.role.told.set(ends);
         self.role.is_cutting.set(false);
-        self.hear(Input::Cut(ends));
+        self.hear(match snapshot {
+            Some(Snapshot::Tiered(_)) => {
+                Input::Restored(LogView::new(ends, self.log.leader_epochs()))
+            }
+            Some(Snapshot::Deleted(_)) | None => Input::Cut(ends),
+        });
         self.write();
         self.see_to_damage();
     }

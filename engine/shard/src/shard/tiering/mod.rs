@@ -2,4 +2,6 @@
 
 pub mod descriptor;
 pub mod document;
+pub(super) mod leader_recovery;
+mod local_starts;
 pub mod ownership;

@@ -1,0 +1,121 @@
+//! Reconciles the log of an uncleanly elected leader with the bucket, before its leadership begins.
+//!
+//! Each step is durable and can be repeated, so the next leader completes an interrupted recovery.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use millrace_model::{
+    LeaderEpoch, LeaderEpochs, MARKER_FRAME_LEN, Offset, ProducerId, TierState, TransactionFlow,
+    TransactionMarker, TransactionResult,
+};
+use millrace_replication::partition::{Input, LogView, Replica, Role};
+use millrace_storage::{ProducerSnapshot, TieredStart};
+
+use crate::clock;
+use crate::partition::Partition;
+
+/// The state at the end of a partition's records in the bucket.
+pub(crate) struct BucketEnd {
+    pub(crate) tier: TierState,
+    pub(crate) epochs: LeaderEpochs,
+    /// The first offsets of the aborted transactions whose markers are not in the bucket.
+    pub(crate) aborted: BTreeMap<ProducerId, Offset>,
+}
+
+impl Partition {
+    /// Makes the bucket a prefix of the log, which is about to be led in `epoch`. Must not be
+    /// cancelled, because the replica takes no role until this returns.
+    ///
+    /// # Errors
+    /// The replica is busy or the log cannot be written. The call can be repeated.
+    pub(crate) async fn reconcile(
+        &self,
+        epoch: LeaderEpoch,
+        bucket: &BucketEnd,
+    ) -> Result<(), Box<dyn Error>> {
+        let is_idle = matches!(
+            self.role.replica.borrow().as_ref().map(Replica::role),
+            Some(Role::Idle(_))
+        );
+        if !is_idle || self.leader_epoch() != epoch || self.role.is_cutting.replace(true) {
+            return Err("the replica is changing its role".into());
+        }
+        self.input(Input::Suspend);
+        let result = self.adopt(epoch, bucket).await;
+        let ends = self.ends();
+        self.role.told.set(ends);
+        self.role.is_cutting.set(false);
+        self.hear(Input::Resume(LogView::new(ends, self.log.leader_epochs())));
+        self.write();
+        self.see_to_damage();
+        result
+    }
+
+    async fn adopt(&self, epoch: LeaderEpoch, bucket: &BucketEnd) -> Result<(), Box<dyn Error>> {
+        let tier = bucket.tier;
+        // A pending write that fails would shorten the log after the comparison.
+        self.log.flush().await?;
+        if !self.continues(bucket) {
+            let local_end = self.log.accepted_end();
+            let open = bucket.aborted.clone();
+            let start = TieredStart {
+                log_start: tier.start.max(self.log.log_start()).min(tier.end),
+                tier,
+                epochs: bucket.epochs.clone(),
+                producers: ProducerSnapshot::with_open_transactions(tier.end, open),
+            };
+            self.log.restore_tiered(start).await?;
+            self.memory.release_all();
+            millrace_log::info!(partition = self.name(), %local_end, end = %tier.end, "the log continues at the end of the remote tier");
+        }
+        self.learn_tier(tier);
+        if tier.has_records() {
+            self.log.begin_epoch(epoch)?;
+            self.end_uploaded_transactions(bucket).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the log has the bucket's last record, or has already deleted it.
+    fn continues(&self, bucket: &BucketEnd) -> bool {
+        let end = bucket.tier.end;
+        let last_epoch = |mut epochs: LeaderEpochs| {
+            epochs.truncate_end(end);
+            epochs.latest()
+        };
+        let can_differ = bucket.tier.has_records() && self.log.log_start() < end;
+        self.log.accepted_end() >= end
+            && (!can_differ
+                || last_epoch(self.log.leader_epochs()) == last_epoch(bucket.epochs.clone()))
+    }
+
+    /// Replaces the lost markers of transactions that begin in the bucket. Only decided transactions
+    /// are uploaded, so those that the bucket does not list as aborted were committed.
+    async fn end_uploaded_transactions(&self, bucket: &BucketEnd) -> Result<(), Box<dyn Error>> {
+        for producer in self.log.producers() {
+            if producer
+                .transaction_start
+                .is_none_or(|first| first >= bucket.tier.end)
+            {
+                continue;
+            }
+            let marker = TransactionMarker {
+                producer: producer.id,
+                epoch: producer.epoch,
+                result: match bucket.aborted.contains_key(&producer.id) {
+                    true => TransactionResult::Abort,
+                    false => TransactionResult::Commit,
+                },
+                coordinator_epoch: producer.coordinator_epoch,
+            };
+            if !self.log.has_room(MARKER_FRAME_LEN) {
+                self.log.flush().await?;
+            }
+            self.log
+                .append_marker(clock::timestamp(), &marker, TransactionFlow::Tv1)?;
+        }
+        self.log.flush().await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! A leader's duties towards the followers of a tiered log. Followers never need the bucket.
+//!
+//! **Invariant:** a follower receives the tier state only after its log has been verified, so it
+//! evicts only records that equal those in the bucket.
+
+use millrace_model::{BrokerId, Offset};
+use millrace_replication::partition::{Position, Replica, SessionId};
+
+use crate::partition::Partition;
+use crate::partition::replicas::FollowerStream;
+
+impl Partition {
+    /// Sends the log's tier state to the followers, if this broker is the leader.
+    pub(crate) fn announce_tier(&self) {
+        for (follower, (session, stream)) in self.role.followers.borrow().iter() {
+            self.send_tier(*follower, *session, stream);
+        }
+    }
+
+    /// Returns whether the log has had records in the bucket. A log whose `log-start` file was
+    /// damaged may have evicted records without knowing a head.
+    pub(crate) fn has_remote_tier(&self) -> bool {
+        self.log.tier().serial > 0 || self.log.local_start() > self.log.log_start()
+    }
+
+    pub(super) fn send_tier(&self, to: BrokerId, session: SessionId, stream: &FollowerStream) {
+        let (tier, replica) = (self.log.tier(), self.role.replica.borrow());
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        if tier.serial > 0 && leader.is_some_and(|it| it.has_verified(to, session)) {
+            stream.send_tier(self.id, session, tier);
+        }
+    }
+
+    /// Returns whether a follower should restart its log: it is new and can skip segments that the
+    /// bucket has, or it has evicted records that the bucket no longer has.
+    pub(super) fn restarts_after_tier(&self, follower: BrokerId, position: Position) -> bool {
+        let tier = self.log.tier();
+        if tier.serial == 0 || self.role.complete.borrow().contains(&follower) {
+            return false;
+        }
+        match position.end {
+            Offset::ZERO => self.log.tiered_boundary().is_some(),
+            _ => position.log_start > tier.end.max(self.log.local_start()),
+        }
+    }
+}

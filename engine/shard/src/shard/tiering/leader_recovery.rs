@@ -1,0 +1,168 @@
+//! Recovers a tiered partition whose leader may lack uploaded records: after an unclean election,
+//! the loss of the only replica's disk, or a restore.
+//!
+//! The metadata marks such a partition as [`LeaderRecovery::Recovering`]. Its leader claims the
+//! head, which fences earlier leaders, reconciles its log with it, and clears the mark.
+//!
+//! **Invariant:** a marked partition serves no client, so an uploaded offset is never reassigned or
+//! reported as out of range.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, TopicId};
+use millrace_net::task_watch::{Work, named};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{self, ClusterTopic, LeaderRecovery};
+use millrace_runtime::{random, sleep};
+use millrace_tier::{Claim, Priority, Seek, Writer, find, load_index};
+
+use crate::partition::{BucketEnd, Partition};
+use crate::planted::{Planted, is_planted};
+use crate::shard::Shard;
+use crate::{clock, tasks};
+
+/// The bounds of the pause after a failed attempt, which doubles each time.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// The interval at which the request to clear the mark is repeated.
+const CLEAR_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Returns whether a partition must not be served until its leader has recovered.
+fn needs_recovery(topic: &ClusterTopic, state: &cluster::Partition) -> bool {
+    state.recovery == LeaderRecovery::Recovering
+        && topic.is_tiered()
+        && !is_planted(Planted::UncleanLeaderSkipsClaim)
+}
+
+/// Rejects a request for a partition whose leader has not recovered.
+pub(in crate::shard) fn check_recovered(
+    topic: &ClusterTopic,
+    state: &cluster::Partition,
+) -> Result<(), Refusal> {
+    match needs_recovery(topic, state) {
+        true => {
+            let message = "the partition's leader is recovering its log from the remote store";
+            Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+        }
+        false => Ok(()),
+    }
+}
+
+impl Shard {
+    /// Starts the recoveries of a topic whose settings have changed. An untiered partition keeps its
+    /// mark until a follower joins the ISR.
+    pub(in crate::shard) fn recover_leaders(self: &Rc<Self>, topic: TopicId) {
+        let cluster = self.metadata.cluster();
+        for log in cluster
+            .topic(topic)
+            .into_iter()
+            .flat_map(|it| self.own_logs(it))
+        {
+            self.recover_leader(log);
+        }
+    }
+
+    /// Starts a partition's recovery if it needs one and none is running.
+    pub(in crate::shard) fn recover_leader(self: &Rc<Self>, log: LogId) {
+        if self.must_recover(log)
+            && self.membership.is_registered()
+            && self.replicas().recoveries.borrow_mut().insert(log)
+        {
+            tasks::catch_up_detached(named(Work::OpenLog.on(log), recover(Rc::clone(self), log)));
+        }
+    }
+
+    /// Returns whether this broker must recover a partition before it leads it.
+    pub(in crate::shard) fn must_recover(&self, log: LogId) -> bool {
+        let cluster = self.metadata.cluster();
+        let found = cluster.topic(log.topic).zip(cluster.partition_of(log));
+        log == log.parent()
+            && found.is_some_and(|(topic, state)| {
+                state.leader == Some(self.broker()) && needs_recovery(topic, state)
+            })
+    }
+}
+
+async fn recover(shard: Rc<Shard>, log: LogId) {
+    let marked = || {
+        let state = shard.metadata.partition(log).ok()?;
+        let is_marked = state.recovery == LeaderRecovery::Recovering;
+        (is_marked && state.leader == Some(shard.broker())).then_some(state)
+    };
+    let (mut reconciled, mut backoff, mut reported) = (None, MIN_BACKOFF, String::new());
+    while let Some(state) = marked().filter(|_| shard.draining().raised().is_none()) {
+        // If tiered storage is switched off meanwhile, the local log is served as it is.
+        if reconciled == Some(state.leader_epoch) || !shard.must_recover(log) {
+            let broker_epoch = shard.membership.broker_epoch().unwrap_or_default();
+            shard.replicas().report_recovered(log, &state, broker_epoch);
+            sleep(CLEAR_INTERVAL).await;
+        } else if let Err(error) = Box::pin(reconcile(&shard, log, state.leader_epoch)).await {
+            if error.to_string() != reported {
+                reported = error.to_string();
+                let partition = shard.replicas().name_of(log);
+                millrace_log::warn!(%partition, %error, "the partition is unavailable until its leader has recovered it from the remote store");
+            }
+            sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
+        } else {
+            reconciled = Some(state.leader_epoch);
+        }
+    }
+    shard.replicas().recoveries.borrow_mut().remove(&log);
+}
+
+async fn reconcile(
+    shard: &Rc<Shard>,
+    log: LogId,
+    epoch: LeaderEpoch,
+) -> Result<(), Box<dyn Error>> {
+    let partition = shard.replica(log).await?;
+    if partition.leads_in() == Some(epoch) {
+        // The leadership began before the topic was tiered.
+        return Ok(());
+    }
+    let closed = async {
+        partition.ended().await;
+        Err("the replica was closed".into())
+    };
+    let bucket = or(closed, claim(shard, &partition, epoch)).await?;
+    partition.reconcile(epoch, &bucket).await
+}
+
+async fn claim(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+) -> Result<BucketEnd, Box<dyn Error>> {
+    let log = partition.id();
+    let bucket = shard.bucket().ok_or("remote.storage.url is not set")?;
+    let claim = Claim {
+        log,
+        owner: shard.prepare_upload(log.topic).await?,
+        leader_epoch,
+        nonce: random(),
+        may_create: partition.log().tier().serial == 0,
+    };
+    let writer = Writer::claim(&*bucket, claim, clock::timestamp()).await?;
+    let (head, mut aborted) = (writer.head(), BTreeMap::new());
+    let last = Seek::Offset(Offset(head.tiered_end.0.saturating_sub(1)));
+    if let Some(entry) = find(&*bucket, head, last, Priority::Read).await? {
+        let listed = load_index(&*bucket, log, &entry, Priority::Read)
+            .await?
+            .aborted;
+        let unmarked = listed
+            .iter()
+            .filter(|it| it.first < head.tiered_end && it.marker >= head.tiered_end);
+        aborted.extend(unmarked.map(|it| (it.producer, it.first)));
+    }
+    Ok(BucketEnd {
+        tier: head.state(),
+        epochs: head.epochs.clone(),
+        aborted,
+    })
+}

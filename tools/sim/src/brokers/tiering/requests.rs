@@ -1,0 +1,263 @@
+//! The client requests of a [`Script`]. A record's value is a number.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use millrace_kafka::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+    EndTxnRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
+    IncrementalAlterableConfig, InitProducerIdRequest, PartitionData, PartitionProduceData,
+    ProduceRequest, Request, Response, TopicProduceData,
+};
+use millrace_model::{
+    BatchBuilder, BatchSpec, BrokerId, ErrorCode, Header, ProducerEpoch, ProducerId, ProducerStamp,
+    Sequence, Timestamp, TransactionResult,
+};
+use millrace_wire::ClusterAsk;
+
+use super::{Script, TOPIC_SETTINGS};
+use crate::brokers::client::{CoordinatorType, Link};
+use crate::brokers::coordinator::Coordinator;
+use crate::brokers::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
+use crate::brokers::ledger::RecordId;
+use crate::brokers::nemesis::FIRST_WALL;
+use crate::brokers::setting::TOPIC;
+
+const CREATE_TOPICS: i16 = 5;
+const ALTER_CONFIGS: i16 = 1;
+const INIT_PRODUCER_ID: i16 = 4;
+const PRODUCE: i16 = 12;
+const END_TXN: i16 = 5;
+
+/// The resource type of a topic's settings.
+const TOPIC_RESOURCE: i8 = 2;
+
+/// An open transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Transaction {
+    id: &'static str,
+    stamp: ProducerStamp,
+}
+
+impl Script {
+    /// Sends a request to a broker.
+    pub fn ask(&self, broker: u32, version: i16, request: impl Into<Request>) -> Response {
+        let request = request.into();
+        self.retry("a broker responds", async move |client| {
+            let mut link = Link::connect(client.brokers[broker as usize - 1], &client.name).await?;
+            link.ask(version, request.clone()).await
+        })
+    }
+
+    /// Changes settings of the topic.
+    pub fn configure(&self, settings: &[(&str, &str)]) {
+        let config = |(name, value): &(&str, &str)| IncrementalAlterableConfig {
+            name: (*name).to_owned(),
+            config_operation: 0,
+            value: Some((*value).to_owned()),
+        };
+        let resources = vec![IncrementalAlterConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: TOPIC.to_owned(),
+            configs: settings.iter().map(config).collect(),
+        }];
+        match self.ask(
+            1,
+            ALTER_CONFIGS,
+            IncrementalAlterConfigsRequest {
+                resources,
+                validate_only: false,
+            },
+        ) {
+            Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
+            other => panic!("the settings were rejected: {other:?}"),
+        }
+    }
+
+    /// Starts a reassignment of the partition.
+    pub fn reassign(&self, replicas: &[u32]) {
+        let ask = ClusterAsk::Reassign {
+            log: self.metadata().log,
+            replicas: Some(replicas.iter().copied().map(BrokerId).collect()),
+        };
+        self.retry("a reassignment starts", async move |client| {
+            client.ask_cluster(ask.clone()).await
+        });
+    }
+
+    /// Writes a batch with `acks=all` and returns its offset. The first value is also the producer
+    /// ID, so a repeated batch is a duplicate.
+    pub fn produce(&self, values: Range<u64>) -> u64 {
+        // The cluster assigns lower IDs to transactional producers.
+        let id = ProducerId((1 << 40) + values.start.cast_signed());
+        self.write(
+            values,
+            ProducerStamp {
+                id,
+                epoch: ProducerEpoch(0),
+                base_sequence: Sequence(0),
+            },
+            None,
+        )
+    }
+
+    /// Begins a transaction with one batch.
+    pub fn begin(&self, id: &'static str, values: Range<u64>) -> Transaction {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(id.to_owned()),
+            transaction_timeout_ms: 600_000,
+            producer_id: -1,
+            producer_epoch: -1,
+        };
+        let Response::InitProducerId(producer) =
+            self.coordinate(id, INIT_PRODUCER_ID, request.into())
+        else {
+            panic!("expected an InitProducerId response");
+        };
+        let stamp = ProducerStamp {
+            id: ProducerId(producer.producer_id),
+            epoch: ProducerEpoch(producer.producer_epoch),
+            base_sequence: Sequence(0),
+        };
+        self.write(values, stamp, Some(id));
+        Transaction { id, stamp }
+    }
+
+    /// Commits or aborts a transaction. Its marker is written shortly afterwards.
+    pub fn end(&self, Transaction { id, stamp }: Transaction, result: TransactionResult) {
+        let request = EndTxnRequest {
+            transactional_id: id.to_owned(),
+            producer_id: stamp.id.0,
+            producer_epoch: stamp.epoch.0,
+            committed: result == TransactionResult::Commit,
+        };
+        self.coordinate(id, END_TXN, request.into());
+    }
+
+    /// Sends one `read_committed` fetch to a broker.
+    #[must_use]
+    pub fn fetch(&self, broker: u32, from: u64) -> PartitionData {
+        let params = FetchParams {
+            topic: TOPIC,
+            partition: 0,
+            from,
+            view: IsolationLevel::Committed,
+            leader_epoch: -1,
+            max_bytes: 1 << 20,
+            wait: Duration::from_millis(100),
+        };
+        partition_of(self.ask(broker, FETCH, params.request()))
+            .expect("the response lists the partition")
+    }
+
+    /// Returns the committed values that a broker serves at these offsets.
+    #[must_use]
+    #[track_caller]
+    pub fn read(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
+        let (mut next, mut values) = (offsets.start, Vec::new());
+        self.until("all records are read", || {
+            let data = self.fetch(broker, next);
+            let code = ErrorCode::from_i16(data.error_code);
+            assert_ne!(
+                code,
+                ErrorCode::OffsetOutOfRange,
+                "broker {broker} at {next}"
+            );
+            if code == ErrorCode::None {
+                let fetched = Fetched::take(data, next, IsolationLevel::Committed)
+                    .expect("the response is valid");
+                let records = fetched.records.iter().filter(|it| it.offset < offsets.end);
+                values.extend(records.map(|it| it.sent.number));
+                next = fetched.next;
+            }
+            next >= offsets.end
+        });
+        values
+    }
+
+    pub(super) fn create_topic(&self, replicas: &[u32], overrides: &[(&str, &str)]) {
+        let mut settings = BTreeMap::from(TOPIC_SETTINGS);
+        settings.extend([("segment.ms", "400"), ("min.insync.replicas", "1")]);
+        settings.extend(overrides.iter().copied());
+        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let topics = vec![CreatableTopic {
+            name: TOPIC.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![CreatableReplicaAssignment {
+                partition_index: 0,
+                broker_ids: replicas.iter().map(|it| it.cast_signed()).collect(),
+            }],
+            configs: settings.into_iter().map(config).collect(),
+        }];
+        match self.ask(
+            1,
+            CREATE_TOPICS,
+            CreateTopicsRequest {
+                topics,
+                timeout_ms: 5_000,
+                validate_only: false,
+            },
+        ) {
+            Response::CreateTopics(it) if it.topics[0].error_code == 0 => {}
+            other => panic!("the topic was rejected: {other:?}"),
+        }
+    }
+
+    fn coordinate(&self, id: &'static str, version: i16, request: Request) -> Response {
+        self.retry("the coordinator responds", async move |client| {
+            let mut coordinator = Coordinator::new(client, CoordinatorType::Transactions, id);
+            let (response, code) = coordinator.ask(version, request.clone()).await;
+            assert_eq!(code, ErrorCode::None);
+            Some(response)
+        })
+    }
+
+    fn write(&self, values: Range<u64>, stamp: ProducerStamp, transaction: Option<&str>) -> u64 {
+        let mut builder = BatchBuilder::new();
+        let now = Timestamp((FIRST_WALL + self.world.age()).as_millis() as i64);
+        for number in values {
+            let (value, headers): (_, [Header<'_>; 0]) = (
+                RecordId {
+                    producer: 0,
+                    number,
+                }
+                .text(),
+                [],
+            );
+            builder
+                .append(None, Some(value.as_bytes()), headers, now)
+                .expect("the records fit in a batch");
+        }
+        builder.set_in_transaction(transaction.is_some());
+        let batch = builder.build(&BatchSpec {
+            producer: Some(stamp),
+            ..BatchSpec::default()
+        });
+        let records = Some(batch.expect("the batch has records").into());
+        let request = ProduceRequest {
+            transactional_id: transaction.map(str::to_owned),
+            acks: -1,
+            timeout_ms: 2_000,
+            topic_data: vec![TopicProduceData {
+                name: TOPIC.to_owned(),
+                partition_data: vec![PartitionProduceData { index: 0, records }],
+                ..TopicProduceData::default()
+            }],
+        };
+        self.retry("a batch is acknowledged", async move |client| {
+            let (mut link, _) = client.leader(TOPIC, 0).await?;
+            let Response::Produce(response) = link.ask(PRODUCE, request.clone()).await? else {
+                panic!("expected a Produce response");
+            };
+            let result = &response.responses[0].partition_responses[0];
+            let code = ErrorCode::from_i16(result.error_code);
+            assert!(code == ErrorCode::None || code.is_retriable(), "{result:?}");
+            (code == ErrorCode::None).then_some(result.base_offset.cast_unsigned())
+        })
+    }
+}

@@ -1,0 +1,197 @@
+//! A cluster for scripted tests of tiered storage.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_engine::simulated::{ReplicaView, TierView};
+use millrace_model::BrokerId;
+use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_storage::disk::memory::MemoryDisk;
+use millrace_tier::Head;
+use millrace_tier::memory::MemoryBucket;
+
+use super::{RemoteTier, broker_settings};
+use crate::brokers::client::{Client, pause};
+use crate::brokers::machine::{End, Machine};
+use crate::brokers::setting::TOPIC;
+use crate::brokers::told::MetadataChecker;
+
+const BROKERS: u32 = 4;
+const CLIENT: ProcessId = ProcessId(100);
+
+/// The virtual time after which a wait fails.
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// The interval at which conditions are checked.
+const STEP: Duration = Duration::from_millis(5);
+
+/// Four brokers and a tiered topic with one partition. Broker 1 is the only voter and must stay up.
+///
+/// All methods panic if the cluster does not do as asked within 90 virtual seconds.
+pub struct Script {
+    /// The simulated world. A broker's process has the broker's ID.
+    pub world: World,
+    machines: Vec<Rc<Machine>>,
+    remote: RemoteTier,
+    client: Client,
+    seed: u64,
+}
+
+impl Script {
+    /// Starts the cluster and creates the topic on `replicas`. Unless `settings` override it,
+    /// segments are sealed, uploaded and evicted within a second.
+    #[must_use]
+    pub fn start(seed: u64, replicas: &[u32], settings: &[(&str, &str)]) -> Self {
+        let of_broker = broker_settings("shard.memory.bytes = \"8MiB\"");
+        let machine = |id| Machine::new(id, 1, 1, of_broker.clone(), seed);
+        let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
+        let script = Self {
+            world: World::new(seed),
+            remote: RemoteTier::attach(&machines, seed),
+            client: Client {
+                brokers: machines.iter().map(|it| it.kafka()).collect(),
+                known: Rc::new(Cell::new(1)),
+                name: "script".to_owned(),
+                told: Rc::new(MetadataChecker::new(&Rc::default())),
+            },
+            machines,
+            seed,
+        };
+        (1..=BROKERS).for_each(|broker| script.restart(broker));
+        script.retry("all brokers join", async |client| {
+            let brokers = client.metadata_of(None).await?.brokers;
+            (brokers.len() == BROKERS as usize).then_some(())
+        });
+        script.create_topic(replicas, settings);
+        script
+    }
+
+    /// Advances virtual time.
+    pub fn pass(&self, time: Duration) {
+        self.world.run_until(time, || false);
+    }
+
+    /// Advances virtual time until `holds` returns true.
+    #[track_caller]
+    pub fn until(&self, what: &str, mut holds: impl FnMut() -> bool) {
+        let end = self.world.age() + LIMIT;
+        let replicas = || {
+            self.machines
+                .iter()
+                .map(|it| it.replicas(TOPIC))
+                .collect::<Vec<_>>()
+        };
+        while !holds() {
+            assert!(
+                self.world.age() < end,
+                "timed out waiting until {what}: {:?}",
+                replicas()
+            );
+            self.pass(STEP);
+        }
+    }
+
+    /// Waits until exactly these replicas are in sync, and the first one leads.
+    #[track_caller]
+    pub fn until_in_sync(&self, brokers: &[u32]) {
+        self.until("the ISR changes", || {
+            let state = self.metadata().state;
+            state.leader == brokers.first().copied().map(BrokerId)
+                && state.in_sync.len() == brokers.len()
+                && state.in_sync.iter().all(|it| brokers.contains(&it.0))
+        });
+    }
+
+    /// Waits until a broker has evicted the records below `offset`.
+    #[track_caller]
+    pub fn until_evicted(&self, broker: u32, offset: u64) {
+        self.until("records are evicted", || {
+            self.tiers(broker).local_start.0 >= offset
+        });
+    }
+
+    /// Cuts a broker's power.
+    pub fn crash(&self, broker: u32) {
+        let mut random = fastrand::Rng::with_seed(self.seed);
+        self.machine(broker)
+            .end(&self.world, End::PowerLoss, &mut random);
+    }
+
+    /// Cuts a broker's power and replaces its disk with an empty one.
+    pub fn lose_disk(&self, broker: u32) {
+        self.crash(broker);
+        self.machine(broker).replace_disk();
+    }
+
+    /// Starts a broker that is down.
+    pub fn restart(&self, broker: u32) {
+        self.machine(broker).start(&self.world);
+    }
+
+    /// Cuts a broker off from the other brokers, but not from the bucket.
+    pub fn isolate(&self, broker: u32) {
+        for other in (1..=BROKERS).filter(|it| *it != broker) {
+            self.world.cut(ProcessId(broker), ProcessId(other));
+            self.world.cut(ProcessId(other), ProcessId(broker));
+        }
+    }
+
+    /// Returns the cluster's bucket.
+    #[must_use]
+    pub fn bucket(&self) -> &MemoryBucket {
+        &self.remote.bucket
+    }
+
+    /// Returns a broker's current disk.
+    #[must_use]
+    pub fn disk(&self, broker: u32) -> MemoryDisk {
+        self.machine(broker).disk()
+    }
+
+    /// Returns the partition's head, or an empty one, after validating all its objects.
+    #[must_use]
+    pub fn head(&self) -> Head {
+        let audit = self.bucket().audit(self.metadata().log);
+        audit
+            .expect("the bucket is consistent")
+            .head
+            .unwrap_or_default()
+    }
+
+    /// Returns the controller's view of the partition.
+    #[must_use]
+    pub fn metadata(&self) -> ReplicaView {
+        self.machine(1).replicas(TOPIC).swap_remove(0)
+    }
+
+    /// Returns a replica's offsets, which are zero if its log is not open.
+    #[must_use]
+    pub fn tiers(&self, broker: u32) -> TierView {
+        let replicas = self.machine(broker).replicas(TOPIC);
+        replicas.first().and_then(|it| it.tiers).unwrap_or_default()
+    }
+
+    /// Repeats a client's `attempt` until it returns a value.
+    pub(super) fn retry<T: 'static>(
+        &self,
+        what: &str,
+        attempt: impl AsyncFn(&Client) -> Option<T> + 'static,
+    ) -> T {
+        let client = self.client.clone();
+        let outcome = self.world.start(CLIENT, ShardId(0), async move {
+            loop {
+                match attempt(&client).await {
+                    Some(value) => return value,
+                    None => pause().await,
+                }
+            }
+        });
+        self.until(what, || outcome.is_there());
+        outcome.take().expect("the client has finished")
+    }
+
+    fn machine(&self, broker: u32) -> &Machine {
+        &self.machines[broker as usize - 1]
+    }
+}
