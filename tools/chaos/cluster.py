@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Mapping
 
 VOTERS = (1, 2, 3)
 SPARE = 4
@@ -57,6 +58,8 @@ class Cluster:
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
         self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
         self.children, self.running, self.logs_from = {}, set(), {}
+        # The directories of each broker that has several.
+        self.log_dirs = {}
         taken = set()
         self.listen = {broker: self.endpoints(broker, chance, taken) for broker in (*VOTERS, SPARE)}
         self.make_settings()
@@ -99,7 +102,7 @@ class Cluster:
             text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
             (self.place(broker) / "millrace.toml").write_text(text, encoding="utf-8")
 
-    def settings(self, settings: dict[str, int]) -> None:
+    def settings(self, settings: Mapping[str, int | str]) -> None:
         """Adds settings for every broker that is started from now on."""
         for broker in self.listen:
             with open(self.place(broker) / "millrace.toml", "a", encoding="utf-8") as file:

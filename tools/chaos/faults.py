@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 
 import scenarios
+import storage
 from cluster import HEALTHY_WITHIN, SPARE, VOTERS, Violation
 from network import CLIENTS
 from throttles import SLOW_IOPS
@@ -273,11 +274,13 @@ FAULTS = {
     "absence": (scenarios.absence, 0.5),
     "quiet": (scenarios.quiet, 0.5),
     "crowd": (scenarios.crowd, 0.5),
+    "bucket-outage": (storage.bucket_outage, 8.0),
+    "failed-directory": (storage.failed_directory, 6.0),
 }
 NETWORK = ("cut", "cut-one-way", "isolate", "lossy", "slow", "cut-off")
 HUNG, THROTTLED = ("hung-disk", "hung-controller"), ("slow-disk", "slow-disks")
 # What may be on while another begins and ends, and what may be that other. A broker is not killed twice, nor while it waits for its disk.
-OUTER, INNER = (*NETWORK, "full-disk", "move"), ("kill", "pause", "stop", "kill-two")
+OUTER, INNER = (*NETWORK, "full-disk", "move", "bucket-outage", "failed-directory"), ("kill", "pause", "stop", "kill-two")
 
 
 class Stage:
@@ -318,6 +321,8 @@ def possible(cluster, python):
         HUNG: cluster.disks and cluster.disks.can_freeze(),
         THROTTLED: cluster.throttles,
         ("absence", "quiet", "crowd"): python,
+        ("bucket-outage",): storage.bucket(cluster).exists(),
+        ("failed-directory",): cluster.log_dirs,
     }
     kinds = [kind for kind in FAULTS if all(met for some, met in needs.items() if kind in some)]
     return kinds + [f"{outer}+{inner}" for outer in OUTER if outer in kinds for inner in INNER]

@@ -11,11 +11,9 @@ PRODUCERS = 2
 RECORDS = 5
 
 
-def create(cluster: Cluster) -> None:
+def create(cluster: Cluster, *settings: str) -> None:
     for topic in TOPICS:
-        cluster.patiently(
-            "topic create", "topic", "create", topic, "--partitions", str(PARTITIONS), "--replication-factor", "3", "--config", "min.insync.replicas=2"
-        )
+        cluster.create(topic, PARTITIONS, "min.insync.replicas=2", *settings)
 
 
 def found(cluster: Cluster, broker: int, topic: str) -> collections.Counter[tuple[str, int]]:

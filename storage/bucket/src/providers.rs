@@ -238,3 +238,40 @@ fn built(result: object_store::Result<impl ObjectStore>, why: &str) -> Result<Cl
 fn unsupported() -> OpenError {
     OpenError("the provider does not support this source of credentials".to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No runtime exists here, so even a client that was built by mistake could send nothing.
+    #[test]
+    fn unusable_credentials_are_refused_without_being_quoted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (url, text, why) in [
+            ("s3://b", "", "AWS_ACCESS_KEY_ID is not set"),
+            (
+                "s3://b",
+                "AWS_ACCESS_KEY_ID=SESAME",
+                "AWS_SECRET_ACCESS_KEY is not set",
+            ),
+            ("s3://b", "key:SESAME", "line 1"),
+            ("s3://b", "SESAME=\nSESAME=", "repeats"),
+            ("s3://b", "[a]\n[b]", "second profile"),
+            ("s3://b", "AWS_ACCESS_KEY_ID=SESAME # old", "a space"),
+            ("gs://b", "", "service account"),
+            ("gs://b", "\"SESAME\"", "service account"),
+            ("az://a/b", "", "must be set"),
+            ("az://a/b", "AZURE_STORAGE_ACCOUNT_KEY=SESAME!", "malformed"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let options = StoreOptions {
+                url: url.to_owned(),
+                endpoint: Some("http://127.0.0.1:0".to_owned()),
+                credentials: Credentials::File(file.path().to_owned()),
+                ..StoreOptions::default()
+            };
+            let error = open(&options).err().unwrap().to_string();
+            assert!(error.contains(why) && !error.contains("SESAME"), "{error}");
+        }
+    }
+}

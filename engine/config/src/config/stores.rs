@@ -358,3 +358,53 @@ fn source(entry: &str) -> Result<StoreConfig, Expected> {
     }
     Ok(store)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Layers;
+
+    fn stores(settings: &str) -> Result<Vec<StoreConfig>, String> {
+        let mut layers = Layers::default();
+        for (key, value) in settings.split(' ').filter_map(|it| it.split_once('=')) {
+            layers = layers
+                .flag(&format!("remote.storage.{key}"), value)
+                .unwrap();
+        }
+        Ok(layers.build().map_err(|it| it.to_string())?.config.stores())
+    }
+
+    #[test]
+    fn each_store_has_its_own_options() {
+        let all = stores("url=FILE:///a/ sources=b=s3://b/p?credentials=file:/k&endpoint=http://[::1]:1/,c=file:///c").unwrap();
+        let urls: Vec<_> = all.iter().map(|it| &*it.url.0).collect();
+        assert_eq!(urls, ["file:///a", "s3://b/p", "file:///c"]);
+        assert_eq!(
+            [all[1].endpoint.text(), all[1].credentials.text()],
+            ["http://[::1]:1", "file:/k"]
+        );
+    }
+
+    #[test]
+    fn invalid_settings_are_refused_without_their_secrets() {
+        for (settings, why) in [
+            ("url=s3://b", "set remote.storage.credentials"),
+            ("url=s3://key:SESAME@b", "without a login"),
+            ("url=az://a/c?sig=SESAME", "or query"),
+            ("url=az://container", "ACCOUNT/CONTAINER"),
+            ("url=file://relative", "file:///"),
+            ("url=file:///a region=eu", "a directory has no"),
+            ("url=s3://b credentials=key:SESAME", "file:PATH"),
+            ("endpoint=https://key:SESAME@localhost", "without a login"),
+            ("region=eu", "requires remote.storage.url"),
+            ("sources=a=s3://b", "source of credentials"),
+            ("sources=a=s3://b?secret=SESAME", "NAME=URL"),
+            ("sources=a=file:///a,a=file:///b", "different name"),
+            ("object.bytes=1GiB", "64MiB"),
+            ("poll.interval.ms=0", "at least 1"),
+        ] {
+            let error = stores(settings).unwrap_err();
+            assert!(error.contains(why) && !error.contains("SESAME"), "{error}");
+        }
+    }
+}

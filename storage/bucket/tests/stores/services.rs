@@ -1,0 +1,122 @@
+//! Tests `s3://`, `gs://` and `az://`.
+
+use millrace_bucket::Credentials;
+use tempfile::NamedTempFile;
+
+use super::*;
+use crate::mock::Mock;
+
+/// URLs with dummy credentials.
+const S3: (&str, &str) = (
+    "s3://b/p",
+    "AWS_ACCESS_KEY_ID=first\nAWS_SECRET_ACCESS_KEY=SESAME\nAWS_SESSION_TOKEN=SESAME",
+);
+const GCS: (&str, &str) = (
+    "gs://b/p",
+    r#"{"private_key":"SESAME","private_key_id":"","client_email":"","disable_oauth":true}"#,
+);
+const AZURE: (&str, &str) = ("az://account/b/p", "AZURE_STORAGE_SAS_TOKEN=sig=SESAME");
+
+fn options(endpoint: &str, (url, credentials): (&str, &str)) -> (NamedTempFile, StoreOptions) {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, credentials).unwrap();
+    let options = StoreOptions {
+        url: url.to_owned(),
+        endpoint: Some(endpoint.to_owned()),
+        credentials: Credentials::File(file.path().to_owned()),
+        ..StoreOptions::default()
+    };
+    (file, options)
+}
+
+#[test]
+fn each_provider_sends_conditions_and_ranges() {
+    for provider in [S3, GCS, AZURE] {
+        let (endpoint, mock) = Mock::default().start();
+        let (_file, options) = options(&endpoint, provider);
+        assert_contract(&open(options).1);
+        assert_eq!(mock.lock().unwrap().objects["/b/p/a/b"].1, "two");
+    }
+}
+
+#[test]
+fn a_store_that_ignores_a_condition_is_refused() {
+    for (ignores, why) in [("if-none-match", "twice"), ("if-match", "outdated")] {
+        let (endpoint, mock) = Mock {
+            ignores,
+            ..Mock::default()
+        }
+        .start();
+        let (_file, options) = options(&endpoint, S3);
+        let (_threads, store) = open(options);
+        let deleted = store.delete(vec!["a".to_owned()]);
+        assert!(
+            put(&store, "a", "", Condition::None)
+                .unwrap_err()
+                .to_string()
+                .contains(why)
+        );
+        assert!(block_on(deleted).unwrap_err().to_string().contains(why));
+        assert!(store.status().refusal.unwrap().contains(why));
+        assert!(
+            mock.lock()
+                .unwrap()
+                .objects
+                .keys()
+                .all(|it| it.starts_with("/b/p/probe/"))
+        );
+    }
+}
+
+#[test]
+fn errors_name_the_cause_and_no_secret() {
+    let unavailable = |why: &str| BucketError::Unavailable(why.to_owned());
+    let denied = |why: &str| BucketError::Denied(why.to_owned());
+    for (provider, status, code, expected) in [
+        (
+            S3,
+            403,
+            "SignatureDoesNotMatch",
+            denied("HTTP 403 SignatureDoesNotMatch"),
+        ),
+        (
+            S3,
+            404,
+            "NoSuchBucket",
+            unavailable("the bucket does not exist"),
+        ),
+        (S3, 503, "SlowDown", BucketError::Throttled),
+        (GCS, 401, "", denied("HTTP 401")),
+        (
+            AZURE,
+            500,
+            "InternalError",
+            unavailable("HTTP 500 InternalError"),
+        ),
+    ] {
+        let (endpoint, _) = Mock {
+            fails: Some(("", status, code)),
+            ..Mock::default()
+        }
+        .start();
+        let (_file, options) = options(&endpoint, provider);
+        let (_threads, store) = open(options);
+        assert_eq!(get(&store, "a").unwrap_err(), expected);
+        assert_eq!(store.status().last_error, Some(expected.to_string()));
+    }
+}
+
+#[test]
+fn rejected_credentials_are_read_again() {
+    let (endpoint, _) = Mock {
+        fails: Some(("=first/", 400, "ExpiredToken")),
+        ..Mock::default()
+    }
+    .start();
+    let (file, options) = options(&endpoint, S3);
+    let (_threads, store) = open(options);
+    assert!(matches!(get(&store, "a"), Err(BucketError::Denied(_))));
+    let profile = "\u{feff}[default]\r\naws_access_key_id = \"second\"\r\nexport AWS_SECRET_ACCESS_KEY=SESAME \r\n";
+    std::fs::write(&file, profile).unwrap();
+    wait_until(|| put(&store, "a", "", Condition::None).is_ok());
+}
