@@ -63,6 +63,7 @@ works! {
     Coordinator = "a group coordinator",
     Controller = "the controller",
     Peers = "inter-broker communication",
+    Upload = "uploading to remote storage",
 }
 
 /// A task's activity: a kind of work and, if applicable, its log.

@@ -27,11 +27,15 @@ pub struct TierState {
     pub newest: Timestamp,
     /// When the oldest object that awaits deletion was moved to the trash.
     pub trash_since: Option<Timestamp>,
+    /// The size of the objects that compaction has not covered.
+    pub dirty_bytes: u64,
+    /// The append time of the first record in those objects.
+    pub dirty_since: Timestamp,
 }
 
 impl TierState {
     /// The length of the encoding.
-    pub const LEN: usize = 72;
+    pub const LEN: usize = 88;
 
     /// Decodes the result of [`Self::encode`].
     #[must_use]
@@ -49,6 +53,8 @@ impl TierState {
             oldest: time(6),
             newest: time(7),
             trash_since: Some(time(8)).filter(|since| since.0 != NEVER),
+            dirty_bytes: number(9),
+            dirty_since: time(10),
         }
     }
 
@@ -65,6 +71,8 @@ impl TierState {
             self.oldest.0.to_le_bytes(),
             self.newest.0.to_le_bytes(),
             self.trash_since.map_or(NEVER, |at| at.0).to_le_bytes(),
+            self.dirty_bytes.to_le_bytes(),
+            self.dirty_since.0.to_le_bytes(),
         ];
         std::array::from_fn(|at| fields[at / 8][at % 8])
     }

@@ -39,6 +39,8 @@ pub(crate) struct Tiering {
     pub(super) is_changed: bool,
     /// See [`Log::evict_below`].
     pub(super) evict_below: Offset,
+    /// See [`Log::hold_evictions`].
+    pub(super) is_held: bool,
 }
 
 impl<D: Disk> Log<D> {
@@ -66,6 +68,11 @@ impl<D: Disk> Log<D> {
             (tiering.head, tiering.is_changed) = (head, true);
         }
         self.shared.watch.notify();
+    }
+
+    /// Suspends or resumes eviction, for a bucket that may no longer have the known head's objects.
+    pub fn hold_evictions(&self, is_held: bool) {
+        self.shared.state.borrow_mut().tiering.is_held = is_held;
     }
 
     /// Returns the end of the records that may be uploaded. They are committed and durable, and
@@ -174,7 +181,8 @@ impl<D: Disk> Log<D> {
     pub(super) fn evictable_end(&self) -> Offset {
         let end = self.tier().end;
         let allowed = self.shared.state.borrow().tiering.evict_below;
-        match self.settings().tiers() && self.precompacted_end() <= end {
+        let is_held = self.shared.state.borrow().tiering.is_held;
+        match self.settings().tiers() && !is_held && self.precompacted_end() <= end {
             true => end.min(self.kept_from().max(allowed)),
             false => Offset::ZERO,
         }

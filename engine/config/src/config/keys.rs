@@ -487,6 +487,9 @@ settings! {
     remote_upload_interval: Period = "remote.storage.upload.interval.ms", "10m", Live;
     /// Minimum interval between updates of a partition's list of objects, unless a disk is filling.
     remote_commit_interval: Period = "remote.storage.commit.interval.ms", "10s", Live;
+    /// Usage of a data directory, in percent, at which tiered partitions whose uploads have fallen
+    /// behind reject producers. From 5 points below it, all uploaded segments are evicted.
+    remote_disk_limit: u32 = "remote.storage.disk.limit.percent", "90", Live;
     /// Time for which expired and replaced objects are kept for reads in progress.
     remote_delete_delay: Period = "remote.storage.delete.delay.ms", "10m", Live;
     /// Time for which the objects of a deleted topic are kept, so that it can be restored.

@@ -126,6 +126,13 @@ impl StoreConfig {
 
 /// Validates the constraints between the settings of tiered storage.
 pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
+    if config.remote_disk_limit > 100 {
+        report.reject(
+            layer
+                .winner("remote.storage.disk.limit.percent")
+                .invalid("a number from 0 to 100"),
+        );
+    }
     if !OBJECT_BYTES.contains(&config.remote_object_bytes.0) {
         report.reject(
             layer

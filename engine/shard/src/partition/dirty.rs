@@ -82,7 +82,6 @@ impl Drop for Server {
 impl Partition {
     /// Adds the partition to the dirty list if anything there depends on its log.
     pub(super) fn log_changed(&self) {
-        self.upload.log_changed();
         let is_awaited = self.member.is_waiting() || !self.watchers.is_empty();
         if is_awaited && !self.is_dirty.replace(true) {
             self.context.dirty.add(Weak::clone(&self.me));

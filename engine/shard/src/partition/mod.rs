@@ -82,6 +82,7 @@ pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
+pub(crate) use tier_status::UploadProgress;
 pub use tier_status::{BacklogCause, TierStatus};
 use waiting::{Unsettled, Waiting};
 pub use watchers::Watcher;

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
+use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, Offset, TierState, Timestamp};
@@ -9,6 +10,7 @@ use millrace_replication::Refusal;
 
 use super::{BatchInput, Partition};
 use crate::clock;
+use crate::notice::Notice;
 
 /// Where the records of a tiered partition are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,12 +75,15 @@ impl fmt::Display for BacklogCause {
     }
 }
 
-/// The state that a partition shares with the shard's upload task.
+/// The state that a partition shares with its upload task.
+#[derive(Default)]
 pub(crate) struct UploadProgress {
-    /// Schedules a check of the partition.
-    on_change: Box<dyn Fn()>,
-    /// Whether the next change of the log calls `on_change`.
-    pub(crate) is_watched: Cell<bool>,
+    /// Wakes the task without delay.
+    pub(crate) wake: Notice,
+    /// Whether a retention round has asked the task to check the bucket's part.
+    pub(crate) checks_retention: Cell<bool>,
+    /// The backlog at the last request for early eviction.
+    pub(crate) evicted_for: Cell<Range<Offset>>,
     /// The first offset that is not uploaded, and its append time.
     pub(crate) oldest: Cell<Option<(Offset, Timestamp)>>,
     /// Why the last attempt failed.
@@ -93,11 +98,10 @@ pub(super) struct UploadLink {
     pub(super) refuses_appends: Cell<bool>,
 }
 
-impl UploadLink {
-    #[inline]
-    pub(super) fn log_changed(&self) {
-        if let Some(progress) = self.progress.get().filter(|it| it.is_watched.take()) {
-            (progress.on_change)();
+impl Drop for UploadLink {
+    fn drop(&mut self) {
+        if let Some(progress) = self.progress.get() {
+            progress.wake.notify();
         }
     }
 }
@@ -148,17 +152,22 @@ impl Partition {
         })
     }
 
-    /// Links the partition to the upload task. Only the first call sets `on_change`.
-    pub(crate) fn link_uploads(&self, on_change: impl Fn() + 'static) -> &Rc<UploadProgress> {
-        self.upload.progress.get_or_init(|| {
-            Rc::new(UploadProgress {
-                on_change: Box::new(on_change),
-                is_watched: Cell::default(),
-                oldest: Cell::default(),
-                failure: RefCell::default(),
-                awaits_quota: Cell::default(),
-            })
-        })
+    /// Returns the shared state if the partition needs an upload task and has none yet.
+    pub(crate) fn link_uploads(&self) -> Option<Rc<UploadProgress>> {
+        let settings = self.log.settings();
+        let is_needed =
+            settings.remote_storage_activated && settings.remote_storage_source.is_none();
+        let progress = &self.upload.progress;
+        (is_needed && progress.get().is_none())
+            .then(|| Rc::clone(progress.get_or_init(Rc::default)))
+    }
+
+    /// Makes the upload task apply retention to the records in the bucket.
+    pub(crate) fn check_remote_retention(&self) {
+        if let Some(progress) = self.upload.progress.get() {
+            progress.checks_retention.set(true);
+            progress.wake.notify();
+        }
     }
 
     /// Sets whether producers are rejected, and returns the previous value.

@@ -171,10 +171,14 @@ impl Shard {
             endpoints: ClientEndpoints::new(parts.certificates),
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
+            uploads: OnceCell::new(),
             deleted_logs: DeletedLogs::default(),
             task_watch: parts.task_watch,
             config: LiveConfig::new(Config::clone(&config)),
         });
+        for directory in shard.directories() {
+            shard.guard_layout(directory);
+        }
         shard.learn_access();
         shard.learn_quotas();
         shard.learn_producer_expiration();

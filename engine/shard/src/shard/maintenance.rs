@@ -155,6 +155,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
             .looked_at(partition.id(), Some(retry), retry);
     }
     let space = || partition.directory().state().space();
+    shard.start_uploads(partition);
     let deadline = log.next_deadline();
     let was_full = log.lacks_space();
     if is_round || log.is_outgrown() && space().is_some_and(|it| it.usable < it.total / SHORT_PART)
@@ -194,7 +195,12 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
 
 /// Applies retention to one log.
 async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
-    let maintained = partition.log().maintain(clock::timestamp()).await;
+    let (log, now) = (partition.log(), clock::timestamp());
+    let maintained = match log.settings().tiers() && shard.evicts_early(partition.id()) {
+        true => log.evict_uploaded(now).await,
+        false => log.maintain(now).await,
+    };
+    partition.check_remote_retention();
     if maintained.records > 0 {
         let start = partition.log().log_start();
         millrace_log::info!(
@@ -242,15 +248,25 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
             let Ok(settings) = shard.metadata.settings(id) else {
                 continue;
             };
+            let evicts_early = settings.tiers() && shard.evicts_early(id);
             let is_known = |closed: &Closed| {
-                clock::timestamp() < closed.due && Rc::ptr_eq(&closed.settings, &settings)
+                clock::timestamp() < closed.due
+                    && Rc::ptr_eq(&closed.settings, &settings)
+                    && (closed.evicts_early || !evicts_early)
             };
             if let Some(closed) = before.remove(&id).filter(is_known) {
                 known.insert(id, closed);
                 continue;
             }
             let due = keep_unopened(&shard, id).await;
-            known.insert(id, Closed { due, settings });
+            known.insert(
+                id,
+                Closed {
+                    due,
+                    settings,
+                    evicts_early,
+                },
+            );
             sleep(UNOPENED_PAUSE).await;
         }
     }
@@ -275,6 +291,8 @@ struct Closed {
     /// When to check the log again, unless its topic's settings change.
     due: Timestamp,
     settings: Rc<TopicSettings>,
+    /// Whether the last check evicted all uploaded segments.
+    evicts_early: bool,
 }
 
 /// Opens a log to apply retention. Returns when it is next due.
@@ -284,10 +302,21 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let Ok(partition) = shard.replica(id).await else {
         return at_last;
     };
+    shard.start_uploads(&partition);
     maintain(shard, &partition).await;
-    let due = partition.log().retention_due();
+    let uploads = shard.uploads_due(&partition);
+    let has_uploads = uploads.is_some_and(|due| due <= clock::timestamp());
+    let due = partition
+        .log()
+        .retention_due()
+        .into_iter()
+        .chain(uploads)
+        .min();
     // Keep a log with a fault open, because closing it would discard the fault's record.
-    if !shard.maintenance.to_compact.consider(&partition) && !partition.is_in_trouble() {
+    if !shard.maintenance.to_compact.consider(&partition)
+        && !partition.is_in_trouble()
+        && !has_uploads
+    {
         shard.partitions.close_unused(&partition);
     }
     due.map_or(at_last, |due| due.min(at_last))

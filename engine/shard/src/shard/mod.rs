@@ -130,6 +130,8 @@ pub struct Shard {
     endpoints: ClientEndpoints,
     shutdown: ShutdownState,
     maintenance: MaintenanceSchedule,
+    /// Created for the first tiered partition.
+    uploads: OnceCell<tiering::uploads::Uploads>,
     deleted_logs: DeletedLogs,
     task_watch: Arc<TaskWatch>,
 }

@@ -69,6 +69,7 @@ impl Store {
             config.remote_delete_delay = ms(200);
             config.remote_snapshot_interval = ms(200);
             config.log_retention_check = ms(100);
+            config.remote_disk_limit = 100;
             change(config);
         })
     }

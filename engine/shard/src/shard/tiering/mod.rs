@@ -5,3 +5,4 @@ pub mod document;
 pub(super) mod leader_recovery;
 mod local_starts;
 pub mod ownership;
+pub(super) mod uploads;

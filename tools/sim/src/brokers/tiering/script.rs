@@ -39,6 +39,9 @@ pub struct Script {
 }
 
 impl Script {
+    /// The name of the topic.
+    pub const TOPIC: &str = TOPIC;
+
     /// Starts the cluster and creates the topic on `replicas`. Unless `settings` override it,
     /// segments are sealed, uploaded and evicted within a second.
     #[must_use]

@@ -1,0 +1,113 @@
+//! Starts a leader's term in the bucket, and sweeps the orphans of earlier terms.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
+
+use millrace_model::LeaderEpoch;
+use millrace_runtime::{elapsed, random, sleep};
+use millrace_tier::{Bucket, Claim, Head, TierError, Writer, sweep};
+
+use super::replacement::Replacement;
+use super::reserve;
+use crate::partition::{BacklogCause, Partition};
+use crate::shard::Shard;
+use crate::shard::tiering::document::StoreError;
+use crate::{clock, tasks};
+
+/// An active partition starts a new term this often, so that the last term's orphans are swept.
+const TERM_LENGTH: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// The pause between two sweeps of a shard.
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after a failed sweep.
+const SWEEP_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// A leader's right to change a partition in the bucket.
+pub(super) struct Term {
+    pub(super) writer: Writer,
+    pub(super) replacement: Option<Replacement>,
+    begun: Instant,
+    /// The confirmed head, shared with the sweep.
+    confirmed: Rc<RefCell<Rc<Head>>>,
+}
+
+impl Term {
+    /// Claims the head, and checks that the log continues it.
+    pub(super) async fn claim(
+        shard: &Rc<Shard>,
+        bucket: &Rc<dyn Bucket>,
+        partition: &Partition,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Self, BacklogCause> {
+        let (log, known) = (partition.log(), partition.log().tier());
+        let owner = shard.prepare_upload(partition.id().topic).await;
+        let claim = Claim {
+            log: partition.id(),
+            owner: owner.map_err(|error| match error {
+                StoreError::Unavailable(why) => BacklogCause::Store(why),
+                StoreError::Refused(why) => BacklogCause::Stopped(why),
+            })?,
+            leader_epoch,
+            nonce: random(),
+            may_create: known.serial == 0,
+        };
+        let writer = Writer::claim(&**bucket, claim, clock::timestamp()).await?;
+        let head = Rc::clone(writer.head());
+        if head.serial <= known.serial {
+            let why = "the head in the store was replaced by an older version";
+            return Err(BacklogCause::Stopped(why.to_owned()));
+        }
+        let is_expired = head.tiered_end <= log.log_start();
+        if !is_expired && !head.is_prefix_of(&log.leader_epochs(), log.accepted_end()) {
+            return Err(BacklogCause::Stopped(format!(
+                "the log does not match the records that the store has before offset {}",
+                head.tiered_end
+            )));
+        }
+        let term = Self {
+            writer,
+            replacement: Replacement::if_needed(log, &head),
+            begun: millrace_runtime::now(),
+            confirmed: Rc::new(RefCell::new(head)),
+        };
+        term.publish(partition);
+        if term.writer.head().term > 1 {
+            let head = Rc::downgrade(&term.confirmed);
+            tasks::background(sweep_orphans(Rc::clone(shard), Rc::clone(bucket), head));
+        }
+        Ok(term)
+    }
+
+    /// Reports the confirmed head to the log and the followers, unless this leader was deposed.
+    pub(super) fn publish(&self, partition: &Partition) {
+        let head = self.writer.head();
+        self.confirmed.replace(Rc::clone(head));
+        if partition.leads_in() == Some(head.leader_epoch) {
+            partition.learn_tier(head.state());
+        }
+    }
+
+    pub(super) fn is_renewal_due(&self) -> bool {
+        elapsed(self.begun) >= TERM_LENGTH && !self.writer.is_dirty()
+    }
+}
+
+/// Sweeps a partition once. If the term ends first, the next one does it.
+async fn sweep_orphans(shard: Rc<Shard>, bucket: Rc<dyn Bucket>, head: Weak<RefCell<Rc<Head>>>) {
+    loop {
+        let _alone = reserve(&shard.uploads().sweeps, 1).await;
+        let Some(head) = head.upgrade().map(|head| Rc::clone(&head.borrow())) else {
+            return;
+        };
+        match Box::pin(sweep(&*bucket, &head)).await {
+            Ok(_) => return sleep(SWEEP_PAUSE).await,
+            Err(TierError::Bucket(_)) => sleep(SWEEP_RETRY_PAUSE).await,
+            Err(error) => {
+                millrace_log::warn!(log = %head.log, %error, "cannot sweep remote storage");
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Protects a filling disk. It first evicts what is uploaded, and then rejects the producers of
+//! partitions whose uploads have fallen behind, so that other topics keep working.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::{Companion, LogId};
+use millrace_runtime::sleep;
+
+use crate::partition::{Partition, UploadProgress};
+use crate::shard::Shard;
+use crate::tasks;
+
+/// Early eviction starts this many percentage points below the limit.
+const EVICTION_MARGIN: u64 = 5;
+
+/// A backlog of more objects than this counts as behind, even if no request has failed.
+const BEHIND_OBJECTS: u64 = 8;
+
+/// The pause between two rounds of early eviction.
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// How full a data directory is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DiskLevel {
+    Normal,
+    Filling,
+    /// It has reached `remote.storage.disk.limit.percent`.
+    AtLimit,
+}
+
+/// Combines the requests for early eviction into paced maintenance rounds.
+#[derive(Default)]
+pub(super) struct EvictionRounds {
+    is_requested: Cell<bool>,
+    is_running: Cell<bool>,
+}
+
+impl Shard {
+    /// Returns whether a tiered log has to evict all its uploaded segments.
+    pub(in crate::shard) fn evicts_early(&self, log: LogId) -> bool {
+        self.disk_level(log) >= DiskLevel::Filling
+    }
+
+    pub(super) fn disk_level(&self, log: LogId) -> DiskLevel {
+        let space = self.directory_of(log).and_then(|it| it.state().space());
+        let Some(space) = space.filter(|space| space.total > 0) else {
+            return DiskLevel::Normal;
+        };
+        let used = u128::from(space.total.saturating_sub(space.usable)) * 100;
+        let reaches = |percent: u64| used >= u128::from(percent) * u128::from(space.total);
+        match u64::from(self.config().remote_disk_limit) {
+            limit if reaches(limit) => DiskLevel::AtLimit,
+            limit if reaches(limit.saturating_sub(EVICTION_MARGIN)) => DiskLevel::Filling,
+            _ => DiskLevel::Normal,
+        }
+    }
+
+    /// Acts on the level of a partition's disk. Returns whether the partition rejects producers.
+    pub(super) fn guard_disk(
+        self: &Rc<Self>,
+        partition: &Partition,
+        progress: &UploadProgress,
+    ) -> bool {
+        let (log, level) = (partition.log(), self.disk_level(partition.id()));
+        let backlog = partition.upload_start()..log.accepted_end();
+        // A round wakes this task, so only a changed backlog may request the next one.
+        if level >= DiskLevel::Filling && progress.evicted_for.replace(backlog.clone()) != backlog {
+            self.request_eviction();
+        }
+        let tolerated = match *progress.failure.borrow() {
+            Some(_) => 0,
+            None => BEHIND_OBJECTS * self.tier_settings().object_bytes as u64,
+        };
+        let refuses = level == DiskLevel::AtLimit
+            && partition.is_leader()
+            && log.settings().uploads()
+            && log.estimate_len(backlog) > tolerated;
+        // The producers of a topic with delayed delivery append to its waiting log.
+        if let Some(waiting) = self.open_partition(partition.id().companion(Companion::Waiting)) {
+            waiting.refuse_for_backlog(refuses);
+        }
+        let name = partition.name();
+        match (partition.refuse_for_backlog(refuses), refuses) {
+            (false, true) => {
+                millrace_log::error!(
+                    partition = name,
+                    "records are refused: the disk is nearly full and uploads have fallen behind"
+                );
+            }
+            (true, false) => {
+                millrace_log::info!(
+                    partition = name,
+                    "the upload backlog no longer blocks records"
+                );
+            }
+            _ => {}
+        }
+        refuses
+    }
+
+    fn request_eviction(self: &Rc<Self>) {
+        let rounds = &self.uploads().evictions;
+        rounds.is_requested.set(true);
+        if rounds.is_running.replace(true) {
+            return;
+        }
+        let shard = Rc::clone(self);
+        tasks::background(async move {
+            let rounds = &shard.uploads().evictions;
+            while rounds.is_requested.take() {
+                shard.maintenance.run_round().await;
+                sleep(ROUND_PAUSE).await;
+            }
+            rounds.is_running.set(false);
+        });
+    }
+}

@@ -1,0 +1,118 @@
+//! Uploads and expires the records of tiered partitions.
+//!
+//! Each open tiered partition has a background task. It decides from local state alone when work is
+//! due, and the leader does that work in *turns*. The backlog is the log itself, so there is no queue.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `task` | waits for work, and retries after failures |
+//! | `policy` | when uploads and expiry are due |
+//! | `turn` | one bounded round of requests |
+//! | `claim` | starts a term, and sweeps the orphans of earlier ones |
+//! | `objects` | reads the log into objects |
+//! | `replacement` | uploads a log again that was compacted before tiering began |
+//! | `disk` | early eviction and backpressure on a filling disk |
+//!
+//! **Invariant:** an idle partition has no timer and causes no request.
+
+mod claim;
+mod disk;
+mod objects;
+mod policy;
+mod replacement;
+mod task;
+mod turn;
+
+use std::cell::Cell;
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::Timestamp;
+use millrace_net::task_watch::{Work, named};
+
+use crate::budget::{MemoryBudget, Permit};
+use crate::partition::{BacklogCause, Directory, Partition};
+use crate::shard::Shard;
+use crate::tasks;
+use task::Uploader;
+
+/// The number of a shard's partitions that make requests at a time.
+const TURNS: usize = 32;
+
+/// The number of a shard's partitions that read the age of their backlog at a time.
+const PROBES: usize = 4;
+
+/// The minimum interval between a shard's warnings. An outage affects all its partitions.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The limits that the tiered partitions of a shard share.
+pub(in crate::shard) struct Uploads {
+    /// Bytes of objects that are being built or sent.
+    memory: MemoryBudget,
+    turns: MemoryBudget,
+    probes: MemoryBudget,
+    sweeps: MemoryBudget,
+    evictions: disk::EvictionRounds,
+    warned: Cell<Option<Instant>>,
+}
+
+impl Shard {
+    /// Makes a directory raise the layout version before it stores the state of a tiered log.
+    pub(in crate::shard) fn guard_layout(self: &Rc<Self>, directory: &Directory) {
+        let shard = Rc::downgrade(self);
+        directory.storage().before_tiering(Rc::new(move || {
+            let shard = shard.upgrade();
+            Box::pin(async move {
+                let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
+                let raised = shard.prepare_evictions().await;
+                raised.map_err(|refusal| io::Error::other(refusal.to_string()))
+            })
+        }));
+    }
+
+    /// Starts the upload task of a partition that is or was tiered, unless it is running.
+    pub(in crate::shard) fn start_uploads(self: &Rc<Self>, partition: &Rc<Partition>) {
+        if let Some(progress) = partition.link_uploads() {
+            let running = Uploader::new(Rc::clone(self), progress).run(Rc::downgrade(partition));
+            tasks::background(named(Work::Upload.on(partition.id()), running));
+        }
+    }
+
+    /// Returns when a partition next needs its upload task if it receives no records.
+    pub(in crate::shard) fn uploads_due(&self, partition: &Partition) -> Option<Timestamp> {
+        policy::idle_until(partition.log())
+    }
+
+    fn uploads(&self) -> &Uploads {
+        let budget = |limit| MemoryBudget::new(limit, usize::MAX);
+        self.uploads.get_or_init(|| Uploads {
+            memory: budget(self.config().shard_memory_bytes.as_usize() / 2),
+            turns: budget(TURNS),
+            probes: budget(PROBES),
+            sweeps: budget(1),
+            evictions: disk::EvictionRounds::default(),
+            warned: Cell::default(),
+        })
+    }
+}
+
+impl Uploads {
+    fn warn(&self, partition: &Partition, cause: &BacklogCause) {
+        let now = millrace_runtime::now();
+        if self
+            .warned
+            .get()
+            .is_none_or(|at| now >= at + WARNING_INTERVAL)
+        {
+            self.warned.set(Some(now));
+            millrace_log::warn!(partition = partition.name(), %cause, "cannot update remote storage");
+        }
+    }
+}
+
+/// Waits for `amount` of a budget, or for the whole budget if that is less.
+async fn reserve(budget: &MemoryBudget, amount: usize) -> Permit {
+    let permit = budget.acquire(amount.min(budget.limit())).await;
+    permit.expect("the amount is within the limit, and the queue is unbounded")
+}

@@ -1,0 +1,217 @@
+//! A partition's upload task: it waits until work is due, takes a turn, and backs off on failure.
+
+use std::future::pending;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{LeaderEpoch, TierState, Timestamp};
+use millrace_runtime::{random, sleep};
+
+use super::claim::Term;
+use super::policy::{self, AT_ONCE, after};
+use super::reserve;
+use crate::clock;
+use crate::partition::{BacklogCause, Partition, UploadProgress};
+use crate::shard::Shard;
+
+/// The delay between a change of the log and its check, so that appends do not wake the task.
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
+
+/// The same delay after a recent upload. The records of a busy log are then still in memory.
+const BUSY_CHECK_PAUSE: Duration = Duration::from_millis(250);
+
+/// The shortest delay, whatever the upload interval is.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// The longest timer, so that a change of the clock is noticed.
+const MAX_SLEEP: Duration = Duration::from_secs(600);
+
+/// The longest retry delay, in check pauses.
+const MAX_BACKOFF_PAUSES: u32 = 6;
+
+/// The state of a partition's upload task.
+pub(super) struct Uploader {
+    pub(super) shard: Rc<Shard>,
+    pub(super) progress: Rc<UploadProgress>,
+    /// The leadership that the following fields belong to.
+    pub(super) epoch: Option<LeaderEpoch>,
+    pub(super) term: Option<Box<Term>>,
+    pub(super) last_upload: Timestamp,
+    pub(super) last_commit: Timestamp,
+    /// Whether a retention check has found objects to expire.
+    pub(super) expires: bool,
+    /// The delay before the current retry, or zero if the last turn succeeded.
+    pub(super) backoff: Duration,
+}
+
+/// What the task does next.
+enum Next {
+    Continue,
+    /// Waits for a change, or for this time.
+    Wait(Option<Duration>),
+    Retry(Duration),
+}
+
+impl Uploader {
+    pub(super) fn new(shard: Rc<Shard>, progress: Rc<UploadProgress>) -> Self {
+        Self {
+            shard,
+            progress,
+            epoch: None,
+            term: None,
+            last_upload: AT_ONCE,
+            last_commit: AT_ONCE,
+            expires: false,
+            backoff: Duration::ZERO,
+        }
+    }
+
+    /// Runs until the partition is closed. A waiting task does not keep it open.
+    pub(super) async fn run(mut self, partition: Weak<Partition>) {
+        // The settings may be outdated until then.
+        self.shard.joined().wait().await;
+        let progress = Rc::clone(&self.progress);
+        while let Some(partition) = partition.upgrade().filter(|it| it.ended_with().is_none()) {
+            let (changed, woken) = (partition.changed(), progress.wake.notified());
+            let ended = async {
+                partition.ended().await;
+                Next::Continue
+            };
+            let next = or(ended, Box::pin(self.step(&partition))).await;
+            drop(partition);
+            let changed = async {
+                changed.await;
+                sleep(self.check_pause()).await;
+            };
+            match next {
+                Next::Continue => sleep(MIN_PAUSE).await,
+                Next::Wait(None) => or(woken, changed).await,
+                Next::Wait(Some(wait)) => or(or(woken, changed), sleep(wait)).await,
+                Next::Retry(wait) => sleep(wait).await,
+            }
+        }
+    }
+
+    /// Returns the head with this leader's uncommitted changes.
+    pub(super) fn draft(&self, partition: &Partition) -> TierState {
+        let draft = self.term.as_ref().map(|term| term.writer.draft().state());
+        draft.unwrap_or_else(|| partition.log().tier())
+    }
+
+    async fn step(&mut self, partition: &Rc<Partition>) -> Next {
+        if self.epoch != partition.leads_in() {
+            *self = Self::new(Rc::clone(&self.shard), Rc::clone(&self.progress));
+            self.epoch = partition.leads_in();
+            self.progress.oldest.set(None);
+            self.report(partition, Ok(()));
+        }
+        let refuses = self.shard.guard_disk(partition, &self.progress);
+        let Some(epoch) = self.epoch else {
+            follow_switching_off(partition);
+            return Next::Wait(None);
+        };
+        let due = self.due(partition).await;
+        let now = clock::timestamp();
+        if due.is_none_or(|due| due > now) && self.backoff.is_zero() {
+            let wait = due.map(|due| Duration::from_millis(due.0.abs_diff(now.0)).min(MAX_SLEEP));
+            let recheck = refuses.then(|| self.longest_pause());
+            return Next::Wait(wait.into_iter().chain(recheck).min());
+        }
+        let result = self.guarded_turn(partition, epoch).await;
+        self.report(partition, result)
+    }
+
+    /// Takes a turn. The disk is checked meanwhile, because a turn can wait long for the store.
+    async fn guarded_turn(
+        &mut self,
+        partition: &Rc<Partition>,
+        epoch: LeaderEpoch,
+    ) -> Result<(), BacklogCause> {
+        let (shard, progress) = (Rc::clone(&self.shard), Rc::clone(&self.progress));
+        let pause = self.longest_pause();
+        let guard = async {
+            while partition.ended_with().is_none() {
+                sleep(pause).await;
+                shard.guard_disk(partition, &progress);
+            }
+            pending().await
+        };
+        let turn = async {
+            let _turn = reserve(&shard.uploads().turns, 1).await;
+            match partition.leads_in() == Some(epoch) {
+                true => Box::pin(self.turn(partition, epoch)).await,
+                false => Ok(()),
+            }
+        };
+        or(turn, guard).await
+    }
+
+    /// Returns when the leader has work to do.
+    async fn due(&mut self, partition: &Partition) -> Option<Timestamp> {
+        let upload = self.upload_due(partition).await;
+        let (log, draft, now) = (partition.log(), self.draft(partition), clock::timestamp());
+        // A clock that is set back must not delay the next upload or commit.
+        self.last_upload = self.last_upload.min(now);
+        self.last_commit = self.last_commit.min(now);
+        if self.progress.checks_retention.take() {
+            self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
+        }
+        if self.expires || policy::is_outdated(log, &draft) {
+            return Some(AT_ONCE);
+        }
+        let grace = self.shard.tier_settings().trash_grace;
+        let head = match self
+            .term
+            .as_ref()
+            .is_some_and(|term| term.writer.is_dirty())
+        {
+            true => Some(self.commit_due(partition)),
+            false => draft.trash_since.map(|since| after(since, grace)),
+        };
+        upload.into_iter().chain(head).min()
+    }
+
+    /// Publishes the result of a turn.
+    fn report(&mut self, partition: &Partition, result: Result<(), BacklogCause>) -> Next {
+        self.progress.failure.replace(result.clone().err());
+        let Err(cause) = result else {
+            self.backoff = Duration::ZERO;
+            partition.log().hold_evictions(false);
+            return Next::Continue;
+        };
+        if matches!(cause, BacklogCause::Stopped(_)) {
+            // The bucket may no longer have what the last known head names.
+            partition.log().hold_evictions(true);
+            self.term = None;
+        }
+        self.shard.uploads().warn(partition, &cause);
+        let pause = self.longest_pause();
+        self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_PAUSES);
+        let percent = 50 + (random() % 50) as u32;
+        Next::Retry(self.backoff * percent / 100)
+    }
+
+    fn check_pause(&self) -> Duration {
+        match clock::timestamp() < after(self.last_upload, CHECK_PAUSE) {
+            true => self.longest_pause().min(BUSY_CHECK_PAUSE),
+            false => self.longest_pause(),
+        }
+    }
+
+    fn longest_pause(&self) -> Duration {
+        self.shard
+            .tier_settings()
+            .upload_interval
+            .clamp(MIN_PAUSE, CHECK_PAUSE)
+    }
+}
+
+/// Gives up a follower's evicted records once the leader has removed them from the bucket.
+fn follow_switching_off(partition: &Partition) {
+    let (log, head) = (partition.log(), partition.log().tier());
+    let is_emptied = !log.settings().tiers() && head.serial > 0 && !head.has_records();
+    if is_emptied && log.log_start() < log.local_start() {
+        partition.move_start(log.local_start());
+    }
+}

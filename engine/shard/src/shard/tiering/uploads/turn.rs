@@ -1,0 +1,178 @@
+//! One bounded round of a leader's requests: expiry, a few uploads, deletions and a commit.
+//!
+//! **Invariant:** the log start offset is durable before the head adopts it, and the log learns
+//! only of confirmed heads.
+
+use std::rc::Rc;
+
+use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_tier::{Bucket, TierError, Writer};
+
+use super::claim::Term;
+use super::disk::DiskLevel;
+use super::policy::{self, AT_ONCE, after, before};
+use super::task::Uploader;
+use crate::clock;
+use crate::partition::{BacklogCause, Partition};
+
+impl Uploader {
+    pub(super) async fn turn(
+        &mut self,
+        partition: &Rc<Partition>,
+        epoch: LeaderEpoch,
+    ) -> Result<(), BacklogCause> {
+        let is_off = self.switch_off_locally(partition).await?;
+        let bucket = self.shard.bucket().ok_or_else(|| {
+            BacklogCause::Store("this broker has no remote.storage.url".to_owned())
+        })?;
+        let mut term = match self.term.take().filter(|term| !term.is_renewal_due()) {
+            Some(term) => term,
+            None => Box::new(Term::claim(&self.shard, &bucket, partition, epoch).await?),
+        };
+        if is_off && !partition.log().settings().tiers() && !term.writer.draft().entries.is_empty()
+        {
+            term.writer.begin_anew(partition.log_start());
+        }
+        let result = self.work(partition, &*bucket, &mut term).await;
+        self.term = Some(term);
+        result
+    }
+
+    /// Returns when a changed head may be committed.
+    pub(super) fn commit_due(&self, partition: &Partition) -> Timestamp {
+        match self.shard.disk_level(partition.id()) {
+            DiskLevel::Normal => {
+                after(self.last_commit, self.shard.tier_settings().commit_interval)
+            }
+            DiskLevel::Filling | DiskLevel::AtLimit => AT_ONCE,
+        }
+    }
+
+    async fn work(
+        &mut self,
+        partition: &Rc<Partition>,
+        bucket: &dyn Bucket,
+        term: &mut Term,
+    ) -> Result<(), BacklogCause> {
+        close_gap(partition, &term.writer).await?;
+        if self.expires {
+            expire(partition, bucket, &term.writer).await?;
+            self.expires = false;
+        }
+        term.writer.trim(bucket, partition.log_start()).await?;
+        if !self.backoff.is_zero() {
+            // The head is small, so it tests the store before the log is read again.
+            self.commit(partition, bucket, term).await?;
+        }
+        // Neither failure may block the other step or the commit.
+        let uploaded = self.upload(partition, bucket, term).await;
+        let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
+        let emptied = term.writer.empty_trash(bucket, cutoff).await;
+        if self.commit_due(partition) <= clock::timestamp() {
+            self.commit(partition, bucket, term).await?;
+        }
+        uploaded?;
+        emptied?;
+        Ok(())
+    }
+
+    async fn commit(
+        &mut self,
+        partition: &Partition,
+        bucket: &dyn Bucket,
+        term: &mut Term,
+    ) -> Result<(), BacklogCause> {
+        if term.writer.is_dirty() && partition.leads_in() == self.epoch {
+            term.writer.commit(bucket, clock::timestamp()).await?;
+            self.last_commit = clock::timestamp();
+            term.publish(partition);
+        }
+        Ok(())
+    }
+
+    /// If tiering is switched off, gives up the records that any in-sync replica has evicted.
+    /// Returns whether the head may be emptied.
+    async fn switch_off_locally(&self, partition: &Rc<Partition>) -> Result<bool, BacklogCause> {
+        let log = partition.log();
+        if log.settings().tiers() || !policy::is_outdated(log, &self.draft(partition)) {
+            return Ok(false);
+        }
+        let start = self
+            .shard
+            .highest_local_start(partition)
+            .await
+            .ok_or_else(|| {
+                let why =
+                    "switching tiering off waits until all in-sync replicas have stopped evicting";
+                BacklogCause::Log(why.to_owned())
+            })?;
+        raise_log_start(partition, start, "tiered storage was switched off").await?;
+        Ok(true)
+    }
+}
+
+/// Checks that the bucket reaches the local start. It may not if this replica was evicting while
+/// tiering was switched off, which has deleted the records in between.
+async fn close_gap(partition: &Rc<Partition>, writer: &Writer) -> Result<(), BacklogCause> {
+    let (head, log) = (writer.draft(), partition.log());
+    let (end, local_start) = (head.tiered_end.max(log.log_start()), log.local_start());
+    if end >= local_start {
+        return Ok(());
+    }
+    if local_start <= head.cleared_end {
+        return raise_log_start(partition, local_start, "tiered storage was switched off").await;
+    }
+    Err(BacklogCause::Stopped(format!(
+        "the store ends at offset {end}, but the local log starts at {local_start}; restore the objects, or delete the records before {local_start}"
+    )))
+}
+
+async fn expire(
+    partition: &Rc<Partition>,
+    bucket: &dyn Bucket,
+    writer: &Writer,
+) -> Result<(), BacklogCause> {
+    let log = partition.log();
+    let retention = policy::retention(log, &writer.draft().state(), clock::timestamp());
+    let start = writer.expired_below(bucket, retention).await?;
+    let why = "beyond retention.ms or retention.bytes";
+    raise_log_start(partition, start.min(log.kept_from()), why).await
+}
+
+async fn raise_log_start(
+    partition: &Rc<Partition>,
+    to: Offset,
+    why: &str,
+) -> Result<(), BacklogCause> {
+    let from = partition.log_start();
+    if to <= from {
+        return Ok(());
+    }
+    partition.check_leads().map_err(log_failure)?;
+    let moved = partition.log().set_log_start(to).await;
+    partition.settle();
+    partition.write();
+    moved.map_err(log_failure)?;
+    millrace_log::info!(
+        partition = partition.name(),
+        from = from.0,
+        to = to.0 - 1,
+        records = to.0 - from.0,
+        why,
+        "records removed"
+    );
+    Ok(())
+}
+
+pub(super) fn log_failure(error: impl ToString) -> BacklogCause {
+    BacklogCause::Log(error.to_string())
+}
+
+impl From<TierError> for BacklogCause {
+    fn from(error: TierError) -> Self {
+        match error {
+            TierError::Bucket(_) => Self::Store(error.to_string()),
+            _ => Self::Stopped(error.to_string()),
+        }
+    }
+}
