@@ -12,6 +12,7 @@ mod compaction;
 mod connections;
 mod delays;
 mod delegation_tokens;
+mod directories;
 mod dynamic_settings;
 mod fetch;
 mod handoff;

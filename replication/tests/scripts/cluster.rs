@@ -8,7 +8,7 @@
 //! NAME-PARTITION 4,5,6`, `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER
 //! [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
 //! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `spreads MOST`, `widenings MOST`
-//! (to three replicas), `empty BROKER`.
+//! (to three replicas), `empty BROKER`, `healthy|degraded|offline|removed|lost NAME-PARTITION BROKER`.
 //!
 //! Omitted arguments default to the current state. Every command and snapshot is round-tripped
 //! through its encoding.
@@ -21,7 +21,7 @@ use millrace_replication::Override;
 use millrace_replication::cluster::{
     AlterPartition, Applied, Changed, Cluster, ClusterRequest, Command, CommandResult,
     ConfigChange, ConfigOwner, ElectionKind, FEATURE_LEVELS, FeatureRange, InSyncMember,
-    LeaderRecovery, NewTopic, Partition, Registration, Resignation,
+    LeaderRecovery, NewTopic, Partition, Registration, ReplicaReport, Resignation,
 };
 use millrace_replication::quorum::Index;
 
@@ -29,7 +29,7 @@ use super::Scripted;
 
 #[derive(Default)]
 pub(crate) struct Machine {
-    state: Cluster,
+    pub(crate) state: Cluster,
     drawn: u8,
 }
 
@@ -202,6 +202,11 @@ impl Machine {
                 },
                 partitions: vec![self.log(partition)],
             },
+            ["healthy", log, broker] => self.report(ReplicaReport::Healthy, log, broker),
+            ["degraded", log, broker] => self.report(ReplicaReport::Degraded, log, broker),
+            ["offline", log, broker] => self.report(ReplicaReport::Offline, log, broker),
+            ["removed", log, broker] => self.report(ReplicaReport::Removed, log, broker),
+            ["lost", log, broker] => self.report(ReplicaReport::Lost, log, broker),
             ["producer-ids", broker] => Command::AllocateProducerIds {
                 broker: id(broker),
                 epoch: self.life(id(broker)),
@@ -280,6 +285,15 @@ impl Machine {
                 log,
                 leader_epoch: epoch.unwrap_or(now.leader_epoch),
             }],
+        }
+    }
+
+    fn report(&self, report: ReplicaReport, partition: &str, broker: &str) -> Command {
+        Command::ReportReplicas {
+            report,
+            broker: id(broker),
+            epoch: self.life(id(broker)),
+            partitions: vec![self.log(partition)],
         }
     }
 

@@ -6,6 +6,7 @@
 mod cluster;
 mod leader;
 mod replica;
+mod replica_faults;
 
 use millrace_testkit::script::{self, Scripted};
 

@@ -5,6 +5,9 @@
 //! **Invariant:** an empty path is not formatted if it could be the mount point of a known
 //! directory, unless the operator has declared that directory lost.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,6 +25,9 @@ use super::{
     DataDirError, DirectorySet, DirectoryState, LAYOUT_WITH_DIRECTORIES, Meta, Retirement,
     io_error, lock, read_meta, remove_unfinished_journals, sync_directory, write_meta,
 };
+
+/// The file in which the other directories record the path of the metadata directory.
+const METADATA_PATH: &str = "metadata-path";
 
 /// The configuration of a broker's directories.
 #[derive(Clone, Copy, Debug, Default)]
@@ -121,6 +127,13 @@ impl<'a> Discovery<'a> {
             }
         }
         self.format_new(meta)?;
+        for directory in &self.online[1..] {
+            // Without this file, offline tools show topic IDs instead of names.
+            let _ = fs::write(
+                directory.path.join(METADATA_PATH),
+                path.as_os_str().as_encoded_bytes(),
+            );
+        }
         self.record_directories()?;
         let states = self.states();
         for (index, log) in stale {

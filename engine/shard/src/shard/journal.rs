@@ -196,7 +196,10 @@ async fn make_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
     let made = storage
         .share_journal(group.name(), &plan, &group.file, owns)
         .await;
-    made.map(drop).map_err(|error| error.to_string())
+    made.map_err(|error| error.to_string())?;
+    // A journal below the mount point of a missing disk would never be read.
+    let mounted = shard.check_mounted(directory).await;
+    mounted.map_err(|refusal| refusal.message)
 }
 
 /// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets

@@ -208,6 +208,13 @@ pub(super) fn reset(
     output: &Output,
 ) -> Result<(), Failure> {
     let _stopped = lock(data_dir)?;
+    if let Some(path) = super::offline::directories::metadata_directory(data_dir) {
+        let text = format!(
+            "the users are stored in {}; name that directory",
+            path.display()
+        );
+        return Err(Failure::usage(text));
+    }
     let new = NewPassword::of(name, options)?;
     let file = data_dir.join(RESET_FILE);
     let left = leave(&file, data_dir, &new.line());

@@ -51,6 +51,7 @@ mod consumer;
 mod coordinator;
 pub mod costs;
 pub mod device_writes;
+pub mod directories;
 mod faults;
 mod fetched;
 mod groups;

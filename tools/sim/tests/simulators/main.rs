@@ -9,6 +9,7 @@ mod catch_up;
 #[cfg(debug_assertions)]
 mod costs;
 mod device_writes;
+mod directories;
 mod log_simulator;
 #[cfg(debug_assertions)]
 mod planted_broker_faults;

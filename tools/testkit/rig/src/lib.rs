@@ -61,6 +61,11 @@ impl Rig {
         &self.config
     }
 
+    /// Returns the configuration of the next start.
+    pub fn config_mut(&mut self) -> &mut Config {
+        &mut self.config
+    }
+
     pub fn addr(&self) -> SocketAddr {
         self.broker().quic()
     }

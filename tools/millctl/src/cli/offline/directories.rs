@@ -7,6 +7,7 @@ use millrace_model::LogId;
 use millrace_storage::read_only::id_of_directory;
 
 use super::super::exit::{Exit, Failure};
+use super::super::output::note;
 use super::names::Names;
 
 /// The log folders in a data directory: topic logs, and the registry's own logs.
@@ -57,10 +58,15 @@ impl Logs {
             }],
             None => logs_of_data_directory(&dir)?,
         };
-        let names = Names::read(match id_of_directory(&dir) {
+        let root = match id_of_directory(&dir) {
             Some(_) => dir.ancestors().nth(2).unwrap_or(&dir),
             None => &dir,
-        });
+        };
+        let metadata = metadata_directory(root).unwrap_or_else(|| root.to_owned());
+        if root == dir {
+            note_other_directories(root, &metadata);
+        }
+        let names = Names::read(&metadata);
         for log in &mut logs {
             log.name = names.of(log.id);
         }
@@ -77,6 +83,28 @@ impl Logs {
             true => Err(Failure::not_found(format!(
                 "there is no log '{name}' here; expected a name such as `orders-0`"
             ))),
+        }
+    }
+}
+
+/// Returns where the broker keeps its metadata, if that is not in the data directory `dir`.
+pub(in crate::cli) fn metadata_directory(dir: &Path) -> Option<PathBuf> {
+    fs::read_to_string(dir.join("metadata-path"))
+        .ok()
+        .map(PathBuf::from)
+}
+
+/// The other directories are not read, because `dir` may be a copy and they the originals.
+fn note_other_directories(dir: &Path, metadata: &Path) {
+    let table = fs::read_to_string(metadata.join("placement")).unwrap_or_default();
+    let entries = table
+        .lines()
+        .filter_map(|it| it.strip_prefix("directory=")?.split_once(' '));
+    for (_, path) in entries {
+        if !Path::new(path).canonicalize().is_ok_and(|it| it == dir) {
+            note(&format!(
+                "the broker also has the data directory {path}, which needs a command of its own"
+            ));
         }
     }
 }

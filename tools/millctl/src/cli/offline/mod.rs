@@ -1,6 +1,6 @@
 //! `millctl log`: inspects and repairs the log files of a stopped broker.
 
-mod directories;
+pub(super) mod directories;
 mod dump;
 mod files;
 mod names;

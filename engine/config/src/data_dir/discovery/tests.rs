@@ -1,0 +1,183 @@
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use millrace_model::{ClusterId, PartitionId, TopicId};
+use millrace_replication::cluster::NO_LOGS;
+
+use super::*;
+use crate::data_dir::{DataDir, DirectoryIndex, META};
+
+/// A broker whose directories `a` and `b` have the partitions 0 and 1.
+struct Disks {
+    root: tempfile::TempDir,
+    ids: Vec<DirectoryId>,
+}
+
+fn log(partition: u32) -> LogId {
+    LogId {
+        topic: TopicId([1; 16]),
+        partition: PartitionId(partition),
+    }
+}
+
+fn failures(opened: &DataDir) -> Vec<Option<Retirement>> {
+    let failed = opened
+        .directories()
+        .all()
+        .iter()
+        .filter(|it| it.failure().is_some());
+    failed.map(|it| it.retirement()).collect()
+}
+
+impl Disks {
+    fn new() -> Self {
+        let mut disks = Self {
+            root: tempfile::tempdir().unwrap(),
+            ids: Vec::new(),
+        };
+        drop(disks.open("a", &[]).unwrap());
+        disks.create("a", 0);
+        let opened = disks.open("a b", &[]).unwrap();
+        let set = opened.directories();
+        assert_eq!(set.directory_of(log(0)), Some(DirectoryIndex(0)));
+        assert_ne!(opened.clean_from(), Some(NO_LOGS));
+        set.assign(log(1), DirectoryIndex(1));
+        set.save().unwrap();
+        disks.create("b", 1);
+        disks.ids = set.all().iter().map(|it| it.id().unwrap()).collect();
+        disks
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn create(&self, name: &str, partition: u32) -> PathBuf {
+        let path = self.path(&format!("{name}/logs/{}", log(partition)));
+        fs::create_dir_all(&path).unwrap();
+        path
+    }
+
+    fn unmount(&self, name: &str) {
+        fs::rename(self.path(name), self.path("away")).unwrap();
+        fs::create_dir(self.path(name)).unwrap();
+    }
+
+    fn open(&self, names: &str, lost: &[DirectoryId]) -> Result<DataDir, DataDirError> {
+        let log_dirs: &Vec<_> = &names.split(' ').map(|it| self.path(it)).collect();
+        let settings = DirectorySettings {
+            log_dirs,
+            lost,
+            timeout: Duration::from_secs(300),
+            has_peers: true,
+        };
+        DataDir::open_all(
+            &log_dirs[0],
+            BrokerId(1),
+            Some(ClusterId([1; 16])),
+            &settings,
+        )
+    }
+
+    fn assert_refused(&self, names: &str, lost: &[DirectoryId], part: &str) {
+        let error = self.open(names, lost).unwrap_err().to_string();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn an_empty_path_is_formatted_only_if_no_directory_is_missing() {
+    let disks = Disks::new();
+    disks.unmount("b");
+    assert_eq!(failures(&disks.open("a b", &[]).unwrap()), [None]);
+    assert_eq!(failures(&disks.open("a typo", &[]).unwrap()), [None, None]);
+    assert_eq!(
+        failures(&disks.open("a", &[]).unwrap()),
+        [Some(Retirement::Removed)]
+    );
+    assert_eq!(fs::read_dir(disks.path("b")).unwrap().count(), 0);
+    assert!(!disks.path("typo").exists());
+    let moved = disks.open("a c away", &[]).unwrap();
+    assert_eq!(failures(&moved), []);
+    let index = moved.directories().directory_of(log(1)).unwrap();
+    assert_eq!(
+        moved.directories().all()[usize::from(index.0)].path(),
+        disks.path("away")
+    );
+}
+
+#[test]
+fn a_lost_directory_is_replaced_and_cannot_return() {
+    let disks = Disks::new();
+    let lost = &disks.ids[1..];
+    disks.assert_refused("a b", lost, "is intact");
+    disks.unmount("b");
+    let opened = disks.open("a b", lost).unwrap();
+    assert_eq!(failures(&opened), [Some(Retirement::Lost)]);
+    opened.directories().assign(log(1), DirectoryIndex(1));
+    opened.directories().save().unwrap();
+    drop(opened);
+    assert_eq!(failures(&disks.open("a b", lost).unwrap()), []);
+    disks.assert_refused("a b away", &[], "outdated");
+}
+
+#[test]
+fn the_metadata_directory_is_replaced_only_on_request() {
+    let disks = Disks::new();
+    disks.assert_refused("b a", &[], "does not hold the metadata");
+    disks.assert_refused("c a", &[], "holds cluster metadata");
+    disks.unmount("a");
+    disks.assert_refused("a b", &[], &format!("lost.log.dirs={}", disks.ids[0]));
+    assert!(!disks.path("a").join(META).exists());
+    assert_eq!(
+        disks.open("a b", &disks.ids[..1]).unwrap().clean_from(),
+        Some(NO_LOGS)
+    );
+    let opened = disks.open("a b", &[]).unwrap();
+    assert_eq!(opened.directories().partitions(), [log(1)]);
+}
+
+#[test]
+fn a_rebuilt_table_means_lost_logs_until_the_broker_has_registered() {
+    let disks = Disks::new();
+    let table = disks.path("a/placement");
+    fs::write(
+        &table,
+        fs::read_to_string(&table).unwrap().replace(" 1\n", " 2\n"),
+    )
+    .unwrap();
+    disks.assert_refused("a b", &[], "is damaged");
+    fs::remove_file(table).unwrap();
+    disks.assert_refused("a b c", &[], "table is lost");
+    drop(disks.open("a b", &[]).unwrap());
+    let opened = disks.open("a b", &[]).unwrap();
+    assert_eq!(opened.clean_from(), Some(NO_LOGS));
+    assert_eq!(
+        opened.directories().directory_of(log(1)),
+        Some(DirectoryIndex(1))
+    );
+    opened.directories().clear_rebuilt();
+    opened.directories().save().unwrap();
+    drop(opened);
+    assert_eq!(disks.open("a b", &[]).unwrap().clean_from(), None);
+}
+
+#[test]
+fn superseded_copies_and_unfinished_journals_are_removed() {
+    let disks = Disks::new();
+    let (copy, original) = (disks.create("a", 1), disks.create("b", 1));
+    let journals =
+        ["a/journal/2000.new", "b/journal/2001.new", "b/journal/2000"].map(|it| disks.path(it));
+    for journal in &journals {
+        fs::create_dir_all(journal.parent().unwrap()).unwrap();
+        fs::write(journal, "").unwrap();
+    }
+    drop(disks.open("a", &[]).unwrap());
+    assert!(copy.exists(), "the original was not seen");
+    let _opened = disks.open("a b", &[]).unwrap();
+    assert!(!copy.exists() && original.exists());
+    assert_eq!(journals.map(|it| it.exists()), [false, false, true]);
+    assert!(
+        DataDir::probe(&disks.path("b")).is_err(),
+        "every directory is locked"
+    );
+}

@@ -1,0 +1,268 @@
+//! Brokers with several data directories, in virtual time.
+//!
+//! The disks report no free space, so partition `p` is in directory `p % directories`.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_kafka::Request;
+use millrace_model::ErrorCode;
+use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_runtime::{Class, elapsed, now, sleep, spawn};
+use millrace_storage::disk::memory::{MemoryDisk, Operation};
+use millrace_storage::disk::{Pace, ShardDisk};
+
+use super::calm::{code_of, leader_that_takes};
+use super::client::{Client, pause};
+use super::machine::Machine;
+use super::passing::{PRODUCE, batch, create};
+use super::told::MetadataChecker;
+
+const CLIENT: ProcessId = ProcessId(100);
+const TOPIC: &str = "spread";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The number of partitions.
+pub const PARTITIONS: i32 = 12;
+
+/// The partitions in the second of four directories, which has the fault. With three brokers, the
+/// first leads some of them and follows others.
+pub const AFFECTED: [usize; 3] = [1, 5, 9];
+
+/// A fault of one directory of the first broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectoryFault {
+    /// Writes return errors.
+    Failed,
+    /// Writes never complete.
+    Hung,
+    /// Writes take up to 300 ms.
+    Slow,
+    /// There is no free space.
+    Full,
+}
+
+/// Producers on all partitions while one directory has a fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Trial {
+    /// Even seeds use the journal.
+    pub seed: u64,
+    /// The number of brokers and replicas.
+    pub brokers: u8,
+    /// The fault.
+    pub fault: DirectoryFault,
+    /// How long the fault lasts. `log.dir.failure.timeout.ms` is 8 s.
+    pub duration: Duration,
+    /// Whether more data is sent to the affected partitions than fits in memory.
+    pub floods: bool,
+}
+
+/// The state of a partition at the end of a period.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionReport {
+    /// The longest time until a record was acknowledged, including retries.
+    pub longest_wait: Duration,
+    /// Whether Metadata lists the first broker as in sync.
+    pub is_in_sync: bool,
+    /// Whether Metadata lists the first broker as offline.
+    pub is_offline: bool,
+}
+
+/// One producer's progress.
+#[derive(Default)]
+struct Progress {
+    batches: u64,
+    longest_wait: Duration,
+    waiting_since: Option<Instant>,
+}
+
+#[derive(Clone)]
+struct Cluster {
+    client: Client,
+    /// The disks of the first broker.
+    disks: Vec<(MemoryDisk, Pace)>,
+}
+
+impl Trial {
+    /// Returns the partitions' reports before, during and after the fault.
+    #[must_use]
+    pub fn run(self) -> [Vec<PartitionReport>; 3] {
+        let memory = if self.floods { "1MiB" } else { "16MiB" };
+        simulate(self.seed, self.brokers, 4, memory, async move |cluster| {
+            let produce = |partition| {
+                // Enough to use up the preallocated space within seconds.
+                let len = if AFFECTED.contains(&(partition as usize)) {
+                    16 << 10
+                } else {
+                    100
+                };
+                cluster.produce(partition, len, Duration::from_millis(200), u64::MAX)
+            };
+            let producers: Vec<_> = (0..PARTITIONS).map(produce).collect();
+            sleep(Duration::from_secs(3)).await;
+            let before = cluster.report(&producers).await;
+            self.begin_fault(&cluster);
+            sleep(self.duration).await;
+            let during = cluster.report(&producers).await;
+            let (disk, pace) = &cluster.disks[1];
+            disk.set_capacity(None);
+            pace.hang(false);
+            pace.slow_down(Duration::ZERO);
+            sleep(Duration::from_secs(9)).await;
+            cluster.report(&producers).await;
+            sleep(Duration::from_secs(1)).await;
+            [before, during, cluster.report(&producers).await]
+        })
+    }
+
+    fn begin_fault(self, cluster: &Cluster) {
+        let (disk, pace) = cluster.disks[1].clone();
+        match self.fault {
+            DirectoryFault::Hung => pace.hang(true),
+            DirectoryFault::Slow => pace.slow_down(Duration::from_millis(300)),
+            DirectoryFault::Full => disk.set_capacity(Some(disk.allocated())),
+            DirectoryFault::Failed => {
+                let failing = async move {
+                    loop {
+                        disk.fail(Operation::Write, 0);
+                        sleep(Duration::from_millis(1)).await;
+                    }
+                };
+                spawn(Class::Foreground, failing).detach();
+            }
+        }
+        for partition in AFFECTED.repeat(if self.floods { 12 } else { 0 }) {
+            cluster.produce(partition as i32, 64 << 10, Duration::from_secs(1), 1);
+        }
+    }
+}
+
+/// Returns the payload bytes per second that a broker acknowledges if each of its directories
+/// writes at most `rate` bytes per second.
+#[must_use]
+pub fn throughput(directories: usize, rate: u32) -> u64 {
+    const LEN: usize = 256 << 10;
+    const COUNTED: Duration = Duration::from_secs(2);
+    simulate(1, 1, directories, "16MiB", async move |cluster| {
+        cluster
+            .disks
+            .iter()
+            .for_each(|(_, pace)| pace.limit_rate(rate));
+        let produce = |partition| cluster.produce(partition, LEN, Duration::ZERO, u64::MAX);
+        let producers: Vec<_> = (0..PARTITIONS).map(produce).collect();
+        let batches = || producers.iter().map(|it| it.borrow().batches).sum::<u64>();
+        sleep(COUNTED).await;
+        let before = batches();
+        sleep(COUNTED).await;
+        (batches() - before) * LEN as u64 / COUNTED.as_secs()
+    })
+}
+
+/// Starts the brokers, creates the topic and runs `test` in a client process.
+fn simulate<T: 'static>(
+    seed: u64,
+    brokers: u8,
+    directories: usize,
+    memory: &str,
+    test: impl AsyncFnOnce(Cluster) -> T + 'static,
+) -> T {
+    let world = World::new(seed);
+    let further: String = (1..directories).map(|it| format!(",/disk{it}")).collect();
+    let settings = format!(
+        "data.dirs = \"/data{further}\"\nlog.dir.failure.timeout.ms = 8000\n\
+         shard.memory.bytes = \"{memory}\"\nmessage.max.bytes = \"512KiB\""
+    );
+    let machine = |id| Machine::new(id, 2, brokers.into(), settings.clone(), seed);
+    let machines: Vec<_> = (1..=brokers.into()).map(machine).collect();
+    let mut disks = vec![(machines[0].disk(), machines[0].pace.clone())];
+    disks.resize_with(directories, || (MemoryDisk::new(seed), Pace::default()));
+    let further = disks[1..]
+        .iter()
+        .cloned()
+        .map(|(disk, pace)| ShardDisk::Memory(disk, pace));
+    machines[0].further_disks.replace(further.collect());
+    machines.iter().for_each(|it| it.start(&world));
+    let client = Client {
+        brokers: machines.iter().map(|it| it.kafka()).collect(),
+        known: Rc::new(Cell::new(machines.len())),
+        name: TOPIC.to_owned(),
+        told: Rc::new(MetadataChecker::new(&Rc::default())),
+    };
+    let cluster = Cluster {
+        client: client.clone(),
+        disks: disks.clone(),
+    };
+    let result = world.start(CLIENT, ShardId(0), async move {
+        while !create(&client, TOPIC, PARTITIONS, brokers.into(), &[]).await {
+            pause().await;
+        }
+        for partition in 0..PARTITIONS {
+            leader_that_takes(&client, TOPIC, partition).await;
+        }
+        test(cluster).await
+    });
+    world.run_until(Duration::from_secs(120), || result.is_there());
+    disks.iter().for_each(|(disk, _)| disk.clear());
+    result.take().expect("the client finishes")
+}
+
+impl Cluster {
+    /// Starts a producer of `count` batches, which waits for `interval` after each attempt.
+    fn produce(
+        &self,
+        partition: i32,
+        len: usize,
+        interval: Duration,
+        count: u64,
+    ) -> Rc<RefCell<Progress>> {
+        let shared = Rc::<RefCell<Progress>>::default();
+        let (client, progress) = (self.client.clone(), Rc::clone(&shared));
+        let mut request = batch(TOPIC, partition, -1, len);
+        if let Request::Produce(produce) = &mut request {
+            produce.timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
+        }
+        let producing = async move {
+            let mut link = None;
+            while progress.borrow().batches < count {
+                let since = *progress.borrow_mut().waiting_since.get_or_insert(now());
+                if link.is_none() {
+                    link = client.leader(TOPIC, partition).await.map(|(link, _)| link);
+                }
+                if let Some(link) = &mut link
+                    && let Some(response) = link
+                        .ask_for(PRODUCE, request.clone(), REQUEST_TIMEOUT)
+                        .await
+                    && code_of(&response) == ErrorCode::None
+                {
+                    progress.replace_with(|it| Progress {
+                        batches: it.batches + 1,
+                        longest_wait: it.longest_wait.max(elapsed(since)),
+                        waiting_since: None,
+                    });
+                } else {
+                    link = None;
+                }
+                sleep(interval).await;
+            }
+        };
+        spawn(Class::Foreground, producing).detach();
+        shared
+    }
+
+    /// Reports on the time since the last call.
+    async fn report(&self, producers: &[Rc<RefCell<Progress>>]) -> Vec<PartitionReport> {
+        let metadata = self.client.metadata(TOPIC).await.expect("all brokers run");
+        let mut reports = Vec::new();
+        for (partition, progress) in metadata.topics[0].partitions.iter().zip(producers) {
+            let mut progress = progress.borrow_mut();
+            let pending = progress.waiting_since.map_or(Duration::ZERO, elapsed);
+            reports.push(PartitionReport {
+                longest_wait: std::mem::take(&mut progress.longest_wait).max(pending),
+                is_in_sync: partition.isr_nodes.contains(&1),
+                is_offline: partition.offline_replicas.contains(&1),
+            });
+        }
+        reports
+    }
+}
