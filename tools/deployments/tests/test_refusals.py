@@ -21,7 +21,7 @@ CASES = {
     "zookeeper service": (Options(command=["zookeeper-server-start.sh", "zookeeper.properties"]), ["ZooKeeper is not supported"]),
     "first broker on zookeeper": (Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "1"}), ["ZooKeeper", "KAFKA_CONTROLLER_QUORUM_VOTERS"]),
     "second broker on zookeeper": (Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "2", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}), ["ZooKeeper"]),
-    "two directories": (Options({"KAFKA_LOG_DIRS": "/tmp/a,/tmp/b"}), ["KAFKA_LOG_DIRS", "one data directory"]),
+    "a directory twice": (Options({"KAFKA_LOG_DIRS": "/tmp/a,/tmp/a"}), ["KAFKA_LOG_DIRS", "distinct directories"]),
     "dedicated controller": (
         Options(
             {
@@ -56,8 +56,8 @@ CASES = {
         ["absent.conf"],
     ),
     "several errors": (
-        Options({"KAFKA_LISTENERS": "PLAINTEXT://:9092,OUTSIDE://:9094", "KAFKA_LOG_DIRS": "/tmp/a,/tmp/b", "KAFKA_NUM_PARTITIONS": "many"}),
-        ["OUTSIDE", "one data directory", "many"],
+        Options({"KAFKA_LISTENERS": "PLAINTEXT://:9092,OUTSIDE://:9094", "KAFKA_LOG_DIRS": "/tmp/a,/tmp/a", "KAFKA_NUM_PARTITIONS": "many"}),
+        ["OUTSIDE", "distinct directories", "many"],
     ),
     "scram user beyond its rights": (
         Options({"KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}, command=["sh", "-c", SCRAM]),
@@ -75,12 +75,12 @@ def test_refused(engine: Engine, secrets: Path, case: str) -> None:
     assert [word for word in words if word not in container.log()] == []
 
 
-def test_zookeeper_file_with_two_disks(engine: Engine) -> None:
+def test_zookeeper_file_with_nested_directories(engine: Engine) -> None:
     file = engine.file(
-        "server.properties", "broker.id=2\nlisteners=PLAINTEXT://:9092\nlog.dirs=/mnt/data-1,/mnt/data-2\nzookeeper.connect=a:2181,b:2181\n"
+        "server.properties", "broker.id=2\nlisteners=PLAINTEXT://:9092\nlog.dirs=/mnt/data,/mnt/data/2\nzookeeper.connect=a:2181,b:2181\n"
     )
     container = engine.start("kafka", Options(mounts={"/opt/kafka/config/server.properties": file}))
-    assert container.exit_code() == 2 and "one data directory" in container.log()
+    assert container.exit_code() == 2 and "distinct directories" in container.log()
 
 
 def test_two_mounted_files(engine: Engine) -> None:
