@@ -6,6 +6,7 @@
 //! | `address` | request paths and query strings |
 //! | `answers` | the API's JSON responses |
 //! | `record` | records for display: text where possible, truncated if long |
+//! | `restore` | requests and responses about restores from an object store |
 //! | `query` | the record search language |
 //! | `keys` | the likely partition of a key |
 //! | `verdict` | whether a group keeps up |
@@ -23,6 +24,7 @@ pub mod commands;
 pub mod keys;
 pub mod query;
 pub mod record;
+pub mod restore;
 pub mod sentences;
 pub mod time;
 pub mod verdict;

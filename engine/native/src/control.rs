@@ -5,6 +5,7 @@ use std::rc::Rc;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
 use millrace_net::transport::SendStream;
+use millrace_operations::backup;
 use millrace_operations::cluster_queries::{self, ClusterQueries};
 use millrace_operations::observe::{self, PageError};
 use millrace_operations::operations::names::TopicRef;
@@ -172,6 +173,9 @@ async fn answer(
             let response = Box::pin(super::queues::answer(shard, caller, *request)).await?;
             Ok(Response::Queue(Box::new(response)))
         }
+        Request::Restore(request) => Box::pin(backup::answer_json(shard, caller, &request))
+            .await
+            .map(Response::Text),
         Request::Access(ask) => access::answer(shard, caller, *ask).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,

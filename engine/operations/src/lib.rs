@@ -3,6 +3,7 @@
 
 #![allow(missing_docs, reason = "only the broker uses this crate")]
 
+pub mod backup;
 pub mod cluster_queries;
 pub mod coordinator;
 pub mod delays;

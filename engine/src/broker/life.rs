@@ -23,6 +23,7 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
     TcpAcceptor, TransportLimits,
 };
+use millrace_operations::backup::{self, Backups};
 use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
 use millrace_operations::delays::Movers;
@@ -252,6 +253,7 @@ fn compose(
             Box::new(Redrives::default()),
             Box::new(inputs.share_session_count),
             Box::new(Movers::default()),
+            Box::new(Backups::default()),
         ]),
     });
     (shard, entrance)
@@ -360,6 +362,7 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     shard.maintain();
     coordinator::start(&shard);
     queues::start(&shard);
+    backup::start(&shard);
     shard.told_to_stop().await;
     endpoint
         .shut_down("the broker is shutting down", FAREWELL)

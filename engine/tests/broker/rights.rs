@@ -369,7 +369,12 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 ClusterAsk::AddVoter { broker: other },
                 ClusterAsk::RemoveVoter { broker: other },
             ];
-            asks.map(|ask| request(Request::Cluster(ask))).into()
+            let restore = Request::Restore(r#"{"topics":{}}"#.to_owned());
+            asks.into_iter()
+                .map(Request::Cluster)
+                .chain([restore])
+                .map(request)
+                .collect()
         }
         NativeApi::DescribeAccess => vec![
             access(AccessAsk::ListUsers),

@@ -105,6 +105,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::Login(_)
         | Request::Introduce { .. }
         | Request::Relay(_)
+        | Request::Restore(_)
         | Request::DeadLetters(_)
         | Request::Peer(_) => false,
         Request::Transaction(request) => match request.as_ref() {

@@ -110,6 +110,9 @@ pub enum Request {
     /// A request about queues or delays: [`Response::Queue`]. Older brokers respond with
     /// `INVALID_REQUEST`.
     Queue(Box<QueueRequest>),
+    /// Lists or restores topics in an object store: [`Response::Text`]. Both are JSON, with the types
+    /// of `millrace_console::restore`. Older brokers respond with `INVALID_REQUEST`.
+    Restore(String),
 }
 
 /// The response to a [`Request`].

@@ -18,7 +18,7 @@ use super::question::{
     QueryResult, times,
 };
 use super::{parse, redrive};
-use crate::coordinator::groups::share;
+use crate::coordinator::groups::{backup, share};
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
@@ -171,6 +171,7 @@ async fn respond(
             told(load_progress(shard, &group, &topic).await?)
         }
         ClusterQuery::Redrive(request) => told(redrive::run(shard, request).await?),
+        ClusterQuery::RestoreOffsets(group) => told(backup::import(shard, group).await?),
         ClusterQuery::Settings => told(broker_settings::describe(shard, caller).await?),
         ClusterQuery::Disk => told(disk::describe(shard, caller).await?),
         ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),

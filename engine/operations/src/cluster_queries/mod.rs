@@ -14,7 +14,7 @@
 //! | `delays` | the counts of delayed records |
 //!
 //! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
-//! if the user had connected directly. Queries about dead letters and delays are instead
+//! if the user had connected directly. Queries about dead letters, delays and restores are instead
 //! authorized by the broker that received the request.
 //! **Invariant:** an unresponsive broker delays one request by a second. After that it is reported
 //! as unavailable immediately, and is probed in the background until it returns. It is probed only

@@ -91,6 +91,8 @@ pub enum ClusterQuery {
     RedriveProgress { group: String, topic: String },
     /// Sends dead letters back. Returns a `RedriveResult`.
     Redrive(super::Redrive),
+    /// Commits the restored offsets that a group lacks.
+    RestoreOffsets(crate::coordinator::groups::backup::GroupBackup),
 }
 
 impl ClusterQuery {

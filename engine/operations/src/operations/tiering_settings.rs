@@ -1,10 +1,15 @@
 //! Validates the tiered storage settings of a new or changed topic.
 
+use std::time::Duration;
+
+use futures_lite::future::or;
 use millrace_model::{
     ErrorCode, TIERING_ACTIVATED, TIERING_ENABLE, TopicSettings, is_internal_topic,
 };
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, TIERED_STORAGE};
+use millrace_runtime::sleep;
+use millrace_shard::shard::tiering::document::StoreError;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
 use super::{Intent, change};
@@ -51,18 +56,32 @@ pub(super) fn check<'a>(
     Ok(activates.then(|| (TIERING_ACTIVATED.to_owned(), "true".to_owned())))
 }
 
-/// Raises the feature level for a request that enables tiered storage.
+/// Checks the owner of the store and raises the feature level, for a request that enables tiered storage.
 pub(super) async fn raise_level(
     shard: &Shard,
     request: &ClusterRequest,
     intent: Intent,
 ) -> Result<(), Refusal> {
+    refuse_foreign_store(shard).await?;
     if intent == Intent::Rehearse || shard.metadata().cluster().feature_level() >= TIERED_STORAGE {
         return Ok(());
     }
     // An invalid request must not raise the level, which prevents downgrades.
     change(shard, request.clone(), Intent::Rehearse).await?;
     shard.require_feature_level(TIERED_STORAGE).await
+}
+
+/// Rejects a store of another cluster. An unavailable store is accepted, and checked before uploads.
+async fn refuse_foreign_store(shard: &Shard) -> Result<(), Refusal> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let late = async {
+        sleep(TIMEOUT).await;
+        Ok(())
+    };
+    match or(async { shard.store_owner().await.map(drop) }, late).await {
+        Err(StoreError::Refused(why)) => Err(invalid(format!("{TIERING_ENABLE}=true: {why}"))),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the reason that a topic cannot be tiered.

@@ -143,6 +143,7 @@ impl NativeApi {
             Request::Metrics | Request::Observe { .. } => Self::Observe,
             Request::Group(request) => Self::of_group(request),
             Request::Queue(request) => Self::of_queue(request),
+            Request::Restore(_) => Self::AlterCluster,
             Request::Cluster(ask) => Self::of_cluster(ask),
             Request::Transaction(request) => match **request {
                 TransactionRequest::Begin { .. } | TransactionRequest::End { .. } => {

@@ -180,6 +180,9 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
             let (status, text) = request(&admin, &route, &id, "&plan");
             let expected = match route.as_str() {
                 "POST /api/v1/session" => 400,
+                // The broker has no object store.
+                "GET /api/v1/storage/topics" => 400,
+                route if route.contains("/storage/restore") => 400,
                 // The group has no dead-letter topic.
                 "GET /api/v1/queue/dead-letters" | "POST /api/v1/queue/redrive" => 400,
                 "GET /ui" | "GET /api/v1/queue" | "GET /api/v1/group" | "DELETE /api/v1/group" => {

@@ -30,6 +30,7 @@ mod position;
 mod produce;
 mod queue;
 mod scope;
+mod storage;
 mod support;
 pub mod template;
 mod text;
@@ -77,6 +78,9 @@ enum Command {
     /// Work with queues (share groups) and their dead letters.
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Work with data directories and tiered storage, and restore topics or a cluster.
+    #[command(subcommand)]
+    Storage(storage::StorageCommand),
     /// List, describe and abort transactions, and find those that block consumers.
     #[command(subcommand, alias = "transaction")]
     Transactions(transactions::TransactionsCommand),
@@ -234,6 +238,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Topic(command) => topic::run(client, command, output).await,
         Command::Group(command) => group::run(client, command, output).await,
         Command::Queue(command) => queue::run(client, command, output).await,
+        Command::Storage(command) => storage::run(client, command, output).await,
         Command::Transactions(command) => transactions::run(client, command, output).await,
         Command::Cluster(command) => cluster::run(client, command, output).await,
         Command::User(command) => user::run(client, command, output).await,

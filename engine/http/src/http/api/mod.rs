@@ -18,6 +18,7 @@
 //! | `timeline` | record counts over time |
 //! | `groups` | consumer groups and their lag |
 //! | `queues` | share groups, dead letters and delayed records |
+//! | `restore` | restores from an object store |
 //! | `latency` | batch latency and CPU usage |
 //! | `changes` | changes to topics, records and groups |
 //! | `problem` | JSON error responses |
@@ -37,6 +38,7 @@ mod latency;
 mod problem;
 mod queues;
 mod records;
+mod restore;
 mod routes;
 mod search;
 mod session;
@@ -186,6 +188,10 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::DeadLetters => queues::dead_letters(request).await,
         Endpoint::Redrive => queues::redrive(request).await,
         Endpoint::Delays => queues::delays(request).await,
+        Endpoint::StoredTopics => restore::topics(request).await,
+        Endpoint::RestoreTopic => restore::topic(request).await,
+        Endpoint::RestoreCluster => restore::cluster(request).await,
+        Endpoint::Restore => restore::report(request).await,
         Endpoint::Latency => latency::latency(request).await,
         Endpoint::History => latency::history(request).await,
         Endpoint::Lag => latency::lag(request).await,

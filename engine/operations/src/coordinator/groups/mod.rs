@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `topics_image` | the topic metadata that the machines see |
 //! | `share` | messages to the leaders of a share group's partitions |
+//! | `backup` | offsets for snapshots in an object store |
 //! | `report` | lag and member counts, for metrics |
 //!
 //! Dropping a request's future withdraws the request on the owning shard.
 
+pub mod backup;
 mod report;
 pub mod share;
 mod topics_image;

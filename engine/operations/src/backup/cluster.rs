@@ -1,0 +1,320 @@
+//! Restores a cluster from its store.
+//!
+//! The steps are: take over `store`, fence descriptors and heads, store the plan, restore access
+//! control, topics and offsets, write snapshots, and mark `store` as restored. Each step can be
+//! repeated, by this cluster or by the next one.
+//!
+//! **Invariant:** no topic exists before its heads are fenced and its ACLs are restored.
+//! **Invariant:** `store` names the former snapshots until the new generation has complete ones.
+
+use std::rc::Rc;
+
+use millrace_console::restore::{ClusterTarget, RestoreReport, RestoredCluster};
+use millrace_model::is_internal_topic;
+use millrace_replication::cluster::{
+    Command, DeletedTopic, DeletionStage, RemoteChange, TIERED_STORAGE,
+};
+use millrace_replication::{Override, Refusal};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::tiering::descriptor::TopicState;
+use millrace_shard::shard::tiering::document::{self, StoreError};
+use millrace_shard::shard::tiering::ownership::StoreRecord;
+use millrace_tier::{Bucket, Owner, keys};
+
+use super::metadata::MetadataSnapshot;
+use super::plan::RestorePlan;
+use super::topic::{self, TopicPlan};
+use super::{Backups, invalid, offsets, try_all};
+use crate::coordinator::groups::backup::GroupBackup;
+use crate::operations::Intent;
+
+/// The snapshots of one generation.
+struct Snapshots {
+    generation: u64,
+    metadata: MetadataSnapshot,
+    commands: Vec<Command>,
+    groups: Vec<GroupBackup>,
+}
+
+impl Snapshots {
+    async fn read(bucket: &dyn Bucket, generation: u64) -> Result<Self, Refusal> {
+        let metadata: MetadataSnapshot = document::read(bucket, &MetadataSnapshot::key(generation))
+            .await?
+            .unwrap_or_default();
+        let (commands, groups) = (
+            metadata.commands()?,
+            offsets::read(bucket, generation).await?,
+        );
+        Ok(Self {
+            generation,
+            metadata,
+            commands,
+            groups,
+        })
+    }
+
+    fn summary(&self) -> RestoredCluster {
+        let mut summary = RestoredCluster {
+            snapshot_ms: self.metadata.written_ms,
+            groups: self.groups.len(),
+            ..RestoredCluster::default()
+        };
+        for command in &self.commands {
+            match command {
+                Command::AlterUser { .. } => summary.users += 1,
+                Command::AlterAcls { add, .. } => summary.acls += add.len(),
+                Command::AlterQuotas { .. } => summary.quotas += 1,
+                _ => {}
+            }
+        }
+        summary
+    }
+}
+
+/// Starts or continues the restore. After it has finished, only returns its report.
+pub(super) async fn restore(
+    shard: &Rc<Shard>,
+    target: &ClusterTarget,
+    intent: Intent,
+) -> Result<RestoreReport, Refusal> {
+    let bucket = &*shard.require_bucket()?;
+    let nothing = || invalid("the store holds no other cluster; check remote.storage.url");
+    let mut store: StoreRecord = document::read(bucket, keys::STORE)
+        .await?
+        .ok_or_else(nothing)?;
+    let is_ours = store.founding == shard.founding()?.to_string();
+    let stored: Option<RestorePlan> = match is_ours {
+        true => document::read(bucket, &RestorePlan::key(store.generation)).await?,
+        false => None,
+    };
+    let source = stored.as_ref().map(|it| it.source).or(store.restoring);
+    let source = source
+        .or((!is_ours).then_some(store.generation))
+        .ok_or_else(nothing)?;
+    let mut snapshots = Snapshots::read(bucket, source).await?;
+    let plan = match stored {
+        Some(plan) => plan,
+        None => {
+            let mut plan =
+                RestorePlan::select(shard, &snapshots.metadata, &target.topics, None).await?;
+            check(shard, &snapshots, &plan).await?;
+            if intent == Intent::Rehearse {
+                plan.load_heads(shard, None).await?;
+                plan
+            } else {
+                shard.require_feature_level(TIERED_STORAGE).await?;
+                store = take_over(shard, store, source).await?;
+                fence(shard, shard.owner_in(&store)?, &snapshots, target)
+                    .await
+                    .map_err(interrupted)?
+            }
+        }
+    };
+    plan.clamp(&mut snapshots.groups);
+    let summary = RestoredCluster {
+        topics: plan.topics.len(),
+        ..snapshots.summary()
+    };
+    if intent == Intent::Make {
+        if store.restoring.is_some() {
+            Box::pin(load(shard, store, snapshots, &plan))
+                .await
+                .map_err(interrupted)?;
+        }
+        topic::until_ready(shard, plan.topics.iter().map(|it| it.id).collect()).await?;
+    }
+    Ok(RestoreReport {
+        cluster: Some(summary),
+        partitions: plan.topics.iter().flat_map(TopicPlan::partitions).collect(),
+        warnings: plan.warnings,
+        ..RestoreReport::default()
+    })
+}
+
+/// Checks that this cluster can take the stored one, before that is fenced.
+async fn check(shard: &Shard, snapshots: &Snapshots, plan: &RestorePlan) -> Result<(), Refusal> {
+    let (cluster, stored) = (shard.metadata().cluster().clone(), snapshots.summary());
+    if let Some(topic) = cluster.topics().find(|it| !is_internal_topic(&it.name)) {
+        return Err(invalid(format!(
+            "a restore needs a cluster without topics, but this one has `{}`",
+            topic.name
+        )));
+    }
+    // The first user or ACL turns access control on, which would lock out the caller.
+    if stored.users > 0 && cluster.users().len() == 0 {
+        return Err(invalid(
+            "the stored cluster has users; create an administrator with `millctl user create` first",
+        ));
+    }
+    if stored.acls > 0 && cluster.acls().len() == 0 && shard.access().rules().is_none() {
+        return Err(invalid(
+            "the stored cluster has ACLs; give an administrator access with `millctl acl` first",
+        ));
+    }
+    topic_commands(shard, plan, 0).await.map(drop)
+}
+
+async fn take_over(
+    shard: &Shard,
+    store: StoreRecord,
+    source: u64,
+) -> Result<StoreRecord, StoreError> {
+    let founding = shard.founding()?.to_string();
+    if store.founding == founding {
+        return Ok(store);
+    }
+    let next = StoreRecord {
+        founding,
+        cluster_id: shard.cluster_id().to_owned(),
+        generation: store.generation.saturating_add(1),
+        restoring: Some(source),
+    };
+    replace_store(shard, &store, next).await
+}
+
+/// Replaces `store` if it is as expected, and verifies that this cluster owns it afterwards.
+async fn replace_store(
+    shard: &Shard,
+    expected: &StoreRecord,
+    next: StoreRecord,
+) -> Result<StoreRecord, StoreError> {
+    let change =
+        |stored: Option<&StoreRecord>| Ok((stored == Some(expected)).then(|| next.clone()));
+    document::update(&*shard.require_bucket()?, keys::STORE, change).await?;
+    shard.verify_store().await
+}
+
+/// Fences all topics and stores the plan. Returns the plan of a concurrent restore if that won.
+async fn fence(
+    shard: &Shard,
+    owner: Owner,
+    snapshots: &Snapshots,
+    target: &ClusterTarget,
+) -> Result<RestorePlan, Refusal> {
+    // The plan compares the topics' former defaults with the restored ones.
+    let settings = snapshots
+        .commands
+        .iter()
+        .filter(|it| matches!(it, Command::AlterNamedConfigs { .. }));
+    propose_all(shard, settings.cloned()).await?;
+    let mut plan =
+        RestorePlan::select(shard, &snapshots.metadata, &target.topics, Some(owner)).await?;
+    plan.source = snapshots.generation;
+    plan.load_heads(shard, Some(owner)).await?;
+    shard.verify_store().await?;
+    let create = |stored: Option<&RestorePlan>| Ok(stored.is_none().then(|| plan.clone()));
+    let stored = document::update(
+        &*shard.require_bucket()?,
+        &RestorePlan::key(owner.generation),
+        create,
+    )
+    .await?;
+    Ok(stored.unwrap_or(plan))
+}
+
+async fn load(
+    shard: &Rc<Shard>,
+    store: StoreRecord,
+    snapshots: Snapshots,
+    plan: &RestorePlan,
+) -> Result<(), Refusal> {
+    let generation = store.generation;
+    let access = snapshots
+        .commands
+        .into_iter()
+        .filter(|command| match command {
+            // The caller's password must stay valid.
+            Command::AlterUser { name, .. } => {
+                shard.metadata().cluster().credentials(name).is_empty()
+            }
+            Command::AlterNamedConfigs { .. } => false,
+            _ => true,
+        });
+    let deleted = plan
+        .deleted
+        .iter()
+        .map(|it| RemoteChange::ImportDeleted(deletion(it, generation)));
+    let changes = deleted.chain([RemoteChange::SkipProducerIds { generation }]);
+    propose_all(shard, access.chain(changes.map(Command::from))).await?;
+    let topics = topic_commands(shard, plan, generation).await?;
+    try_all(
+        topics
+            .into_iter()
+            .map(|(it, command)| topic::create(shard, it.id, command)),
+    )
+    .await?;
+    offsets::restore(shard, generation, snapshots.groups).await?;
+    MetadataSnapshot::take(shard)
+        .await
+        .write(shard, generation)
+        .await?;
+    replace_store(
+        shard,
+        &store,
+        StoreRecord {
+            restoring: None,
+            ..store.clone()
+        },
+    )
+    .await?;
+    shard.service::<Backups>().changed.notify();
+    Ok(())
+}
+
+/// Places the topics that have not been created yet, each with regard to the previous ones.
+async fn topic_commands<'a>(
+    shard: &Shard,
+    plan: &'a RestorePlan,
+    generation: u64,
+) -> Result<Vec<(&'a TopicPlan, Command)>, Refusal> {
+    let (mut cluster, mut commands, mut pace) =
+        (topic::projection(shard)?, Vec::new(), shard.pace());
+    for topic in &plan.topics {
+        if cluster.topic(topic.id).is_none() {
+            let command = topic.command(&cluster, generation)?;
+            cluster.apply(cluster.applied().next(), &command)?;
+            commands.push((topic, command));
+        }
+        pace.steps(topic.topic.partitions as usize).await;
+    }
+    Ok(commands)
+}
+
+async fn propose_all(
+    shard: &Shard,
+    commands: impl Iterator<Item = Command>,
+) -> Result<(), Refusal> {
+    try_all(commands.map(|it| shard.controller().propose(it)))
+        .await
+        .map(drop)
+}
+
+fn deletion(plan: &TopicPlan, generation: u64) -> DeletedTopic {
+    let topic = plan.topic.clone();
+    DeletedTopic {
+        id: plan.id,
+        name: topic.name,
+        partitions: topic.partitions,
+        replication: topic.replication,
+        overrides: topic
+            .overrides
+            .into_iter()
+            .map(|(name, value)| Override { name, value })
+            .collect(),
+        epoch: plan.epoch(generation),
+        stage: match topic.state {
+            TopicState::Purging => DeletionStage::Purging,
+            TopicState::Live | TopicState::Deleted => DeletionStage::Pending,
+        },
+    }
+}
+
+fn interrupted(refusal: Refusal) -> Refusal {
+    Refusal::new(
+        refusal.code,
+        format!(
+            "{}; the restore is unfinished, and continues when you repeat it",
+            refusal.message
+        ),
+    )
+}

@@ -1,0 +1,143 @@
+//! Removes deleted topics from the store: tombstones first, and the objects after a grace period.
+//!
+//! **Invariant:** objects are deleted only after both the metadata and the descriptor say that the
+//! topic is being purged. The first excludes a restore in this cluster, and the second in another.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{ErrorCode, Timestamp, TopicId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{DeletedTopic, DeletionStage, RemoteChange};
+use millrace_runtime::sleep;
+use millrace_shard::clock;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::tiering::document::StoreError;
+use millrace_tier::{Owner, keys, purge, tombstone};
+
+use super::{Backups, RETRY_PAUSE, Task, heads, is_responsible, report, try_all};
+
+/// Bounds the delay after a jump of the clock.
+const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// The time of each topic's second purge, which removes what former leaders wrote late.
+type SecondPurges = BTreeMap<TopicId, Timestamp>;
+
+/// Advances all deletions. Has no timer while there are none.
+pub(super) async fn run(shard: Rc<Shard>) {
+    shard.joined().wait().await;
+    let mut second = SecondPurges::new();
+    loop {
+        let changed = shard.service::<Backups>().changed.notified();
+        let cluster = shard.metadata().cluster().clone();
+        second.retain(|id, _| cluster.deleted_topic(*id).is_some());
+        let retry = shard.tier_settings().snapshot_interval.min(RETRY_PAUSE);
+        let (mut result, mut pauses) = (Ok(()), Vec::new());
+        for topic in cluster.deleted_topics() {
+            let due = purge_time(&shard, topic).or_else(|| second.get(&topic.id).copied());
+            let due = due.filter(|at| *at > clock::timestamp());
+            pauses.push(
+                due.and_then(clock::until)
+                    .unwrap_or(retry)
+                    .min(LONGEST_PAUSE),
+            );
+            if due.is_none() && is_responsible(&shard) {
+                result = advance(&shard, topic, &mut second).await.and(result);
+            }
+            if result.as_ref().is_err_and(|it| {
+                it.code == ErrorCode::KafkaStorageError || shard.store_refusal().is_some()
+            }) {
+                break;
+            }
+        }
+        drop(cluster);
+        report(&shard, Task::Deletions, &result);
+        match pauses.into_iter().min() {
+            Some(pause) => or(changed, sleep(pause)).await,
+            None => changed.await,
+        }
+    }
+}
+
+/// Returns the end of a topic's grace period, if it is in that stage.
+pub(super) fn purge_time(shard: &Shard, topic: &DeletedTopic) -> Option<Timestamp> {
+    let DeletionStage::Retained { since_ms } = topic.stage else {
+        return None;
+    };
+    Some(after(
+        Timestamp(since_ms),
+        shard.tier_settings().deleted_topic_grace,
+    ))
+}
+
+async fn advance(
+    shard: &Shard,
+    topic: &DeletedTopic,
+    second: &mut SecondPurges,
+) -> Result<(), Refusal> {
+    let (bucket, owner) = (
+        &*shard.require_bucket()?,
+        shard.owner_in(&shard.verify_store().await?)?,
+    );
+    if shard.metadata().cluster().deleted_topic(topic.id) != Some(topic) {
+        return Ok(());
+    }
+    let partitions =
+        heads::logs(topic.id, topic.partitions).map(|log| heads::authority(log, owner));
+    let stage = match topic.stage {
+        DeletionStage::Pending => {
+            write_descriptor(shard, topic.id, owner).await?;
+            try_all(partitions.map(async |it| tombstone(bucket, it, topic.epoch).await.map(drop)))
+                .await
+                .map_err(StoreError::from)?;
+            DeletionStage::Retained {
+                since_ms: clock::timestamp().0,
+            }
+        }
+        DeletionStage::Retained { .. } => DeletionStage::Purging,
+        DeletionStage::Purging | DeletionStage::Purged => {
+            write_descriptor(shard, topic.id, owner).await?;
+            // A cluster that takes over after this check sees the descriptor.
+            shard.verify_store().await?;
+            try_all(partitions.map(|it| purge(bucket, it)))
+                .await
+                .map_err(StoreError::from)?;
+            let again = after(clock::timestamp(), shard.tier_settings().trash_grace);
+            if second.insert(topic.id, again).is_none() {
+                return Ok(());
+            }
+            bucket
+                .delete(vec![keys::topic(topic.id)])
+                .await
+                .map_err(StoreError::from)?;
+            millrace_log::info!(topic = topic.name, id = %topic.id, "purged a deleted topic from the store");
+            DeletionStage::Purged
+        }
+    };
+    let change = RemoteChange::Advance {
+        topic: topic.id,
+        epoch: topic.epoch,
+        stage,
+    };
+    match shard.controller().propose(change.into()).await {
+        // The topic was restored, or another broker finished the purge.
+        Err(refusal) if refusal.code == ErrorCode::UnknownTopicId => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+async fn write_descriptor(shard: &Shard, id: TopicId, owner: Owner) -> Result<(), StoreError> {
+    match shard.descriptor(id, owner.generation) {
+        Some(descriptor) => descriptor.write(&*shard.require_bucket()?, id).await,
+        None => Ok(()),
+    }
+}
+
+fn after(time: Timestamp, period: Duration) -> Timestamp {
+    Timestamp(
+        time.0
+            .saturating_add(i64::try_from(period.as_millis()).unwrap_or(i64::MAX)),
+    )
+}

@@ -1,0 +1,144 @@
+//! Lists the topics in a store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use millrace_console::restore::{StoredTopic, StoredTopics};
+use millrace_model::TopicId;
+use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::tiering::descriptor::{Descriptor, TopicState};
+use millrace_shard::shard::tiering::document::{self, StoreError};
+use millrace_tier::{Bucket, keys};
+
+use super::deletion::purge_time;
+use super::{invalid, try_all};
+
+/// Maximum topics per page. Each costs one request.
+const PAGE_LEN: usize = 500;
+
+/// The descriptors that were read, and the errors of damaged ones.
+#[derive(Default)]
+pub(super) struct Descriptors {
+    pub(super) topics: BTreeMap<TopicId, Descriptor>,
+    pub(super) damaged: BTreeMap<TopicId, String>,
+}
+
+impl Descriptors {
+    /// Reads descriptors. With a `fence`, also raises their generation to it, so that earlier
+    /// owners can no longer purge the topics.
+    pub(super) async fn read(
+        bucket: &dyn Bucket,
+        ids: impl IntoIterator<Item = TopicId>,
+        fence: Option<u64>,
+    ) -> Result<Self, StoreError> {
+        let raise = |stored: Option<&Descriptor>| {
+            let outdated = stored
+                .zip(fence)
+                .filter(|(it, generation)| it.generation < *generation);
+            Ok(outdated.map(|(it, generation)| Descriptor {
+                generation,
+                ..it.clone()
+            }))
+        };
+        let read = async |id| match document::update(bucket, &keys::topic(id), raise).await {
+            Err(error @ StoreError::Unavailable(_)) => Err(error),
+            result => Ok((id, result)),
+        };
+        let mut all = Self::default();
+        for (id, result) in try_all(ids.into_iter().map(&read)).await? {
+            match result {
+                Ok(descriptor) => all.topics.extend(descriptor.map(|it| (id, it))),
+                Err(error) => all.damaged.extend([(id, error.to_string())]),
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the IDs of the topics that have objects.
+pub(super) async fn ids(bucket: &dyn Bucket) -> Result<BTreeSet<TopicId>, StoreError> {
+    let names = bucket.list(keys::TOPICS).await?.directories;
+    Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+}
+
+/// Returns a store of `remote.storage.sources`, or the cluster's own.
+pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucket>, Refusal> {
+    let Some(name) = source else {
+        return Ok(shard.require_bucket()?);
+    };
+    // The name is not repeated, because a URL given by mistake may contain credentials.
+    let unknown = || {
+        invalid(format!(
+            "the source must be a name in remote.storage.sources of broker {}",
+            shard.broker()
+        ))
+    };
+    shard.source_bucket(name).ok_or_else(unknown)
+}
+
+/// Lists a page of topics. For the cluster's own store, the metadata takes precedence.
+pub(super) async fn list(
+    shard: &Shard,
+    source: Option<&str>,
+    after: Option<&str>,
+) -> Result<StoredTopics, Refusal> {
+    let (bucket, is_own) = (bucket(shard, source)?, source.is_none());
+    let after = after.map(parse_id).transpose()?;
+    let mut ids = ids(&*bucket).await?;
+    ids.extend(
+        shard
+            .metadata()
+            .cluster()
+            .deleted_topics()
+            .map(|it| it.id)
+            .filter(|_| is_own),
+    );
+    let ids = Vec::from_iter(
+        ids.into_iter()
+            .filter(|id| Some(*id) > after)
+            .take(PAGE_LEN),
+    );
+    let known = ids
+        .iter()
+        .filter(|_| is_own)
+        .filter_map(|id| Some((*id, shard.descriptor(*id, 0)?)));
+    let known = BTreeMap::from_iter(known);
+    let stored = Descriptors::read(
+        &*bucket,
+        ids.iter().copied().filter(|id| !known.contains_key(id)),
+        None,
+    )
+    .await?;
+    let topics = ids.iter().filter_map(|id| {
+        let topic = &known.get(id).or_else(|| stored.topics.get(id))?.topic;
+        let state = match topic.state {
+            TopicState::Live if is_own && !known.contains_key(id) => "unrestored",
+            TopicState::Live => "live",
+            TopicState::Deleted => "deleted",
+            TopicState::Purging => "purging",
+        };
+        let purge_at = shard
+            .metadata()
+            .cluster()
+            .deleted_topic(*id)
+            .and_then(|it| purge_time(shard, it));
+        Some(StoredTopic {
+            topic: topic.name.clone(),
+            id: id.to_string(),
+            partitions: topic.partitions,
+            state: state.to_owned(),
+            purge_at_ms: purge_at.map(|it| it.0),
+        })
+    });
+    Ok(StoredTopics {
+        topics: topics.collect(),
+        warnings: stored.damaged.into_values().collect(),
+        next: ids.get(PAGE_LEN - 1).map(ToString::to_string),
+    })
+}
+
+pub(super) fn parse_id(text: &str) -> Result<TopicId, Refusal> {
+    text.parse::<TopicId>()
+        .map_err(|error| invalid(error.to_string()))
+}

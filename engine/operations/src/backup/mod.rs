@@ -1,0 +1,182 @@
+//! The cluster's state in its object store: snapshots, deleted topics and restores.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `metadata`, `offsets` | the two kinds of snapshot |
+//! | `deletion` | tombstones and the purge of deleted topics |
+//! | `descriptors`, `heads` | the topics and partitions that a store has |
+//! | `requests` | authorization, and the one restore that a broker runs at a time |
+//! | `topic` | restores a topic or creates a read-only one |
+//! | `plan`, `cluster` | restore a cluster |
+//!
+//! The tasks run on shard 0 of brokers that have a store. The active broker with the lowest ID
+//! writes the metadata and purges topics. All writes are conditional, so two brokers may both
+//! assume that role for a while.
+
+mod cluster;
+mod deletion;
+mod descriptors;
+mod heads;
+mod metadata;
+mod offsets;
+mod plan;
+mod requests;
+mod topic;
+
+use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{ErrorCode, ShardId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Changed;
+use millrace_runtime::sleep;
+use millrace_shard::join;
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Service;
+
+pub use requests::{answer, answer_json, authorize};
+
+/// Maximum concurrent requests of one task.
+const CONCURRENCY: usize = 64;
+
+/// The longest pause of a background task after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The state of the tasks.
+#[derive(Default)]
+pub struct Backups {
+    /// Notified when deleted topics, brokers or settings have changed.
+    changed: Notice,
+    /// The current failure of each [`Task`].
+    failures: RefCell<[Option<String>; 2]>,
+    job: RefCell<Option<Rc<requests::Job>>>,
+}
+
+#[derive(Clone, Copy)]
+enum Task {
+    Snapshots,
+    Deletions,
+}
+
+impl Service for Backups {
+    fn cluster_changed(&self, _: &Rc<Shard>, changes: &[Changed]) {
+        let is_relevant = |it: &Changed| {
+            matches!(
+                it,
+                Changed::Cluster | Changed::Broker(_) | Changed::TopicDeleted { .. }
+            )
+        };
+        if changes.iter().any(is_relevant) {
+            self.changed.notify();
+        }
+    }
+
+    fn configured(&self, _: &Rc<Shard>) {
+        self.changed.notify();
+    }
+
+    fn clock_turned(&self) {
+        self.changed.notify();
+    }
+}
+
+/// Starts the background tasks, if this shard runs them.
+pub fn start(shard: &Rc<Shard>) {
+    if shard.id() == ShardId(0) && shard.bucket().is_some() {
+        shard.spawn_background(write_snapshots(Rc::clone(shard)));
+        shard.spawn_background(deletion::run(Rc::clone(shard)));
+    }
+}
+
+async fn write_snapshots(shard: Rc<Shard>) {
+    shard.joined().wait().await;
+    let mut metadata = metadata::MetadataWriter::default();
+    let mut offsets = offsets::OffsetsWriter::default();
+    let mut is_verified = false;
+    loop {
+        let changed = shard.service::<Backups>().changed.notified();
+        let round = async {
+            if !is_verified || shard.store_refusal().is_some() {
+                shard.verify_store().await?;
+                is_verified = true;
+            }
+            let written = metadata.write_if_changed(&shard).await;
+            written.and(offsets.write_changed(&shard).await)
+        };
+        let result = round.await;
+        report(&shard, Task::Snapshots, &result);
+        let interval = shard.tier_settings().snapshot_interval;
+        match result {
+            Ok(()) => sleep(interval).await,
+            Err(_) => or(changed, sleep(interval.min(RETRY_PAUSE))).await,
+        }
+    }
+}
+
+/// Returns the generation in which snapshots are written. An unfinished restore suspends them,
+/// because the cluster is incomplete.
+async fn snapshot_generation(shard: &Shard) -> Result<u64, Refusal> {
+    let store = shard.verify_store().await?;
+    match store.restoring {
+        None => Ok(store.generation),
+        Some(_) => Err(invalid(
+            "the restore of this cluster has not finished; if it was interrupted, repeat `millctl storage restore-cluster --yes`",
+        )),
+    }
+}
+
+/// Publishes a task's result for the health checks, and logs the start of a failure.
+fn report(shard: &Shard, task: Task, result: &Result<(), Refusal>) {
+    let action = match task {
+        Task::Snapshots => "write snapshots to the store",
+        Task::Deletions => "remove a deleted topic from the store",
+    };
+    let failure = result
+        .as_ref()
+        .err()
+        .map(|it| format!("cannot {action}: {}", it.message));
+    let mut failures = shard.service::<Backups>().failures.borrow_mut();
+    if let (None, Some(failure)) = (&failures[task as usize], &failure) {
+        millrace_log::warn!("{failure}");
+    }
+    failures[task as usize] = failure;
+    shard.set_backup_failure(failures.iter().flatten().next().cloned());
+}
+
+/// Returns whether this is the active broker with the lowest ID.
+fn is_responsible(shard: &Shard) -> bool {
+    let cluster = shard.metadata().cluster();
+    let first = cluster
+        .brokers()
+        .map(|it| it.id)
+        .find(|id| cluster.is_active(*id));
+    first == Some(shard.broker()) && shard.check_joined().is_ok()
+}
+
+/// Runs futures in batches, and stops after the first batch with an error.
+async fn try_all<T, E>(
+    futures: impl IntoIterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    let (mut futures, mut values) = (futures.into_iter().peekable(), Vec::new());
+    while futures.peek().is_some() {
+        for result in join::all(futures.by_ref().take(CONCURRENCY), CONCURRENCY).await {
+            values.push(result?);
+        }
+    }
+    Ok(values)
+}
+
+/// Returns a hash that detects changes within one process.
+fn digest(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn invalid(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}

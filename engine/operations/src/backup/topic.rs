@@ -1,0 +1,307 @@
+//! Creates a topic from a store, either restored or read-only. No records are downloaded.
+
+use std::time::Duration;
+
+use millrace_console::restore::{RestoreReport, RestoredPartition, TopicTarget};
+use millrace_model::{ErrorCode, LeaderEpoch, TIERING_SOURCE, TopicId, TopicName};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{
+    Cluster, ClusterRequest, ClusterTopic, Command, LeaderRecovery, RemoteChange, TIERED_STORAGE,
+};
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::tiering::descriptor::{
+    SettingValues, TopicRecord, TopicState, retention_defaults,
+};
+use serde::{Deserialize, Serialize};
+
+use super::descriptors::{self, Descriptors, parse_id};
+use super::heads::{self, HeadSummary};
+use super::{invalid, try_all};
+use crate::operations::{Intent, as_text};
+
+/// The distance from the leader epochs in the store to those of a restored topic. Clients may have
+/// seen later epochs than the store, and ignore metadata with earlier ones.
+const EPOCH_GAP: u32 = 100_000;
+
+/// The first leader epoch of a read-only topic, above any in its records.
+const READ_ONLY_EPOCH: u32 = 1 << 30;
+
+/// The wait for restored partitions ends if none becomes ready for this long.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A topic to create, with the state of its partitions in the store.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct TopicPlan {
+    #[serde(with = "as_text")]
+    pub(super) id: TopicId,
+    pub(super) topic: TopicRecord,
+    /// One for each partition, or none if the topic has no objects.
+    pub(super) heads: Vec<HeadSummary>,
+}
+
+impl TopicPlan {
+    /// Returns the first leader epoch in a cluster of this generation.
+    pub(super) fn epoch(&self, generation: u64) -> LeaderEpoch {
+        let least = u32::try_from(generation)
+            .unwrap_or(u32::MAX)
+            .saturating_mul(EPOCH_GAP);
+        let above_heads = self
+            .heads
+            .iter()
+            .map(|it| it.leader_epoch.saturating_add(EPOCH_GAP));
+        LeaderEpoch(match self.topic.is_read_only() {
+            true => READ_ONLY_EPOCH.saturating_add(least),
+            false => above_heads.fold(least, u32::max),
+        })
+    }
+
+    /// Adapts the topic to this cluster's brokers and defaults. Returns warnings.
+    pub(super) fn adapt(&mut self, shard: &Shard) -> Vec<String> {
+        let (topic, mut notes) = (&mut self.topic, Vec::new());
+        let brokers = shard
+            .metadata()
+            .cluster()
+            .brokers()
+            .filter(|it| !it.cordoned)
+            .count();
+        if let Ok(brokers) = u32::try_from(brokers.max(1))
+            && brokers < topic.replication
+        {
+            notes.push(format!(
+                "the replication factor is {brokers} instead of {}",
+                topic.replication
+            ));
+            topic.replication = brokers;
+        }
+        let minimum = topic
+            .overrides
+            .get("min.insync.replicas")
+            .and_then(|it| it.parse::<u32>().ok());
+        if minimum > Some(topic.replication) {
+            notes.push("min.insync.replicas exceeds the replication factor".to_owned());
+        }
+        let defaults = retention_defaults(&shard.metadata().defaults());
+        for (name, value) in &topic.defaults {
+            if defaults.get(name) != Some(value) && !topic.overrides.contains_key(name) {
+                notes.push(format!(
+                    "the former default {name}={value} becomes a topic setting"
+                ));
+                topic.overrides.insert(name.clone(), value.clone());
+            }
+        }
+        notes
+            .into_iter()
+            .map(|note| format!("topic `{}`: {note}", topic.name))
+            .collect()
+    }
+
+    /// Validates and places the topic in `cluster`, and returns the command that creates it.
+    pub(super) fn command(&self, cluster: &Cluster, generation: u64) -> Result<Command, Refusal> {
+        let request = ClusterRequest::CreateTopic {
+            name: self.topic.name.clone(),
+            id: self.id,
+            partitions: self.topic.partitions,
+            replication: self.topic.replication as usize,
+            overrides: self.topic.overrides.clone().into_iter().collect(),
+            internal: false,
+        };
+        let Command::CreateTopic(topic) = cluster.plan(request)? else {
+            unreachable!("the request creates a topic");
+        };
+        Ok(Command::from(match cluster.deleted_topic(self.id) {
+            Some(_) if !self.topic.is_read_only() => RemoteChange::Undelete(topic),
+            _ => RemoteChange::Import {
+                topic,
+                epoch: self.epoch(generation),
+            },
+        }))
+    }
+
+    /// Returns the entries for the report.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = RestoredPartition> {
+        (0..)
+            .zip(&self.heads)
+            .map(|(partition, head)| RestoredPartition {
+                topic: self.topic.name.clone(),
+                partition,
+                start_offset: head.start,
+                end_offset: head.end,
+                last_timestamp: head.last_timestamp,
+            })
+    }
+}
+
+/// Validates a request without using the store.
+pub(super) fn check(shard: &Shard, target: &TopicTarget) -> Result<(), Refusal> {
+    descriptors::bucket(shard, target.source.as_deref())?;
+    TopicName::parse(&target.topic)
+        .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+    shard
+        .metadata()
+        .cluster()
+        .check_new_name(target.new_name.as_ref().unwrap_or(&target.topic))
+}
+
+pub(super) async fn restore(
+    shard: &Shard,
+    target: &TopicTarget,
+    intent: Intent,
+) -> Result<RestoreReport, Refusal> {
+    let bucket = descriptors::bucket(shard, target.source.as_deref())?;
+    let generation = match target.source {
+        Some(_) => 0,
+        None => shard.verify_store().await?.generation,
+    };
+    let (id, mut topic) = find(shard, target).await?;
+    topic.name = target.new_name.clone().unwrap_or(topic.name);
+    if let Some(source) = &target.source {
+        make_read_only(&mut topic, source);
+    }
+    let mut plan = TopicPlan {
+        id,
+        topic,
+        heads: Vec::new(),
+    };
+    let warnings = plan.adapt(shard);
+    plan.heads =
+        try_all(heads::logs(id, plan.topic.partitions).map(|log| heads::read(&*bucket, log)))
+            .await?;
+    let mut cluster = projection(shard)?;
+    let command = plan.command(&cluster, generation)?;
+    cluster.apply(cluster.applied().next(), &command)?;
+    if intent == Intent::Make {
+        shard.require_feature_level(TIERED_STORAGE).await?;
+        create(shard, id, command).await?;
+        until_ready(shard, vec![id]).await?;
+    }
+    Ok(RestoreReport {
+        partitions: plan.partitions().collect(),
+        warnings,
+        ..RestoreReport::default()
+    })
+}
+
+/// Returns a copy of the metadata at the feature level of a restore.
+pub(super) fn projection(shard: &Shard) -> Result<Cluster, Refusal> {
+    let mut cluster = shard.metadata().cluster().clone();
+    if cluster.feature_level() < TIERED_STORAGE {
+        cluster.apply(
+            cluster.applied().next(),
+            &Command::SetFeatureLevel {
+                level: TIERED_STORAGE,
+            },
+        )?;
+    }
+    Ok(cluster)
+}
+
+/// Proposes a topic's command, which the controller may send twice.
+pub(super) async fn create(shard: &Shard, id: TopicId, command: Command) -> Result<(), Refusal> {
+    match shard.controller().propose(command).await {
+        Err(refusal) if shard.metadata().cluster().topic(id).is_none() => Err(refusal),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until all partitions of the topics accept reads and writes.
+pub(super) async fn until_ready(shard: &Shard, mut topics: Vec<TopicId>) -> Result<(), Refusal> {
+    let (mut fewest, mut since) = (usize::MAX, now());
+    loop {
+        let (cluster, mut waiting) = (shard.metadata().cluster().clone(), 0);
+        topics.retain(|id| {
+            let count = cluster
+                .topic(*id)
+                .map_or(0, |topic| unready(&cluster, topic));
+            waiting += count;
+            count > 0
+        });
+        if waiting == 0 {
+            return Ok(());
+        } else if waiting < fewest {
+            (fewest, since) = (waiting, now());
+        } else if elapsed(since) > READY_TIMEOUT {
+            let message = format!(
+                "the topics were created, but {waiting} partitions are not ready; their brokers keep trying and log the cause"
+            );
+            return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+        }
+        sleep(READY_INTERVAL).await;
+    }
+}
+
+fn unready(cluster: &Cluster, topic: &ClusterTopic) -> usize {
+    let minimum = cluster.min_in_sync(topic);
+    let partitions = topic.partitions.iter();
+    partitions
+        .filter(|it| {
+            it.recovery == LeaderRecovery::Recovering
+                || it.in_sync.len() < minimum.min(it.replicas.len())
+        })
+        .count()
+}
+
+/// Finds the one topic in the store that the target names.
+async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicRecord), Refusal> {
+    let (bucket, name) = (
+        descriptors::bucket(shard, target.source.as_deref())?,
+        &target.topic,
+    );
+    let wanted = target.id.as_deref().map(parse_id).transpose()?;
+    let is_wanted = |id: &TopicId| wanted.is_none_or(|it| it == *id);
+    let (cluster, is_own) = (shard.metadata().cluster().clone(), target.source.is_none());
+    let is_known = |id: &TopicId| {
+        is_own && (cluster.topic(*id).is_some() || cluster.deleted_topic(*id).is_some())
+    };
+    let ids = descriptors::ids(&*bucket)
+        .await?
+        .into_iter()
+        .filter(|id| is_wanted(id) && !is_known(id));
+    let stored = Descriptors::read(&*bucket, ids, None)
+        .await?
+        .topics
+        .into_iter();
+    let stored = stored
+        .map(|(id, it)| (id, it.topic))
+        .filter(|(_, it)| is_own || it.state == TopicState::Live);
+    let deleted = cluster
+        .deleted_topics()
+        .filter(|it| is_own && is_wanted(&it.id));
+    let deleted = deleted.map(|it| (it.id, TopicRecord::of_deleted(it, SettingValues::new())));
+    let is_match =
+        |it: &TopicRecord| it.name == *name && it.is_tiered() && it.state != TopicState::Purging;
+    let mut found = stored.chain(deleted).filter(|(_, it)| is_match(it));
+    match (found.next(), found.next()) {
+        (Some((id, topic)), None) => match cluster.topic(id) {
+            Some(other) => Err(Refusal::new(
+                ErrorCode::TopicAlreadyExists,
+                format!("this cluster already has that topic as `{}`", other.name),
+            )),
+            None => Ok((id, topic)),
+        },
+        (Some(_), Some(_)) => Err(invalid(format!(
+            "the store has several topics named `{name}`; choose an ID from `millctl storage topics`"
+        ))),
+        (None, _) => Err(Refusal::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!(
+                "the store has no usable topic `{name}`; `millctl storage topics` lists its topics"
+            ),
+        )),
+    }
+}
+
+/// Replaces the topic's settings, because the owner of the store applies them.
+fn make_read_only(topic: &mut TopicRecord, source: &str) {
+    topic.defaults.clear();
+    topic.overrides.retain(|name, _| name == "cleanup.policy");
+    let settings = [
+        (TIERING_SOURCE, source),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+    ];
+    topic
+        .overrides
+        .extend(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
+}

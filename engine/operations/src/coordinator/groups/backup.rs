@@ -1,0 +1,159 @@
+//! Exports committed offsets for snapshots in an object store, and imports them again.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use millrace_groups::{
+    AlterOffsets, Client, CommitOffset, CommittedOffset, FetchOffsets, GroupType, Request,
+    Response, SaidOffset,
+};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset};
+use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
+use serde::{Deserialize, Serialize};
+
+use super::{GroupMachine, Groups, answer_here};
+use crate::coordinator::ShardCoordinators;
+
+/// The committed offsets of a group. This is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct GroupBackup {
+    pub(crate) group: String,
+    pub(crate) offsets: Vec<OffsetBackup>,
+}
+
+/// A committed offset. Its leader epoch is omitted, because a restored log may lack that epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct OffsetBackup {
+    pub(crate) topic_id: String,
+    pub(crate) partition: u32,
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
+}
+
+/// The state of a coordinator's log. Its offsets change only if this changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CoordinatorPosition {
+    pub(crate) log: LogId,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) end: Offset,
+}
+
+/// Returns the positions of this shard's loaded coordinators.
+pub(crate) fn positions(shard: &Shard) -> Vec<CoordinatorPosition> {
+    let all = shard
+        .coordinators::<GroupMachine>()
+        .all_loaded()
+        .into_iter();
+    all.map(|it| CoordinatorPosition {
+        log: it.log(),
+        epoch: it.epoch(),
+        end: it.partition().high_watermark(),
+    })
+    .collect()
+}
+
+/// Returns the offsets of a coordinator on this shard, ordered by group.
+pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBackup>, Refusal> {
+    let ask = |request| answer_here(shard, log, Client::default(), request, None);
+    let listed = match ask(Request::List).await {
+        Response::Listed(listed) => listed,
+        other => return Err(refusal(other)),
+    };
+    let (mut groups, mut pace) = (Vec::new(), shard.pace());
+    for listed in listed
+        .into_iter()
+        .filter(|it| it.group_type != GroupType::Share)
+    {
+        // Taken first, so that a deleted topic's offsets never get the ID of its successor.
+        let cluster = shard.metadata().cluster().clone();
+        let offsets = match ask(fetch(&listed.group, None)).await {
+            Response::Offsets(offsets) => offsets,
+            other => return Err(refusal(other)),
+        };
+        let offsets = pace.filter_map(offsets, |it| {
+            let committed = it.committed?;
+            Some(OffsetBackup {
+                topic_id: cluster.topic_named(&it.topic)?.id.to_string(),
+                partition: it.partition,
+                offset: committed.offset.0,
+                metadata: committed.metadata,
+            })
+        });
+        let (group, offsets) = (listed.group, offsets.await);
+        groups.extend((!offsets.is_empty()).then_some(GroupBackup { group, offsets }));
+        pace.step().await;
+    }
+    groups.sort_by(|a, b| a.group.cmp(&b.group));
+    Ok(groups)
+}
+
+/// Commits those offsets that a group of this broker does not have yet.
+pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(), Refusal> {
+    let ask = |request| Groups::of(shard).ask(Client::default(), request);
+    let offsets = backup.offsets.into_iter().map(|it| AlterOffsets {
+        topic: shard
+            .metadata()
+            .name(it.topic_id.parse().unwrap_or_default())
+            .to_string(),
+        partition: it.partition,
+        committed: CommittedOffset {
+            offset: SaidOffset(it.offset),
+            leader_epoch: None,
+            metadata: it.metadata,
+        },
+    });
+    let mut offsets = Vec::from_iter(offsets);
+    let present = match ask(fetch(
+        &backup.group,
+        Some(
+            offsets
+                .iter()
+                .map(|it| (it.topic.clone(), vec![it.partition]))
+                .collect(),
+        ),
+    ))
+    .await
+    {
+        Response::Offsets(present) => present.into_iter().filter(|it| it.committed.is_some()),
+        other => return Err(refusal(other)),
+    };
+    let present: BTreeSet<_> = present.map(|it| (it.topic, it.partition)).collect();
+    offsets.retain(|it| !present.contains(&(it.topic.clone(), it.partition)));
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let commit = CommitOffset {
+        group: backup.group,
+        generation_or_epoch: -1,
+        member: String::new(),
+        instance: None,
+        retention_ms: None,
+        offsets,
+    };
+    match ask(Request::Commit(commit)).await {
+        Response::Committed(codes) => {
+            let failed = codes.into_iter().find(|code| *code != ErrorCode::None);
+            failed.map_or(Ok(()), |code| Err(Refusal::new(code, code.name())))
+        }
+        other => Err(refusal(other)),
+    }
+}
+
+fn fetch(group: &str, partitions: Option<Vec<(String, Vec<u32>)>>) -> Request {
+    Request::FetchOffsets(FetchOffsets {
+        group: group.to_owned(),
+        member: None,
+        member_epoch: -1,
+        partitions,
+        require_stable: false,
+    })
+}
+
+fn refusal(response: Response) -> Refusal {
+    let code = match response {
+        Response::Failed(failure) => failure.code,
+        _ => ErrorCode::UnknownServerError,
+    };
+    Refusal::new(code, code.name())
+}
