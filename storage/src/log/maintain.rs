@@ -374,6 +374,9 @@ impl<D: Disk> Log<D> {
     /// Writes the log-start file for a log that starts at `to` without its `count` oldest segments,
     /// then advances the start.
     async fn move_start(&self, to: Offset, count: usize) -> Result<(), DiskError> {
+        if self.shared.state.borrow().tiering.stored.is_some() {
+            return self.advance_starts(to, 0).await.map(drop);
+        }
         let known = self.shared.state.borrow().deleted.clone();
         let deleted = match count {
             0 => known,

@@ -488,7 +488,8 @@ settings! {
     /// Minimum interval between updates of a partition's list of objects, unless a disk is filling.
     remote_commit_interval: Period = "remote.storage.commit.interval.ms", "10s", Live;
     /// Usage of a data directory, in percent, at which tiered partitions whose uploads have fallen
-    /// behind reject producers. From 5 points below it, all uploaded segments are evicted.
+    /// behind reject producers. From 5 points below it, all uploaded segments are evicted. A value
+    /// of 100 disables both.
     remote_disk_limit: u32 = "remote.storage.disk.limit.percent", "90", Live;
     /// Time for which expired and replaced objects are kept for reads in progress.
     remote_delete_delay: Period = "remote.storage.delete.delay.ms", "10m", Live;

@@ -1,6 +1,7 @@
 //! Tests tiered storage with a directory as the store.
 
 mod settings;
+mod uploads;
 
 use std::fs;
 use std::ops::Range;

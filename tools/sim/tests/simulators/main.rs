@@ -18,3 +18,4 @@ mod planted_faults;
 mod produce_timeouts;
 mod tiered_recovery;
 mod tiered_replicas;
+mod tiered_uploads;

@@ -34,7 +34,8 @@ pub(super) const TOPIC_SETTINGS: [(&str, &str); 2] = [
     ("local.retention.ms", "100"),
 ];
 
-const BROKER_SETTINGS: [(&str, &str); 5] = [
+const BROKER_SETTINGS: [(&str, &str); 6] = [
+    ("remote.storage.disk.limit.percent", "100"),
     ("remote.storage.upload.interval.ms", "200"),
     ("remote.storage.commit.interval.ms", "100"),
     ("remote.storage.object.bytes", "32KiB"),

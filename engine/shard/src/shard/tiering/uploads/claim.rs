@@ -73,7 +73,9 @@ impl Term {
             confirmed: Rc::new(RefCell::new(head)),
         };
         term.publish(partition);
-        if term.writer.head().term > 1 {
+        // After a gap, objects that the head does not name may be the only copy of their records.
+        let has_gap = term.writer.head().tiered_end.max(log.log_start()) < log.local_start();
+        if term.writer.head().term > 1 && !has_gap {
             let head = Rc::downgrade(&term.confirmed);
             tasks::background(sweep_orphans(Rc::clone(shard), Rc::clone(bucket), head));
         }

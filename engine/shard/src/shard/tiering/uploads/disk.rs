@@ -51,6 +51,7 @@ impl Shard {
         let used = u128::from(space.total.saturating_sub(space.usable)) * 100;
         let reaches = |percent: u64| used >= u128::from(percent) * u128::from(space.total);
         match u64::from(self.config().remote_disk_limit) {
+            100 => DiskLevel::Normal,
             limit if reaches(limit) => DiskLevel::AtLimit,
             limit if reaches(limit.saturating_sub(EVICTION_MARGIN)) => DiskLevel::Filling,
             _ => DiskLevel::Normal,

@@ -148,7 +148,9 @@ impl Uploader {
         );
         let base = writer.next_base(log.local_start(), since);
         let merged = log.estimate_len(base..range.end);
-        let merges = next == writer.draft().tiered_end && merged <= limit;
+        // A damaged log must not replace an intact object.
+        let is_intact = !log.is_in_trouble() && log.lost().iter().all(|lost| lost.to <= base);
+        let merges = next == writer.draft().tiered_end && is_intact && merged <= limit;
         let mut memory = reserve(budget, merged.min(limit) as usize).await;
         let base = if merges && base >= log.local_start() {
             base

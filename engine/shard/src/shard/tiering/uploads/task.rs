@@ -112,6 +112,10 @@ impl Uploader {
             return Next::Wait(None);
         };
         let due = self.due(partition).await;
+        if due.is_none() && !partition.log().settings().tiers() {
+            // Switching off has made the failed work unnecessary.
+            self.report(partition, Ok(()));
+        }
         let now = clock::timestamp();
         if due.is_none_or(|due| due > now) && self.backoff.is_zero() {
             let wait = due.map(|due| Duration::from_millis(due.0.abs_diff(now.0)).min(MAX_SLEEP));

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_tier::planted::{Planted, is_planted};
 use millrace_tier::{Bucket, TierError, Writer};
 
 use super::claim::Term;
@@ -55,23 +56,27 @@ impl Uploader {
         term: &mut Term,
     ) -> Result<(), BacklogCause> {
         close_gap(partition, &term.writer).await?;
-        if self.expires {
-            expire(partition, bucket, &term.writer).await?;
-            self.expires = false;
-        }
+        // Expiry, uploads and deletions fail independently, and none of them blocks the commit.
+        let expired = match self.expires {
+            true => expire(partition, bucket, &term.writer).await,
+            false => Ok(()),
+        };
+        self.expires = expired.is_err();
         term.writer.trim(bucket, partition.log_start()).await?;
         if !self.backoff.is_zero() {
             // The head is small, so it tests the store before the log is read again.
             self.commit(partition, bucket, term).await?;
         }
-        // Neither failure may block the other step or the commit.
         let uploaded = self.upload(partition, bucket, term).await;
+        if is_planted(Planted::EvictionBeforeHead) {
+            term.publish(partition);
+        }
         let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
         let emptied = term.writer.empty_trash(bucket, cutoff).await;
         if self.commit_due(partition) <= clock::timestamp() {
             self.commit(partition, bucket, term).await?;
         }
-        uploaded?;
+        uploaded.and(expired)?;
         emptied?;
         Ok(())
     }
