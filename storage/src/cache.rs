@@ -27,6 +27,9 @@ use std::rc::{Rc, Weak};
 /// and for reads that a client is waiting on.
 const AHEAD_PART: usize = 2;
 
+/// Remote data leaves the cache size divided by this to local blocks.
+const LOCAL_PART: usize = 4;
+
 /// The number of stretches evicted per call after the limit has been lowered.
 const AT_ONCE: usize = 32;
 
@@ -89,6 +92,8 @@ pub(crate) struct Cache<D: Disk> {
     scanned: RefCell<Scanned<D>>,
     lack: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
+    /// The bytes that remote data uses.
+    lent: Cell<usize>,
     /// The initial limit.
     usual: usize,
     /// Bytes held beyond the initial limit.
@@ -122,6 +127,7 @@ impl<D: Disk> Cache<D> {
             }),
             lack,
             limit: Cell::new(limit),
+            lent: Cell::new(0),
             usual: limit,
             above: Rc::default(),
         }
@@ -138,7 +144,8 @@ impl<D: Disk> Cache<D> {
         let mut stretches = self.stretches.borrow_mut();
         let changed = change(&mut stretches);
         let bytes = usize::try_from(stretches.weight()).expect("the data fits in memory");
-        self.above.set(bytes.saturating_sub(self.usual));
+        self.above
+            .set((bytes + self.lent.get()).saturating_sub(self.usual));
         changed
     }
 
@@ -146,8 +153,28 @@ impl<D: Disk> Cache<D> {
     /// [`Cache::trim`].
     pub(crate) fn set_limit(&self, limit: usize) {
         self.limit.set(limit);
-        self.stretches.borrow_mut().set_limit(limit as u64);
+        self.stretches
+            .borrow_mut()
+            .set_limit(self.local_limit() as u64);
         self.scanned.borrow_mut().part.set_limit(limit);
+    }
+
+    /// Returns the bytes that remote data may use.
+    pub(crate) fn lendable(&self) -> usize {
+        self.limit.get() - self.limit.get() / LOCAL_PART
+    }
+
+    /// Sets the bytes that remote data uses.
+    pub(crate) fn lend(&self, bytes: usize) {
+        self.lent.set(bytes);
+        self.stretches
+            .borrow_mut()
+            .set_limit(self.local_limit() as u64);
+        self.trim();
+    }
+
+    fn local_limit(&self) -> usize {
+        self.limit.get() - self.lent.get().min(self.lendable())
     }
 
     /// Evicts some stretches that exceed the limit. Returns whether more may need to be evicted.
@@ -200,7 +227,7 @@ impl<D: Disk> Cache<D> {
     /// unrequested, because more would evict that data before it is used.
     pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<ReadAheadReservation> {
         let all = self.ahead.get() + bytes;
-        (all <= self.limit.get() / AHEAD_PART).then(|| {
+        (all <= self.local_limit() / AHEAD_PART).then(|| {
             self.ahead.set(all);
             let all = Rc::clone(&self.ahead);
             ReadAheadReservation { all, bytes }

@@ -107,6 +107,9 @@ pub enum ReadError {
         /// The first offset that is served from the disk.
         local_start: Offset,
     },
+    /// The records are in an object store that cannot be read. Another replica would fail too.
+    #[error("cannot read from remote storage: {0}")]
+    Remote(String),
     /// The stored bytes are damaged.
     #[error("{path} is damaged at {position}: {reason}")]
     Damaged {
@@ -128,7 +131,7 @@ impl ReadError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::Evicted { .. } | Self::Damaged { .. } | Self::Disk(_) => {
+            Self::Evicted { .. } | Self::Remote(_) | Self::Damaged { .. } | Self::Disk(_) => {
                 ErrorCode::KafkaStorageError
             }
         }

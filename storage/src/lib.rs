@@ -50,7 +50,9 @@ pub use index::IndexEntry;
 pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
 pub use layout::{LOGS_DIR, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
-pub use log::{Appended, Block, FrameRun, Log, LogEnds, LogStats, Maintained, TieredStart};
+pub use log::{
+    Appended, Block, CacheLoan, FrameRun, Log, LogEnds, LogStats, Maintained, TieredStart,
+};
 pub use lost_file::Lost;
 pub use millrace_model::EpochStart;
 pub use position::Position;

@@ -5,7 +5,7 @@ import { lineChart, logAxis } from './charts.js'
 import { h } from './dom.js'
 import { bytes, clockMs, hover, micros, whole } from './format.js'
 import { command, empty, missing, notice, strange, table } from './parts.js'
-import { brokerIds, choices, coverage, fill, header, quantile, scope, STAGES, stroke, topicFilter } from './stages.js'
+import { brokerIds, choices, coverage, fill, header, isRead, quantile, scope, STAGES, stroke, topicFilter } from './stages.js'
 
 const EVERY_MS = 5000
 const WINDOWS = [['10s', '10 s'], ['1m', 'minute'], ['10m', '10 min'], ['start', 'since the start']]
@@ -27,7 +27,7 @@ export function composition(produce) {
 }
 
 /** Returns the stages in a response that a producer waits for. */
-export const waited = ({ stages }) => stages.filter(stage => stage.count > 0 && stage.stage !== 'deliver')
+export const waited = ({ stages }) => stages.filter(stage => stage.count > 0 && !isRead(stage.stage))
 
 export async function latency(page) {
   const ids = brokerIds(page)
@@ -36,7 +36,7 @@ export async function latency(page) {
   page.source = at('latency', { window, topic, broker })
   await page.live(EVERY_MS, async () => {
     const [found, slow, all] = await Promise.all([get(page.source, page.signal), get(at('slow', { broker }), page.signal).catch(error => ({ error })), ids])
-    const stages = [...waited(found), found.total, found.stages.find(({ stage }) => stage === 'deliver')].filter(Boolean)
+    const stages = [...waited(found), found.total, ...found.stages.filter(({ stage }) => isRead(stage))].filter(Boolean)
     const requests = Object.entries(found.requests).map(([api, summary]) => ({ api, ...summary }))
     page.show('Latency',
       header(page, all, !topic && choices(page, 'Window', 'window', WINDOWS, '1m'), topicFilter(page)),

@@ -5,10 +5,11 @@ import { h } from './dom.js'
 import { notice } from './parts.js'
 
 /** The stages in processing order. The index determines the colour, as in the broker's reports. */
-export const STAGES = ['receive', 'queue', 'append', 'device', 'replicate', 'ack', 'deliver']
+export const STAGES = ['receive', 'queue', 'append', 'device', 'replicate', 'ack', 'deliver', 'remote']
+export const isRead = stage => stage === 'deliver' || stage === 'remote'
 const colour = stage => (stage === 'total' ? '-total' : Math.max(0, STAGES.indexOf(stage)) % 6)
-export const fill = stage => `f${colour(stage)}${stage === 'deliver' ? ' striped' : ''}`
-export const stroke = stage => `s${colour(stage)}${stage === 'deliver' ? ' dashed' : ''}`
+export const fill = stage => `f${colour(stage)}${isRead(stage) ? ' striped' : ''}`
+export const stroke = stage => `s${colour(stage)}${isRead(stage) ? ' dashed' : ''}`
 
 const VIEWS = [['latency', 'Percentiles'], ['latency/history', 'History'], ['latency/shards', 'Shards']]
 

@@ -23,6 +23,7 @@ pub const fn words(stage: Stage) -> &'static str {
         Stage::Ack => "until its acknowledgement leaves",
         Stage::Deliver => "until a waiting consumer gets it",
         Stage::Total => "the whole write, from receive to ack",
+        Stage::Remote => "loading records from remote storage",
     }
 }
 

@@ -1,6 +1,7 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_kafka::{
     EpochEndOffset, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
@@ -74,15 +75,16 @@ pub(super) async fn list(
             }));
         }
     }
-    let found = records::find_offsets(shard, &context.caller(), isolation, questions).await;
+    let timeout = u64::try_from(request.timeout_ms)
+        .ok()
+        .filter(|it| *it > 0)
+        .map(Duration::from_millis);
+    let found =
+        records::find_offsets_within(shard, &context.caller(), isolation, questions, timeout).await;
     let mut answers = found.into_iter();
     let mut partition = |asked: &ListOffsetsPartition| {
         let answer = answers.next().expect("there is one result per partition");
         let (error_code, found) = match answer {
-            // No record is tiered.
-            Ok(_) if matches!(asked.timestamp, LATEST_TIERED | EARLIEST_PENDING_UPLOAD) => {
-                (ErrorCode::None, None)
-            }
             Ok(found) => (ErrorCode::None, found),
             Err(refusal) if refusal.code == ErrorCode::OffsetNotAvailable => {
                 (not_available(version), None)
@@ -144,8 +146,10 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
 fn position(timestamp: i64) -> Position {
     match timestamp {
         LATEST => Position::Latest,
-        // All data is local. For tiered storage, the lookup only validates the partition.
-        EARLIEST | EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Position::Earliest,
+        EARLIEST => Position::Earliest,
+        EARLIEST_LOCAL => Position::EarliestLocal,
+        LATEST_TIERED => Position::LatestTiered,
+        EARLIEST_PENDING_UPLOAD => Position::EarliestPendingUpload,
         MAX_TIMESTAMP => Position::LargestTimestamp,
         timestamp => Position::Since(Timestamp(timestamp)),
     }

@@ -260,7 +260,11 @@ impl fmt::Display for Document {
 pub(crate) fn stage_rows(stages: &[StageCounts]) -> Vec<(&str, &Counts)> {
     let used = stages.iter().filter(|it| !it.latency.is_empty());
     let mut rows: Vec<_> = used.map(|it| (it.stage.as_str(), &it.latency)).collect();
-    rows.sort_by_key(|(name, _)| *name == Stage::Deliver.name());
+    rows.sort_by_key(|(name, _)| {
+        [Stage::Deliver, Stage::Remote]
+            .iter()
+            .position(|it| it.name() == *name)
+    });
     rows
 }
 

@@ -22,10 +22,12 @@ pub enum Stage {
     /// The whole write: the sum of [`Stage::PRODUCE`] for one acknowledgement. A Kafka request is
     /// counted once, with the batch that was stored last.
     Total,
+    /// The load of one range of records from an object store, including the wait for the quota.
+    Remote,
 }
 
 impl Stage {
-    /// All stages, in processing order, followed by [`Stage::Total`].
+    /// All stages, in processing order, followed by [`Stage::Total`] and [`Stage::Remote`].
     pub const ALL: &[Self] = &[
         Self::Receive,
         Self::Queue,
@@ -35,6 +37,7 @@ impl Stage {
         Self::Ack,
         Self::Deliver,
         Self::Total,
+        Self::Remote,
     ];
     /// The number of stages.
     pub const COUNT: usize = Self::ALL.len();
@@ -54,6 +57,7 @@ impl Stage {
             Self::Ack => "ack",
             Self::Deliver => "deliver",
             Self::Total => "total",
+            Self::Remote => "remote",
         }
     }
 

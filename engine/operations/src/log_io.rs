@@ -14,7 +14,7 @@ use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Counter;
 use millrace_shard::notice::Signal;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
+use millrace_shard::partition::{Access, BatchInput, LogRead, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, ReadError};
 
@@ -25,17 +25,60 @@ pub(crate) enum Source {
     Device,
 }
 
-/// Reads frames of `range`: up to `limit` bytes, or a single larger frame.
-///
-/// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
-/// for the device. All other reads run on the catch-up queue.
-pub(crate) async fn read(
+/// Reads frames of `range` for a consumer: up to `limit` bytes, or a single larger frame. Returns
+/// `None` while they are loaded from the object store.
+pub(crate) async fn try_read(
     shard: &Shard,
     partition: &Rc<Partition>,
     range: Range<Offset>,
     limit: usize,
     before: Source,
-) -> Result<(Vec<Run>, Source), ErrorCode> {
+) -> Result<Option<(LogRead, Source)>, ErrorCode> {
+    if !partition.reads_remotely(range.start) {
+        match read_local(shard, partition, range.clone(), limit, before).await {
+            Ok((runs, source)) => return Ok(Some((LogRead::local(runs), source))),
+            Err(ReadError::Evicted { .. }) => {}
+            Err(error) => return Err(failed(partition, &error)),
+        }
+    }
+    let read = partition.try_read_remote(range, limit, Access::Sequential);
+    Ok(read
+        .map_err(|error| failed(partition, &error))?
+        .map(|read| (read, Source::Device)))
+}
+
+/// Reads the frame that contains `offset` from either tier.
+pub(crate) async fn read_frame(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    offset: Offset,
+) -> Result<Vec<Run>, ErrorCode> {
+    let range = offset..Offset(u64::MAX);
+    if !partition.reads_remotely(offset)
+        && let Some((read, _)) =
+            try_read(shard, partition, range.clone(), 1, Source::Memory).await?
+    {
+        return Ok(read.runs);
+    }
+    let read = Box::pin(partition.read(range, 1, Access::Random)).await;
+    Ok(read.map_err(|error| failed(partition, &error))?.runs)
+}
+
+/// Waits until the offsets of a read-only partition are current.
+pub(crate) async fn refresh_offsets(partition: &Partition) -> Result<(), Refusal> {
+    let refreshed = partition.refresh_offsets().await;
+    refreshed.map_err(|error| Refusal::new(error.code(), format!("{}: {error}", partition.name())))
+}
+
+/// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
+/// for the device. All other reads run on the catch-up queue.
+async fn read_local(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    range: Range<Offset>,
+    limit: usize,
+    before: Source,
+) -> Result<(Vec<Run>, Source), ReadError> {
     let log = partition.log();
     if before == Source::Memory
         && log.is_in_tail(range.start)
@@ -68,20 +111,20 @@ pub(crate) async fn read(
         Source::Memory => Counter::CacheHits,
         Source::Device => Counter::CacheMisses,
     });
-    Ok((runs.map_err(|error| failed(partition, &error))?, source))
+    Ok((runs?, source))
 }
 
-/// Returns the aborted transactions that have records or markers in `range`.
+/// See [`Partition::aborted_in`].
 pub(crate) async fn aborted_in(
     partition: &Partition,
-    range: Range<Offset>,
-) -> Result<Vec<AbortedTransaction>, ErrorCode> {
-    let aborted = partition.log().aborted_transactions(range).await;
+    read: &LogRead,
+) -> Result<Option<Vec<AbortedTransaction>>, ErrorCode> {
+    let aborted = partition.aborted_in(read).await;
     aborted.map_err(|error| failed(partition, &error))
 }
 
 /// Returns the error code for a failed read.
-fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
+pub(crate) fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
     let code = partition.read_failed(error);
     if code != ErrorCode::OffsetOutOfRange {
         millrace_log::debug!(partition = partition.name(), %error, "cannot serve a consumer");

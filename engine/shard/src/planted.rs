@@ -32,4 +32,6 @@ millrace_model::planted_faults! {
     UncleanLeaderSkipsClaim,
     /// Replicas outside the ISR use the live stream.
     CatchUpOnLiveStream,
+    /// A failed read from the object store is reported as an offset out of range.
+    StoreErrorOutOfRange,
 }

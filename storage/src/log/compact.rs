@@ -213,7 +213,9 @@ impl<D: Disk> Log<D> {
                 done.found_damage = true;
                 Err(Halt::BrokenOff)
             }
-            Err(ReadError::OutOfRange { .. } | ReadError::Evicted { .. }) => Err(Halt::BrokenOff),
+            Err(
+                ReadError::OutOfRange { .. } | ReadError::Evicted { .. } | ReadError::Remote(_),
+            ) => Err(Halt::BrokenOff),
         }
     }
 

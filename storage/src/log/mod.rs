@@ -12,6 +12,7 @@
 //! | `handles` | segment files and their cache keys |
 //! | `load` | loads indexes and stretches of blocks |
 //! | `ahead` | read-ahead |
+//! | `remote` | serves frames that were read from an object store |
 //! | `recover` | opens a log and detects torn writes and damage |
 //! | `repair` | truncates files and rebuilds footers |
 //! | `maintain` | log start offset, retention, flushes, idle memory |
@@ -47,6 +48,7 @@ mod mend;
 mod prepare;
 mod read;
 mod recover;
+mod remote;
 mod repair;
 mod replace;
 mod replica;
@@ -70,6 +72,7 @@ use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
+pub use remote::CacheLoan;
 pub use replica::LogEnds;
 use sent::{ProducerInput, TransactionMode};
 use state::State;

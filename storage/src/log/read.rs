@@ -428,7 +428,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the frame's first record at or after `from` with a timestamp of at least
     /// `timestamp`.
-    fn first_in_frame(
+    pub(super) fn first_in_frame(
         &self,
         frame: &[u8],
         timestamp: Timestamp,

@@ -186,7 +186,8 @@ impl<D: Disk> Log<D> {
             Err(
                 ReadError::Damaged { .. }
                 | ReadError::OutOfRange { .. }
-                | ReadError::Evicted { .. },
+                | ReadError::Evicted { .. }
+                | ReadError::Remote(_),
             ) => Ok(to),
         }
     }

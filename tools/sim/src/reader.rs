@@ -148,7 +148,7 @@ fn excuse(
         // is determined when it is reopened.
         ReadError::Disk(error) if error.is_not_found() => changed || has_failed(subject),
         ReadError::Disk(_) => subject.allowed.errors,
-        ReadError::Evicted { .. } => false,
+        ReadError::Evicted { .. } | ReadError::Remote(_) => false,
     };
     ensure!(fine, "a read of {from} fails: {error}");
     Ok(())

@@ -62,6 +62,8 @@ pub(super) struct FetchState<'a> {
     held: usize,
     /// The unread bytes of `found`, each partition counting for at most `min_bytes`.
     unread: usize,
+    /// The number of results that wait for the object store.
+    loading: usize,
     /// Whether a result completes the request regardless of `min_bytes`.
     is_urgent: bool,
     view: ConsumerView,
@@ -100,6 +102,7 @@ impl<'a> FetchState<'a> {
             found: Vec::new(),
             held: 0,
             unread: 0,
+            loading: 0,
             is_urgent: false,
             view,
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
@@ -160,10 +163,18 @@ impl<'a> FetchState<'a> {
         // Fetch, and fails every due offset commit while that takes longer than its retry backoff.
         let behind = self.context.behind.clone().other_than_fetch_came();
         or(
-            or(Sleep::until(self.until), behind),
+            or(Sleep::until(self.deadline()), behind),
             or(draining, self.memory_wanted()),
         )
         .await;
+    }
+
+    /// As in Kafka, `remote.fetch.max.wait.ms` replaces the client's limit, but it delays no records.
+    fn deadline(&self) -> Instant {
+        match self.loading > 0 && self.held == 0 {
+            true => self.context.whole + self.shard.tier_settings().fetch_max_wait.min(MAX_WAIT),
+            false => self.until,
+        }
     }
 
     /// Resolves when this Fetch holds records and another one waits for memory. Waiting for
@@ -349,6 +360,7 @@ impl<'a> FetchState<'a> {
         self.is_urgent |= found.is_urgent();
         if let Some(before) = self.found.get(place) {
             self.held -= before.records.len();
+            self.loading -= usize::from(before.is_loading);
             self.unread -= before.unread.min(self.min_bytes);
         }
         match self.found.get_mut(place) {
@@ -362,6 +374,7 @@ impl<'a> FetchState<'a> {
             None => self.found.push(found),
         }
         self.held += self.found[place].records.len();
+        self.loading += usize::from(self.found[place].is_loading);
         self.unread += self.found[place].unread.min(self.min_bytes);
     }
 

@@ -55,6 +55,8 @@ pub(super) struct PartitionResult {
     pub(super) unread: usize,
     /// The offset at which a read finds nothing until the partition reports a change.
     pub(super) idle_at: Option<i64>,
+    /// Whether the partition waits for the object store.
+    pub(super) is_loading: bool,
 }
 
 impl PartitionResult {
@@ -67,6 +69,13 @@ impl PartitionResult {
         };
         match fetched.portion {
             Portion::Nothing => {}
+            Portion::Loading => found.is_loading = true,
+            Portion::OffsetsUnknown => {
+                found = Self {
+                    is_loading: true,
+                    ..Self::refused(at, ErrorCode::None)
+                }
+            }
             Portion::Frames { runs, aborted } => {
                 found.records = records::of(runs);
                 found.aborted = aborted;
@@ -92,6 +101,7 @@ impl PartitionResult {
             records: RecordSet::default(),
             unread: 0,
             idle_at: None,
+            is_loading: false,
         }
     }
 
@@ -264,15 +274,23 @@ async fn read_one(
     let fetched = fetch(shard, partition, one).await?;
     let (next, end) = (fetched.portion.end().or(offset), fetched.end);
     let mut one = PartitionResult::of(wanted.at, fetched);
-    if let Some(next) = next.filter(|_| one.records.len() < terms.min_bytes) {
+    if let Some(next) = next.filter(|_| !one.is_loading && one.records.len() < terms.min_bytes) {
         one.unread = unread_len(partition, next..end);
     }
     // A redirection depends on the followers' progress, which watchers are not told.
     let may_redirect = location.is_some_and(|it| it.may_be_redirected(shard, partition));
-    if next == Some(end) && !one.is_urgent() && !partition.is_damaged() && !may_redirect {
+    if next == Some(end)
+        && !one.is_loading
+        && !one.is_urgent()
+        && !partition.is_damaged()
+        && !may_redirect
+    {
         one.idle_at = Some(signed(end));
     }
-    if terms.has_waited && !one.records.is_empty() {
+    if terms.has_waited
+        && !one.records.is_empty()
+        && offset.is_some_and(|it| !partition.reads_remotely(it))
+    {
         record_delivery(shard, partition, partition.readable_since());
     }
     Ok(one)

@@ -8,7 +8,7 @@ use millrace_model::{BatchError, Decompressor, Frame, LeaderEpoch, Offset, Recor
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
-use millrace_shard::partition::Partition;
+use millrace_shard::partition::{Access, Partition};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{FrameRun, ReadError};
 
@@ -118,14 +118,19 @@ async fn find_last<T: Send + 'static, E: ToString>(
     let (log, mut scratch, mut stint) = (partition.log(), Decompressor::new(), Stint::default());
     let mut end = log.readable_end();
     while end > floor
-        && let Some(block) = log.block_before(end).await.map_err(read_error(partition))?
+        && let Some(block) = partition
+            .block_start_before(end)
+            .await
+            .map_err(read_error(partition))?
     {
-        let (mut next, mut runs) = (block.base.max(floor), Vec::new());
+        let (mut next, mut runs) = (block.max(floor), Vec::new());
         while next < end {
             runs.extend(
-                log.read(next, ON_SHARD_BYTES, end)
+                partition
+                    .read(next..end, ON_SHARD_BYTES, Access::Random)
                     .await
-                    .map_err(read_error(partition))?,
+                    .map_err(read_error(partition))?
+                    .runs,
             );
             let read_to = runs.last().map(|run| run.next).filter(|to| *to > next);
             next = read_to.ok_or_else(|| storage_error("the log changed during a search"))?;
@@ -136,7 +141,7 @@ async fn find_last<T: Send + 'static, E: ToString>(
             }
             stint.go_on().await;
         }
-        end = block.base;
+        end = block;
     }
     Ok(None)
 }

@@ -248,6 +248,9 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
         .map_or(Stage::ALL, std::slice::from_ref)
     {
         stint.go_on().await;
+        if stage == Stage::Remote && wanted.stage.is_none() && !shard.has_stores() {
+            continue;
+        }
         let before = base.as_ref().map(|it| it.stage(stage)).unwrap_or_default();
         let counts = latencies.counts(wanted.topic, stage).since(&before);
         document.stages.push(StageCounts::new(stage, counts));

@@ -22,7 +22,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::Partition;
+use millrace_shard::partition::{Access, LogRead, Partition};
 use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, ReadError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -31,6 +31,7 @@ use super::decoding::Decoder;
 use super::owners::ask_owner;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, names};
+use crate::log_io::refresh_offsets;
 
 /// Bytes read from the log at a time. A larger frame is read alone.
 const READ_LEN: usize = 256 << 10;
@@ -166,6 +167,7 @@ pub async fn read(
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
+        refresh_offsets(&partition).await?;
         let decoder = Decoder::of(&shard, log);
         let reading = async move {
             Reader::begin(&partition, wanted, decoder)
@@ -186,11 +188,12 @@ pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let ends = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
+        refresh_offsets(&partition).await?;
         Ok(Ends {
-            log_start: partition.log().log_start(),
+            log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
             last_stable: Some(ISOLATION.end(&partition)),
-            latest: partition.log().max_timestamp(),
+            latest: partition.max_timestamp(),
         })
     };
     ask_owner(shard, log, ends).await
@@ -209,9 +212,13 @@ pub async fn value(
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let value = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
+        refresh_offsets(&partition).await?;
         let reading = async move {
             let below = ISOLATION.end(&partition);
-            let runs = partition.log().read(offset, 0, below).await;
+            let runs = partition
+                .read(offset..below, 0, Access::Random)
+                .await
+                .map(|it| it.runs);
             let runs = runs.map_err(|error| refuse(&partition, &error))?;
             let Some(batch) = runs.first().and_then(first_batch) else {
                 return Err(no_record(offset));
@@ -283,19 +290,19 @@ impl Reader {
         wanted: RecordRange,
         decoder: Option<Decoder>,
     ) -> Result<Self, Refusal> {
-        let (log, end) = (partition.log(), ISOLATION.end(partition));
+        let end = ISOLATION.end(partition);
         let first_since = async |time| {
-            let found = log.find_timestamp(time).await;
+            let found = partition.find_timestamp(time).await;
             let found = found.map_err(|error| refuse(partition, &error))?;
             Ok::<_, Refusal>(found.map_or(end, |(offset, _)| offset.min(end)))
         };
-        let start = log.log_start();
+        let start = partition.log_start();
         let next = match wanted.from {
             From::Start => start,
             From::End => end,
             From::Since(time) => first_since(time).await?,
             From::At(offset) if wanted.way == Direction::Back => offset.min(end),
-            From::At(offset) if offset < start || offset > log.accepted_end() => {
+            From::At(offset) if offset < start || offset > partition.log_end() => {
                 let error = ReadError::OutOfRange { offset, start, end };
                 return Err(refuse(partition, &error));
             }
@@ -354,7 +361,7 @@ impl Reader {
     async fn step_back(&mut self) -> Result<(), Refusal> {
         let below = self.found.next;
         let block = match below > self.floor {
-            true => self.partition.log().block_before(below).await,
+            true => self.partition.block_start_before(below).await,
             false => Ok(None),
         };
         let block = block.map_err(|error| refuse(&self.partition, &error))?;
@@ -362,7 +369,7 @@ impl Reader {
             self.found.is_end = true;
             return Ok(());
         };
-        let (mut from, mut records) = (block.base.max(self.floor), Vec::new());
+        let (mut from, mut records) = (block.max(self.floor), Vec::new());
         (self.found.next, self.found.reached) = (from, None);
         while from < below {
             let (more, next) = self.read(from..below).await?;
@@ -397,15 +404,11 @@ impl Reader {
     /// Returns the matching records in a range, and the offset where the read ended. The range may
     /// end within a batch.
     async fn read(&mut self, range: Range<Offset>) -> Result<(Vec<Record>, Offset), Refusal> {
-        let log = self.partition.log();
-        let end = ISOLATION.end(&self.partition);
-        let runs = log.read(range.start, READ_LEN, end).await;
-        let runs = runs.map_err(|error| refuse(&self.partition, &error))?;
+        let (runs, aborted) = self.frames(range.start).await?;
         let Some(last) = runs.last() else {
             return Ok((Vec::new(), range.end));
         };
         let next = last.next;
-        let aborted = self.aborted(&runs, range.start..next).await?;
         let (mut found, mut to_decode) = (Vec::new(), Vec::new());
         for run in &runs {
             for place in run.batches() {
@@ -468,12 +471,27 @@ impl Reader {
         };
     }
 
-    /// Returns the aborted transactions in the range, if any batch is transactional.
-    async fn aborted(
-        &self,
-        runs: &[Run],
-        range: Range<Offset>,
-    ) -> Result<Vec<AbortedTransaction>, Refusal> {
+    /// Reads the frames at `from` with their aborted transactions.
+    async fn frames(&self, from: Offset) -> Result<(Vec<Run>, Vec<AbortedTransaction>), Refusal> {
+        // Only a search reads far enough to need read-ahead.
+        let access = match self.wanted.way == Direction::Forward && self.found.looked_at.bytes > 0 {
+            true => Access::Sequential,
+            false => Access::Random,
+        };
+        loop {
+            let read = self
+                .partition
+                .read(from..ISOLATION.end(&self.partition), READ_LEN, access)
+                .await;
+            let read = read.map_err(|error| refuse(&self.partition, &error))?;
+            if let Some(aborted) = self.aborted(&read).await? {
+                return Ok((read.runs, aborted));
+            }
+        }
+    }
+
+    /// Returns the aborted transactions if any batch is transactional, or `None` to repeat the read.
+    async fn aborted(&self, read: &LogRead) -> Result<Option<Vec<AbortedTransaction>>, Refusal> {
         let is_transactional = |run: &Run| {
             let bytes = run.as_bytes();
             let headers = run.batches().map(|place| BatchHeader::parse(&bytes[place]));
@@ -481,10 +499,10 @@ impl Reader {
                 .flatten()
                 .any(|header| header.attributes.is_transactional())
         };
-        if !runs.iter().any(is_transactional) {
-            return Ok(Vec::new());
+        if !read.runs.iter().any(is_transactional) {
+            return Ok(Some(Vec::new()));
         }
-        let aborted = self.partition.log().aborted_transactions(range).await;
+        let aborted = self.partition.aborted_in(read).await;
         aborted.map_err(|error| refuse(&self.partition, &error))
     }
 }

@@ -44,12 +44,12 @@ impl Sum {
 }
 
 fn figures(shard: &Shard, partition: &Partition) -> Figures {
-    let (log, stats) = (partition.log(), partition.log().stats());
+    let stats = partition.log().stats();
     Figures {
         shard: shard.id(),
-        log_start: log.log_start(),
+        log_start: partition.log_start(),
         high_watermark: partition.high_watermark(),
-        log_end: log.accepted_end(),
+        log_end: partition.log_end(),
         segments: stats.segments,
         bytes: shard.open_disk_bytes(partition.id()),
     }
@@ -74,7 +74,10 @@ pub(crate) async fn of_open(
             let (mut found, mut pace) = (Vec::new(), shard.pace());
             for log in logs {
                 if let Some(partition) = shard.open_partition(log) {
-                    found.push((log, figures(&shard, &partition)));
+                    match partition.knows_offsets() {
+                        Ok(true) => found.push((log, figures(&shard, &partition))),
+                        _ => partition.poll_source(),
+                    }
                 }
                 pace.step().await;
             }

@@ -1,13 +1,17 @@
 //! Runs per-partition queries on the shards that own the partitions.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use futures_lite::FutureExt as _;
 use millrace_model::{LogId, ShardId};
 use millrace_replication::Refusal;
-use millrace_shard::join::Together;
+use millrace_shard::join::{self, Together};
 use millrace_shard::shard::Shard;
+
+/// Maximum concurrent queries of one request on a shard.
+const REMOTE_AT_A_TIME: usize = 64;
 
 /// The queries for one shard, with their indexes in the full list.
 type Questions<Q> = (Vec<usize>, Vec<(LogId, Q)>);
@@ -26,7 +30,7 @@ where
 }
 
 /// Sends each owner all its queries in one message, and returns the results in query order. An
-/// owner runs its queries sequentially.
+/// owner runs its queries sequentially, except those that may wait for an object store.
 pub async fn ask_owners<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<(LogId, Q)>,
@@ -51,6 +55,13 @@ where
         let answers = &answers;
         async move {
             let answered = shard.on(owner, move |owner| async move {
+                if owner.has_stores()
+                    && questions.iter().any(|(log, _)| may_be_remote(&owner, *log))
+                {
+                    return answer_concurrently(&owner, questions, answer)
+                        .boxed_local()
+                        .await;
+                }
                 let mut answers = Vec::with_capacity(questions.len());
                 let mut pace = owner.pace();
                 for (log, question) in questions {
@@ -76,6 +87,33 @@ where
     answered
         .map(|answer| answer.expect("each owner returns one result per query"))
         .collect()
+}
+
+fn may_be_remote(shard: &Shard, log: LogId) -> bool {
+    shard
+        .topic_settings(log)
+        .is_ok_and(|it| it.tiers() || it.remote_storage_source.is_some())
+}
+
+/// Queries about the same partition keep their order.
+async fn answer_concurrently<Q, A, F: Future<Output = A>>(
+    shard: &Rc<Shard>,
+    questions: Vec<(LogId, Q)>,
+    answer: impl Fn(Rc<Shard>, LogId, Q) -> F,
+) -> Vec<A> {
+    let (mut answers, mut pace) = (Vec::with_capacity(questions.len()), shard.pace());
+    let mut questions = questions.into_iter().peekable();
+    while questions.peek().is_some() {
+        let mut logs = BTreeSet::new();
+        let distinct = std::iter::from_fn(|| questions.next_if(|(log, _)| logs.insert(*log)));
+        let group: Vec<_> = distinct.take(REMOTE_AT_A_TIME).collect();
+        pace.steps(group.len()).await;
+        let group = group
+            .into_iter()
+            .map(|(log, question)| answer(Rc::clone(shard), log, question));
+        answers.extend(join::all(group, REMOTE_AT_A_TIME).await);
+    }
+    answers
 }
 
 /// Like [`ask_owners`], but passes through queries that have already failed.

@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
+use futures_lite::FutureExt as _;
 use futures_lite::future::poll_once;
 use millrace_console::answers::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
@@ -13,17 +15,21 @@ use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
     Failure, FetchOffsets, GroupState, GroupType, ListedGroup, Request, Response,
 };
-use millrace_model::batch::BatchHeader;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Refusal;
-use millrace_shard::partition::Partition;
+use millrace_shard::partition::{Partition, time_of};
 use millrace_shard::shard::pace::beside;
 use millrace_shard::shard::{Shard, partition_count};
 use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};
+use super::records::within_deadline;
 use super::{Caller, as_text, groups};
+use crate::log_io::refresh_offsets;
+
+/// The time for which a query waits for object stores. Later results serve the next query.
+const REMOTE_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum groups per listing whose offsets are looked up. Further groups are listed without
 /// details.
@@ -347,24 +353,31 @@ pub(crate) async fn find_ends<'a>(
             asked.push(place);
         }
     }
-    let end = |shard: Rc<Shard>, log, (committed, reads): (Option<Offset>, Arc<AtomicUsize>)| async move {
+    let deadline = millrace_runtime::now() + REMOTE_WAIT;
+    let end = move |shard: Rc<Shard>,
+                    log,
+                    (committed, reads): (Option<Offset>, Arc<AtomicUsize>)| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
+        let refreshed = within_deadline(&partition, deadline, refresh_offsets(&partition)).await;
+        if partition.visible_end().is_none() {
+            refreshed?;
+        }
         let end = Isolation::Committed.end(&partition);
         // Finding the transaction visits all producers, so it is skipped where it cannot matter.
         let may_wait = end < partition.high_watermark() && committed.is_none_or(|it| it <= end);
         let transaction = may_wait.then(|| partition.log().oldest_transaction());
         let range = LogRange {
-            start: partition.log().log_start().0,
+            start: partition.log_start().0,
             end: partition.high_watermark().0,
             producer: transaction.flatten().map(|it| it.id.0),
         };
         let next_at = match committed.filter(|committed| committed.0 < range.end) {
-            Some(next) => time_at(&partition, next, &reads).await,
+            Some(next) => time_at(&partition, next, &reads, deadline).await,
             None => None,
         };
         Ok((end, next_at, range))
     };
-    let answers = ask_owners(shard, questions, end).await;
+    let answers = ask_owners(shard, questions, end).boxed_local().await;
     for (place, answer) in asked.into_iter().zip(answers) {
         if let Ok((end, next_at, range)) = answer {
             (place.end, place.next_at, place.log) = (Some(end), next_at, Some(range));
@@ -385,23 +398,24 @@ pub(crate) fn log_of(shard: &Shard, place: &PartitionProgress) -> Option<LogId> 
 /// Returns the timestamp of the record at an offset, taken from its batch. Once the device `reads`
 /// are used up, falls back to the largest timestamp of its block. That is only a fallback, because
 /// a block of a quiet partition spans hours, which would hide the lag of a stopped group.
-async fn time_at(partition: &Partition, offset: Offset, reads: &AtomicUsize) -> Option<Timestamp> {
+async fn time_at(
+    partition: &Partition,
+    offset: Offset,
+    reads: &AtomicUsize,
+    deadline: Instant,
+) -> Option<Timestamp> {
     let log = partition.log();
-    let offset = offset.max(log.log_start());
+    let offset = offset.max(partition.log_start());
+    if partition.is_remote(offset) {
+        return partition.remote_time_at(offset, deadline).await;
+    }
     let mut reading = pin!(log.read(offset, 0, partition.high_watermark()));
     let read = match poll_once(reading.as_mut()).await {
         None if reads.fetch_add(1, Ordering::Relaxed) < MAX_DEVICE_READS => Some(reading.await),
         in_memory => in_memory,
     };
     if let Some(Ok(runs)) = read {
-        let run = runs.first()?;
-        let batch = run.batches().next()?;
-        let header = BatchHeader::parse(&run.as_bytes()[batch]).ok()?;
-        let is_first = header.base_offset >= offset;
-        return Some(match is_first && !header.attributes.has_delete_horizon() {
-            true => header.base_timestamp,
-            false => header.max_timestamp,
-        });
+        return time_of(&runs, offset);
     }
     let block = log.block_before(offset.plus(1)).await;
     block.ok().flatten().map(|block| block.max_timestamp)

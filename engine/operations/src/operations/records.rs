@@ -4,14 +4,18 @@
 //! runs on the owning shards.
 
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
+use futures_lite::FutureExt as _;
+use futures_lite::future::or;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, Offset, ProducerId, ShardId, Timestamp, TopicSettings,
 };
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
+use millrace_runtime::Sleep;
 use millrace_security::rules::Resource;
-use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::partition::{Access, Partition, end_unknown};
 use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::{Shard, longest_batch};
 use millrace_storage::ReadError;
@@ -20,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::owners::{ask_owner, ask_owners_unless};
 use super::readers::Isolation;
 use super::{Caller, as_text, names};
+use crate::log_io::refresh_offsets;
 
 /// Bytes read at a time while searching for the largest timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
@@ -40,6 +45,12 @@ pub enum Position {
     Since(#[serde(with = "as_text")] Timestamp),
     /// The first record with the largest timestamp.
     LargestTimestamp,
+    /// The first offset on the disk.
+    EarliestLocal,
+    /// The last offset in the object store.
+    LatestTiered,
+    /// The first offset that is not in the object store yet.
+    EarliestPendingUpload,
 }
 
 /// The result of an offset lookup.
@@ -64,10 +75,31 @@ pub async fn find_offsets(
     isolation: Isolation,
     questions: Questions<(Position, Option<LeaderEpoch>)>,
 ) -> Vec<Result<Option<FoundOffset>, Refusal>> {
+    find_offsets_within(shard, caller, isolation, questions, None).await
+}
+
+/// Like [`find_offsets`], with a `timeout` for the object store that overrides the broker's.
+///
+/// # Errors
+/// Those of [`find_offsets`], or `REQUEST_TIMED_OUT`.
+pub async fn find_offsets_within(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    isolation: Isolation,
+    questions: Questions<(Position, Option<LeaderEpoch>)>,
+    timeout: Option<Duration>,
+) -> Vec<Result<Option<FoundOffset>, Refusal>> {
+    let deadline = millrace_runtime::now()
+        + timeout.unwrap_or_else(|| shard.tier_settings().list_offsets_timeout);
     let questions = allowed(shard, caller, Operation::Describe, questions);
     let find = move |shard: Rc<Shard>, log, (position, epoch)| async move {
         let partition = led(&shard, log, epoch).await?;
-        let found = locate(&partition, position, isolation).await?;
+        let found = within_deadline(
+            &partition,
+            deadline,
+            locate(&partition, position, isolation).boxed_local(),
+        )
+        .await?;
         Ok(found.map(|(offset, timestamp)| FoundOffset {
             offset,
             timestamp,
@@ -75,6 +107,26 @@ pub async fn find_offsets(
         }))
     };
     ask_owners_unless(shard, questions, find).await
+}
+
+/// Ends `work` at the deadline if the partition has remote records.
+pub(super) async fn within_deadline<T>(
+    partition: &Partition,
+    deadline: Instant,
+    work: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let late = async {
+        match partition.reads_remotely(partition.log_start()) {
+            true => Sleep::until(deadline).await,
+            false => std::future::pending().await,
+        }
+        let message = format!(
+            "{}: remote storage did not respond in time",
+            partition.name()
+        );
+        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+    };
+    or(work, late).await
 }
 
 /// For each partition, finds the largest epoch with records that does not exceed the requested one,
@@ -97,6 +149,8 @@ pub async fn find_ends_of_epochs(
         let current = partition.leader_epoch();
         Ok(match asked.cmp(&current) {
             std::cmp::Ordering::Greater => None,
+            // Uploaded records are never truncated, and this replica's head may lag behind the client's.
+            _ if partition.is_read_only() => Some((asked, Offset(u64::MAX))),
             // The current epoch ends at the log end, even if it has no records yet.
             std::cmp::Ordering::Equal => Some((current, partition.log().accepted_end())),
             std::cmp::Ordering::Less => Some(partition.log().end_offset_for_epoch(asked)),
@@ -229,12 +283,13 @@ pub async fn describe(
     names::may_use_log(shard, caller, Operation::Describe, log)?;
     let describe = move |shard: Rc<Shard>| async move {
         let partition = shard.partition(log).await?;
-        let (log, stats) = (partition.log(), partition.log().stats());
+        refresh_offsets(&partition).await?;
+        let stats = partition.log().stats();
         Ok(PartitionStatus {
             shard: shard.id(),
-            log_start: log.log_start(),
+            log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
-            log_end: log.accepted_end(),
+            log_end: partition.log_end(),
             leader_epoch: partition.leader_epoch(),
             segments: stats.segments,
             bytes: shard.open_disk_bytes(partition.id()),
@@ -292,8 +347,16 @@ pub async fn locate(
 ) -> Result<Option<(Offset, Timestamp)>, Refusal> {
     let log = partition.log();
     let refuse = |error: ReadError| Refusal::new(error.code(), error.to_string());
+    refresh_offsets(partition).await?;
+    let at = |offset| (offset, Timestamp::NONE);
+    let start = partition.log_start();
     match position {
-        Position::Earliest => Ok(Some((log.log_start(), Timestamp::NONE))),
+        Position::Earliest => Ok(Some(at(start))),
+        Position::EarliestLocal => Ok(Some(at(partition.local_start()))),
+        Position::LatestTiered => Ok(tiered_end(partition)
+            .filter(|end| *end > start)
+            .map(|end| at(Offset(end.0 - 1)))),
+        Position::EarliestPendingUpload => Ok(tiered_end(partition).map(|end| at(end.max(start)))),
         Position::Latest => {
             let end = partition.visible_end().ok_or_else(end_unknown)?;
             let end = match isolation {
@@ -304,11 +367,21 @@ pub async fn locate(
         }
         Position::At(offset) => Ok(Some((offset, Timestamp::NONE))),
         Position::Since(timestamp) => {
-            let found = log.find_timestamp(timestamp).await;
+            let found = partition.find_timestamp(timestamp).await;
             visible(partition, found.map_err(refuse)?, isolation)
         }
         Position::LargestTimestamp => find_largest_timestamp(partition, isolation).await,
     }
+}
+
+/// Returns the end of the uploaded records, or `None` if the partition is not tiered or has no
+/// known head.
+fn tiered_end(partition: &Partition) -> Option<Offset> {
+    if partition.is_read_only() {
+        return partition.visible_end();
+    }
+    let (log, tier) = (partition.log(), partition.log().tier());
+    (log.settings().tiers() && tier.serial > 0).then_some(tier.end)
 }
 
 /// Returns the found record if it is visible at this isolation level. A new leader that does not
@@ -338,19 +411,24 @@ async fn find_largest_timestamp(
     isolation: Isolation,
 ) -> Result<Option<(Offset, Timestamp)>, Refusal> {
     let refuse = |error: ReadError| Refusal::new(error.code(), error.to_string());
-    let log = partition.log();
-    let largest = log.max_timestamp();
-    let found = log.find_timestamp(largest).await.map_err(refuse)?;
+    let largest = partition.max_timestamp();
+    let found = partition.find_timestamp(largest).await.map_err(refuse)?;
     let found = visible(partition, found, isolation)?;
     if largest == Timestamp::NONE || found.is_some() {
         return Ok(found);
     }
     // The log's largest timestamp is not visible to readers: its record is not durable yet, or was
     // deleted from the middle of a segment. Scan the visible records instead.
-    let (mut from, end) = (log.log_start(), isolation.end(partition));
-    let mut largest = Timestamp::NONE;
+    let (mut from, end) = (partition.local_start(), isolation.end(partition));
+    let mut largest = Box::pin(partition.largest_remote_timestamp())
+        .await
+        .map_err(refuse)?;
     while from < end {
-        let runs = log.read(from, SEARCH_READ_LEN, end).await.map_err(refuse)?;
+        let runs = partition
+            .read(from..end, SEARCH_READ_LEN, Access::Random)
+            .await
+            .map_err(refuse)?
+            .runs;
         let Some(last) = runs.last() else { break };
         from = last.next;
         largest = runs
@@ -358,6 +436,6 @@ async fn find_largest_timestamp(
             .map(|run| run.max_timestamp())
             .fold(largest, Timestamp::max);
     }
-    let found = log.find_timestamp(largest).await.map_err(refuse)?;
+    let found = partition.find_timestamp(largest).await.map_err(refuse)?;
     visible(partition, found, isolation)
 }

@@ -8,12 +8,14 @@ use millrace_model::batch::{BatchError, Header, RecordBatch};
 use millrace_model::{Decompressor, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
+use millrace_shard::partition::Access;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::browse::{UNPACKED_LIMIT, refuse, unreadable};
 use super::owners::ask_owner;
 use super::readers::ReadSource;
+use crate::log_io::refresh_offsets;
 
 /// Bytes per page. The last record may exceed it.
 const PAGE_LEN: usize = 256 << 10;
@@ -92,9 +94,10 @@ pub(crate) struct StoredPage {
 pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<StoredPage, Refusal> {
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::Leader.replica(&shard, log).await?;
+        refresh_offsets(&partition).await?;
         let reading = async move {
             let (from, end) = (
-                Offset(from).max(partition.log().log_start()),
+                Offset(from).max(partition.log_start()),
                 partition.high_watermark(),
             );
             let mut page = StoredPage {
@@ -105,7 +108,10 @@ pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<Sto
             if from >= end {
                 return Ok(page);
             }
-            let runs = partition.log().read(from, PAGE_LEN, end).await;
+            let runs = partition
+                .read(from..end, PAGE_LEN, Access::Sequential)
+                .await
+                .map(|it| it.runs);
             let mut batches = Vec::new();
             for run in runs.map_err(|error| refuse(&partition, &error))? {
                 batches.extend(run.batches().map(|batch| run.as_bytes()[batch].to_vec()));

@@ -2,15 +2,27 @@
 //! it is precise enough, so charting ten minutes of a busy topic reads no records.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_model::{LogId, Offset, Timestamp};
+use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
+use millrace_shard::join;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
+use super::browse::refuse;
 use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};
+use super::records::within_deadline;
 use super::{Caller, names};
+use crate::log_io::refresh_offsets;
+
+/// A partition is omitted if its object store takes longer.
+const REMOTE_WAIT: Duration = Duration::from_secs(5);
+
+/// Maximum concurrent remote lookups in a partition.
+const REMOTE_AT_A_TIME: usize = 16;
 
 /// Returns the first offset at or after each timestamp, for every partition that this broker can
 /// read for the caller.
@@ -28,8 +40,15 @@ pub async fn of(
     let find = move |shard: Rc<Shard>, log, times: Vec<Timestamp>| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let finding = async move {
-            let (mut found, mut from) = (Vec::with_capacity(times.len()), Offset::ZERO);
-            for time in times {
+            let deadline = millrace_runtime::now() + REMOTE_WAIT;
+            let mut found = within_deadline(
+                &partition,
+                deadline,
+                Box::pin(remote_offsets(&partition, &times, apart)),
+            )
+            .await?;
+            let mut from = Offset(found.last().copied().unwrap_or(0));
+            for &time in &times[found.len()..] {
                 from = offset_at(&partition, time, apart, from).await;
                 found.push(from.0);
             }
@@ -41,13 +60,46 @@ pub async fn of(
     found.into_iter().flatten().collect()
 }
 
+/// Returns the offsets of the leading `times`, up to the end of the first local block, if the
+/// partition has remote records.
+async fn remote_offsets(
+    partition: &Partition,
+    times: &[Timestamp],
+    apart: i64,
+) -> Result<Vec<u64>, Refusal> {
+    refresh_offsets(partition).await?;
+    if !partition.is_remote(partition.log_start()) {
+        return Ok(Vec::new());
+    }
+    let first_local = partition
+        .log()
+        .block_before(partition.local_start().plus(1))
+        .await
+        .ok()
+        .flatten();
+    let remote = times
+        .iter()
+        .take_while(|time| first_local.is_none_or(|it| **time <= it.max_timestamp));
+    let lookups = remote.map(|time| partition.find_timestamp_within(*time, apart / 2));
+    let (mut offsets, mut from) = (Vec::new(), Offset::ZERO);
+    for found in join::all(lookups, REMOTE_AT_A_TIME).await {
+        let (found, end) = (
+            found.map_err(|error| refuse(partition, &error))?,
+            partition.readable_end(),
+        );
+        from = from.max(found.map_or(end, |(offset, _)| offset.min(end)));
+        offsets.push(from.0);
+    }
+    Ok(offsets)
+}
+
 /// Finds the first offset at or after `time`, not below `from`, by binary search over the index.
 /// The final block is read only if it spans more than half the interval (`apart`) between
 /// timestamps.
 async fn offset_at(partition: &Partition, time: Timestamp, apart: i64, from: Offset) -> Offset {
     let log = partition.log();
     let end = Isolation::Uncommitted.end(partition);
-    let mut low = from.max(log.log_start());
+    let mut low = from.max(partition.local_start());
     let mut high = end;
     while low < high {
         let middle = Offset(low.0 + (high.0 - low.0) / 2);

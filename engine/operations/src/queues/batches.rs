@@ -16,7 +16,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
-use crate::log_io::{Source, aborted_in, headers, is_aborted, read};
+use crate::log_io::{Source, aborted_in, headers, is_aborted, try_read};
 
 /// Smaller batches are copied, which is cheaper than a reference and an entry in a vectored write.
 const COPY_BELOW: usize = 2 << 10;
@@ -93,21 +93,29 @@ pub(super) struct Portion {
 }
 
 impl Portion {
-    /// Reads up to `limit` bytes, or one larger batch.
+    /// Reads up to `limit` bytes, or one larger batch. Returns `None` if the records are in the
+    /// object store and not loaded yet.
     pub(super) async fn read(
         shard: &Shard,
         partition: &Rc<Partition>,
         range: Range<Offset>,
         limit: usize,
         settings: &ShareSettings,
-    ) -> Result<Self, ErrorCode> {
-        let (runs, _) = read(shard, partition, range, limit, Source::Memory).await?;
+    ) -> Result<Option<Self>, ErrorCode> {
+        let Some((read, _)) = try_read(shard, partition, range, limit, Source::Memory).await?
+        else {
+            return Ok(None);
+        };
+        let runs = &read.runs;
         let end = runs.last().ok_or(ErrorCode::OffsetNotAvailable)?.next;
-        let mut batches: Vec<_> = Batch::all(&runs).collect();
+        let mut batches: Vec<_> = Batch::all(runs).collect();
         let is_transactional = |it: &Batch| it.header.attributes.is_transactional();
         let aborted = match settings.read_committed && batches.iter().any(is_transactional) {
-            true => aborted_in(partition, runs[0].base..end).await?,
-            false => Vec::new(),
+            true => aborted_in(partition, &read).await?,
+            false => Some(Vec::new()),
+        };
+        let Some(aborted) = aborted else {
+            return Ok(None);
         };
         let undeliverable = batches.extract_if(.., |Batch { header, .. }| {
             header.record_count == 0
@@ -123,12 +131,12 @@ impl Portion {
                 holes.extend(found.unwrap_or_default());
             }
         }
-        Ok(Self {
+        Ok(Some(Self {
             batches,
             holes,
             end,
             len: runs.iter().map(|run| run.range.len()).sum(),
-        })
+        }))
     }
 
     /// Estimates the size of the next `records` records.

@@ -24,7 +24,7 @@ use super::batches::Batch;
 use super::letter::{Letters, Omission, Origin};
 use super::queue::Group;
 use super::{BatchLimit, Queue, Queues, Retry, within};
-use crate::log_io::{Source, append, read};
+use crate::log_io::{append, read_frame};
 
 /// Maximum letters in a batch.
 const MAX_LETTERS: usize = 512;
@@ -129,8 +129,8 @@ async fn copy_records(
             letters.add_without_records(partition.log_start(), Some(Omission::Deleted));
             continue;
         }
-        let found = read(shard, partition, from..Offset(u64::MAX), 1, Source::Memory).await;
-        let batch = Batch::all(&found.map_err(unreadable)?.0).next();
+        let found = read_frame(shard, partition, from).await;
+        let batch = Batch::all(&found.map_err(unreadable)?).next();
         let batch = batch.ok_or_else(|| unreadable(ErrorCode::OffsetNotAvailable))?;
         let end = batch.offsets().end;
         letters = batch

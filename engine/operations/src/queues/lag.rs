@@ -119,10 +119,15 @@ async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
         let Some(wanted) = holes().next_read(&backlog, max_len) else {
             return;
         };
+        // Monitoring must not download records, so remote offsets count as lag.
+        if partition.reads_remotely(wanted.start) {
+            return;
+        }
         let _turn = shard.service::<Queues>().lag_readers.0.acquire(1).await;
         let (range, limit) = (wanted.start..backlog.end, READ_LEN.min(max_len));
         // The rest counts as lag, and a fetch reports the error.
-        let Ok(portion) = Portion::read(shard, partition, range, limit, &settings).await else {
+        let Ok(Some(portion)) = Portion::read(shard, partition, range, limit, &settings).await
+        else {
             return;
         };
         holes().add(

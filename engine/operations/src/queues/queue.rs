@@ -61,7 +61,7 @@ impl Queue {
     pub(super) fn new(partition: Rc<Partition>, epoch: LeaderEpoch, log: ShareLog) -> Rc<Self> {
         let names: Vec<_> = log.state().groups().cloned().collect();
         let queue = Rc::new(Self {
-            log_end: Cell::new(partition.log().accepted_end()),
+            log_end: Cell::new(partition.log_end()),
             partition,
             epoch,
             log,
@@ -187,7 +187,7 @@ impl Queue {
     /// available.
     pub(super) fn follow_up(&self, shard: &Shard, group: &Group) -> bool {
         // With write.caching, a full disk can take back records that were delivered.
-        if self.partition.log().settings().write_caching {
+        if self.partition.log().settings().write_caching && !self.partition.is_read_only() {
             self.watch();
         }
         let end = self.readable_end(shard, group);
@@ -206,8 +206,11 @@ impl Queue {
             }
             state.next_available(Offset::ZERO..end, &context.settings)
         });
-        let (is_available, mut consumers) =
-            (next.flatten().is_some(), group.consumers.borrow_mut());
+        // The end of a load notifies the watcher.
+        let is_available = next
+            .flatten()
+            .is_some_and(|it| !self.partition.is_loading(it));
+        let mut consumers = group.consumers.borrow_mut();
         if is_available {
             consumers.wake_one(self.partition.id());
         }
@@ -268,12 +271,12 @@ impl Queue {
                 .watch(&(Rc::clone(&self.alarm) as Rc<dyn Watcher>));
         }
         self.log_end
-            .set(self.log_end.get().max(self.partition.log().accepted_end()));
+            .set(self.log_end.get().max(self.partition.log_end()));
     }
 
     async fn review_when_due(self: &Rc<Self>, shard: &Rc<Shard>) {
         loop {
-            let end = self.partition.log().accepted_end();
+            let end = self.partition.log_end();
             if end < self.log_end.replace(end) {
                 self.log.change(|state| state.truncate(end));
                 for group in self.groups() {

@@ -184,6 +184,7 @@ impl Visit {
                     Err(ErrorCode::OffsetOutOfRange) if from < partition.log_start() => continue,
                     portion => portion?,
                 };
+            let Some(portion) = portion else { break };
             queue.check_leads().map_err(|it| it.code)?;
             if !self.consumer.may_acquire(self.fetch, partition.id()) {
                 self.limits.max_records = 0;

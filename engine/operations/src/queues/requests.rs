@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::FutureExt as _;
 use futures_lite::future::or;
 use millrace_groups::share::StartOffset;
 use millrace_model::{ErrorCode, LogId};
@@ -144,15 +145,17 @@ async fn change_one(
     let slot = queues.slot(&shard, log)?;
     let queue = slot.ok_or_else(not_leader)?.once_loaded().await?;
     let start = match change {
-        StateChange::Initialize(position) => {
-            Some(resolve(&shard, queue.partition(), &group, position).await?)
-        }
+        StateChange::Initialize(position) => Some(
+            resolve(&shard, queue.partition(), &group, position)
+                .boxed_local()
+                .await?,
+        ),
         StateChange::Restore if queue.group(&group).is_some() => return Ok(()),
         StateChange::Restore => Some(queue.partition().log_start()),
         StateChange::Delete => None,
     };
     queue.check_leads()?;
-    let log_end = queue.partition().log().accepted_end();
+    let log_end = queue.partition().log_end();
     let changed = queue
         .log
         .change(|state| state.reset(&group, epoch, start, log_end));

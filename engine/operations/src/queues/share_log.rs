@@ -21,7 +21,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
 use super::{Queue, Retry, not_leader};
-use crate::log_io::{advance_log_start, all_committed, append};
+use crate::log_io::{advance_log_start, all_committed, append, refresh_offsets};
 
 /// Bytes read at a time, and the size at which a batch is closed.
 const CHUNK_LEN: usize = 256 << 10;
@@ -55,6 +55,7 @@ pub(super) async fn load(
     let companion = shard.partition(id.companion(Companion::ShareState)).await?;
     partition.leadership().await;
     companion.leadership().await;
+    refresh_offsets(&partition).await?;
     all_committed(&companion).await?;
     let mut state = replay(&companion).await?;
     if partition.leads_in() != Some(epoch) || companion.leads_in() != Some(epoch) {
@@ -67,8 +68,13 @@ pub(super) async fn load(
     let truncated = state.lead(&LogView {
         epochs: &partition.log().leader_epochs(),
         leader_epoch: epoch,
-        start: partition.log_start(),
-        end: partition.log().accepted_end(),
+        // A read-only partition has no epochs to compare, and never loses records.
+        start: if partition.is_read_only() {
+            partition.log_end()
+        } else {
+            partition.log_start()
+        },
+        end: partition.log_end(),
     });
     if let Some(Offset(offset)) = truncated {
         millrace_log::warn!(

@@ -8,7 +8,7 @@ use millrace_replication::Refusal;
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
 
-use crate::log_io::{Source, read};
+use crate::log_io::{read_frame, refresh_offsets};
 
 pub(super) async fn resolve(
     shard: &Shard,
@@ -16,6 +16,7 @@ pub(super) async fn resolve(
     group: &str,
     position: StartOffset,
 ) -> Result<Offset, Refusal> {
+    refresh_offsets(partition).await?;
     let log = partition.log();
     let end = || -> Result<Offset, Refusal> {
         let end = partition.visible_end().ok_or_else(end_unknown)?;
@@ -30,12 +31,12 @@ pub(super) async fn resolve(
         StartOffset::Offset(offset) => offset,
         StartOffset::EndAt(time) => end_at(shard, partition, time, end()?).await?,
         StartOffset::Timestamp(timestamp) => {
-            let (end, found) = (end()?, log.find_timestamp(timestamp).await);
+            let (end, found) = (end()?, partition.find_timestamp(timestamp).await);
             let found = found.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
             found.map_or(end, |(offset, _)| offset.min(end))
         }
     };
-    Ok(start.max(log.log_start()))
+    Ok(start.max(partition.log_start()))
 }
 
 /// Returns the first offset below `end` that was appended after `time`, or else `end`.
@@ -53,12 +54,12 @@ async fn end_at(
     while log.readable_end() < end.min(log.accepted_end()) {
         log.changed().await;
     }
-    let (mut low, mut high, mut stride) = (log.log_start(), end, 1_u64);
+    let (mut low, mut high, mut stride) = (partition.log_start(), end, 1_u64);
     while low < high {
         let probe = Offset(high.0 - stride.min((high.0 - low.0).div_ceil(2)));
         stride = stride.saturating_mul(2);
-        let runs = match read(shard, partition, probe..Offset(u64::MAX), 1, Source::Memory).await {
-            Ok((runs, _)) => runs,
+        let runs = match read_frame(shard, partition, probe).await {
+            Ok(runs) => runs,
             // The group starts after deleted and damaged records.
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => {
                 low = probe.plus(1);

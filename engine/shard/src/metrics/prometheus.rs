@@ -159,6 +159,9 @@ fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
     let mut family = page.family("stage_duration", Kind::Histogram, Unit::Seconds, help);
     for shard in shards {
         for &stage in Stage::ALL.iter().filter(|stage| **stage != Stage::Total) {
+            if stage == Stage::Remote && shard.stage(stage).histogram.is_empty() {
+                continue;
+            }
             let labels = format!("shard=\"{}\",stage=\"{}\"", shard.shard(), stage.name());
             histogram(&mut family, &labels, shard.stage(stage));
         }

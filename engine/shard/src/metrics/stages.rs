@@ -22,7 +22,7 @@ use millrace_net::Stint;
 use super::series::Series;
 use crate::notice::Notice;
 
-/// Maximum number of watched topics. Each costs up to 430 KiB per shard and one comparison per
+/// Maximum number of watched topics. Each costs up to 482 KiB per shard and one comparison per
 /// batch.
 pub const MAX_WATCHED_TOPICS: usize = 8;
 

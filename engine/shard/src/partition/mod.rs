@@ -25,6 +25,7 @@ mod journaling;
 mod linger;
 mod other_copies;
 mod records;
+mod remote;
 mod repair;
 pub mod replicas;
 mod report_filter;
@@ -38,7 +39,7 @@ mod waiting;
 mod watchers;
 mod writer;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -73,6 +74,9 @@ pub use held_back::BlockingTransaction;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 pub use records::{BatchRefusal, ValidationLevel, ValidationSampler};
+pub(crate) use remote::RemoteStores;
+pub use remote::{Access, LogRead, RemoteReadFailure, RemoteReadStats, Residence, time_of};
+use remote::{RemoteLog, Source};
 pub use repair::Remedy;
 use repair::RepairState;
 use report_filter::ReportFilter;
@@ -104,6 +108,10 @@ pub struct Partition {
     role: RoleState,
     /// Only the visible log and the waiting log of a topic with delayed delivery have this.
     delays: Option<Box<DelayState>>,
+    /// Created by the first read from an object store.
+    remote: OnceCell<Rc<RemoteLog>>,
+    /// Only a partition of a read-only topic has this.
+    source: Option<Box<Source>>,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
     waiting: Waiting,
@@ -214,6 +222,8 @@ impl Partition {
             me: Weak::clone(me),
             role: RoleState::new(log.log_start()),
             delays: DelayState::of(id, &log.settings()),
+            remote: OnceCell::new(),
+            source: Source::of(id, &log.settings()),
             log,
             directory: RefCell::new(directory),
             companions: Cell::default(),
@@ -253,7 +263,9 @@ impl Partition {
     }
 
     pub fn log_start(&self) -> Offset {
-        self.log.log_start()
+        self.source
+            .as_ref()
+            .map_or_else(|| self.log.log_start(), |it| it.start())
     }
 
     /// Resolves when one of the log's end offsets changes after this call. May resolve spuriously.
@@ -295,13 +307,15 @@ impl Partition {
 
     /// Returns the offset up to which consumers can read now.
     pub fn readable_end(&self) -> Offset {
-        self.log.readable_end().min(self.high_watermark())
+        self.source_end()
+            .unwrap_or_else(|| self.log.readable_end().min(self.high_watermark()))
     }
 
     /// Returns the offset up to which `read_committed` consumers can read now.
     pub fn stable_end(&self) -> Offset {
         let stable = self.log.last_stable_offset(self.high_watermark());
-        stable.min(self.log.readable_end())
+        self.source_end()
+            .unwrap_or_else(|| stable.min(self.log.readable_end()))
     }
 
     /// Returns the time at which the readable end last changed.

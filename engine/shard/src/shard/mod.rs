@@ -35,6 +35,7 @@ pub mod presence;
 mod producer_ids;
 pub mod quotas;
 mod relay;
+mod remote_reads;
 mod replicated;
 mod rounds;
 mod sample;

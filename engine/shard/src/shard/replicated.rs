@@ -41,6 +41,7 @@ impl Shard {
     pub fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
         self.replicas.get_or_init(|| {
             let context = ReplicaContext::new(self.replica_context_parts());
+            context.remote.connect(Rc::downgrade(self));
             if let Some(peers) = self.peers.clone() {
                 let shard = Rc::downgrade(self);
                 context.link(PeerLink { peers, shard });

@@ -3,30 +3,31 @@
 
 use millrace_model::ErrorCode;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::Partition;
+use millrace_shard::partition::{LogRead, Partition};
 use millrace_storage::AbortedTransaction;
 
 use crate::log_io::{aborted_in, headers, is_aborted};
 
-/// Returns the frames without those of aborted transactions.
+/// Returns the aborted transactions of a read if it has transactional batches, or `None` if it must
+/// be repeated.
 ///
 /// # Errors
 /// The list of aborted transactions cannot be read.
-pub(super) async fn without_aborted(
+pub(super) async fn aborted_if_any(
     partition: &Partition,
-    runs: Vec<Run>,
-) -> Result<Vec<Run>, ErrorCode> {
-    let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
-        return Ok(runs);
-    };
-    if !runs.iter().any(has_transactions) {
-        return Ok(runs);
+    read: &LogRead,
+) -> Result<Option<Vec<AbortedTransaction>>, ErrorCode> {
+    match read.runs.iter().any(has_transactions) {
+        true => aborted_in(partition, read).await,
+        false => Ok(Some(Vec::new())),
     }
-    let range = first.base..last.next;
-    let aborted = aborted_in(partition, range).await?;
+}
+
+/// Returns the frames without those of aborted transactions.
+pub(super) fn without_aborted(runs: Vec<Run>, aborted: &[AbortedTransaction]) -> Vec<Run> {
     match aborted.is_empty() {
-        true => Ok(runs),
-        false => Ok(runs.iter().flat_map(|run| cut(run, &aborted)).collect()),
+        true => runs,
+        false => runs.iter().flat_map(|run| cut(run, aborted)).collect(),
     }
 }
 

@@ -6,12 +6,12 @@ use std::time::Instant;
 use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
 use millrace_replication::Refusal;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::partition::{Partition, Residence, end_unknown};
 use millrace_shard::shard::Shard;
 
-use super::aborted::without_aborted;
+use super::aborted::{aborted_if_any, without_aborted};
 use super::check_offset;
-use crate::log_io::{Source, headers, read};
+use crate::log_io::{Source, failed, headers, refresh_offsets, try_read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
 
@@ -34,6 +34,7 @@ pub async fn open(
     from: Position,
     reads: ConsumeOptions,
 ) -> Result<Opened, Refusal> {
+    refresh_offsets(partition).await?;
     let start = match (reads.source, from) {
         (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
         (ReadSource::InSync, Position::At(offset)) => offset,
@@ -54,7 +55,7 @@ pub async fn open(
     let is_held_back = reads.isolation == Isolation::Committed && stable < committed;
     Ok(Opened {
         start,
-        log_start: partition.log().log_start(),
+        log_start: partition.log_start(),
         end: if is_held_back { stable } else { promised },
     })
 }
@@ -118,6 +119,13 @@ impl<'a> Cursor<'a> {
         loop {
             let changed = self.partition.changed();
             self.check_replica()?;
+            self.partition.poll_source();
+            // Waiting here keeps a slow store from holding the memory of a send.
+            let residence = self.partition.prepare_read(self.position);
+            if residence.map_err(|error| failed(self.partition, &error))? == Residence::Loading {
+                changed.await;
+                continue;
+            }
             // Reading past the damage in a damaged log reports the error.
             if self.position < self.reads.isolation.end(self.partition)
                 || self.partition.is_damaged()
@@ -132,7 +140,7 @@ impl<'a> Cursor<'a> {
         if self.position > self.start && self.partition.is_lost_at(self.position) {
             return Err(ErrorCode::CorruptMessage);
         }
-        Ok(waited.then(|| self.partition.readable_since()))
+        Ok((waited && !self.partition.is_read_only()).then(|| self.partition.readable_since()))
     }
 
     /// Reads the next frames: up to `limit` bytes, or a single larger frame.
@@ -140,18 +148,31 @@ impl<'a> Cursor<'a> {
     /// # Errors
     /// The log start offset has moved past the position, or the log cannot be read.
     pub async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
-        let range = self.position..self.reads.isolation.end(self.partition);
-        let (runs, source) = read(self.shard, self.partition, range, limit, self.source).await?;
-        if source == Source::Device {
-            self.source = source;
-        }
-        for run in &runs {
-            self.count(run);
-            self.position = run.next;
-        }
-        match self.reads.isolation {
-            Isolation::Committed => without_aborted(self.partition, runs).await,
-            Isolation::Uncommitted => Ok(runs),
+        let partition = self.partition;
+        loop {
+            let range = self.position..self.reads.isolation.end(partition);
+            let Some((read, source)) =
+                try_read(self.shard, partition, range, limit, self.source).await?
+            else {
+                partition
+                    .remote_changed()
+                    .await
+                    .map_err(|error| error.code())?;
+                continue;
+            };
+            if source == Source::Device {
+                self.source = source;
+            }
+            let aborted = match self.reads.isolation {
+                Isolation::Committed => aborted_if_any(partition, &read).await?,
+                Isolation::Uncommitted => Some(Vec::new()),
+            };
+            let Some(aborted) = aborted else { continue };
+            for run in &read.runs {
+                self.count(run);
+                self.position = run.next;
+            }
+            return Ok(without_aborted(read.runs, &aborted));
         }
     }
 

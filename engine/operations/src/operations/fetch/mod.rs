@@ -30,12 +30,15 @@ pub use request::{Fetch, Fetched, Portion, fetch, unread_len};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
-    let log = partition.log();
-    if partition.follows() && offset > log.accepted_end() {
+    // The owner of a read-only topic may have records that it has not uploaded yet.
+    if partition.is_read_only() && offset >= partition.log_start() {
+        return Ok(());
+    }
+    if partition.follows() && offset > partition.log_end() {
         let message = format!("offset {offset} has not been replicated to this replica yet");
         return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
     }
-    let log_start = log.log_start();
+    let log_start = partition.log_start();
     if offset < log_start || offset > end && !partition.follows() {
         let message = format!("offset {offset} is outside the range {log_start} to {end}");
         return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));

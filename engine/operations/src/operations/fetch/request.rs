@@ -6,13 +6,13 @@ use std::rc::Rc;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::Stint;
 use millrace_shard::pages::{Run, records_in};
-use millrace_shard::partition::Partition;
+use millrace_shard::partition::{LogRead, Partition, Residence};
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
 use super::check_offset;
 use super::nearest::{ConsumerLocation, nearer};
-use crate::log_io::{Source, aborted_in, read};
+use crate::log_io::{Source, aborted_in, failed, try_read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
 
@@ -52,7 +52,11 @@ pub struct Fetched {
 pub enum Portion {
     /// There are no new records, or they do not fit.
     Nothing,
-    /// Frames. If compaction has emptied all of them, no records follow them either.
+    /// The records are being loaded from the object store.
+    Loading,
+    /// A read-only partition waits for its first head, so its offsets are unknown.
+    OffsetsUnknown,
+    /// Frames. If compaction has emptied all of them, no records can be read after them now.
     Frames {
         runs: Vec<Run>,
         /// Aborted transactions, for `read_committed` consumers.
@@ -76,6 +80,9 @@ impl Portion {
 
 /// Estimates the bytes in `range` of a partition. Never too low.
 pub fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
+    if !range.is_empty() && partition.is_remote(range.start) {
+        return usize::MAX;
+    }
     usize::try_from(partition.log().estimate_len(range)).unwrap_or(usize::MAX)
 }
 
@@ -106,7 +113,7 @@ pub async fn fetch(
         false => before,
     };
     Ok(Fetched {
-        log_start: partition.log().log_start(),
+        log_start: partition.log_start(),
         last_stable_offset,
         high_watermark,
         end,
@@ -121,10 +128,17 @@ async fn portion(
     end: Offset,
 ) -> Result<Portion, ErrorCode> {
     let offset = wanted.offset.ok_or(ErrorCode::OffsetOutOfRange)?;
+    if !partition
+        .knows_offsets()
+        .map_err(|error| failed(partition, &error))?
+    {
+        return Ok(Portion::OffsetsUnknown);
+    }
     // The leader's high watermark may be ahead of a follower's. Data above the follower's may still
     // be truncated.
     let is_ahead = partition.follows() && offset > partition.high_watermark();
     if !is_ahead
+        && !partition.is_read_only()
         && let Some(last_fetched) = wanted.last_fetched_epoch
         && let Some(diverging) = diverging(partition, last_fetched, offset)
     {
@@ -139,6 +153,13 @@ async fn portion(
     {
         return Ok(Portion::Nearer(nearer));
     }
+    if partition
+        .prepare_read(offset)
+        .map_err(|error| failed(partition, &error))?
+        == Residence::Loading
+    {
+        return Ok(Portion::Loading);
+    }
     // Reading past the damage in a damaged log reports the error.
     if offset >= end && !partition.is_damaged() || wanted.max_bytes == 0 && !wanted.at_least_one {
         return Ok(Portion::Nothing);
@@ -150,53 +171,67 @@ async fn portion(
 }
 
 /// Reads the next frames that have records. Frames emptied by compaction are skipped, unless
-/// nothing follows them.
+/// nothing can be read after them now.
 async fn frames(
     shard: &Shard,
     partition: &Rc<Partition>,
     mut from: Offset,
     wanted: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
-    let mut stint = Stint::default();
+    let (mut stint, mut skipped) = (Stint::default(), None);
     loop {
         let range = from..wanted.isolation.end(partition);
-        let (mut runs, _) = read(shard, partition, range, wanted.max_bytes, Source::Memory).await?;
-        let len = frames_len(&runs);
-        let range = match (runs.first(), runs.last()) {
-            (Some(first), Some(last)) if len <= wanted.max_bytes || wanted.at_least_one => {
-                first.base..last.next
-            }
+        let Some((mut read, _)) =
+            try_read(shard, partition, range, wanted.max_bytes, Source::Memory).await?
+        else {
+            // Otherwise the consumer would advance only if all emptied objects were cached at once.
+            return Ok(skipped.map_or(Portion::Loading, |runs| Portion::Frames {
+                runs,
+                aborted: Vec::new(),
+            }));
+        };
+        let (len, runs) = (frames_len(&read.runs), &mut read.runs);
+        let next = match runs.last() {
+            Some(last) if len <= wanted.max_bytes || wanted.at_least_one => last.next,
             // No frames, or a single frame that exceeds the limit.
             _ => return Ok(Portion::Nothing),
         };
-        for run in &runs {
+        for run in &*runs {
             partition.count_out(run);
         }
-        from = range.end;
-        if runs.iter().any(has_records) || from >= wanted.isolation.end(partition) {
-            let end = fill(shard, partition, &mut runs, from, wanted).await;
+        if runs.iter().any(has_records) || next >= wanted.isolation.end(partition) {
+            if read.remote_aborted.is_none() {
+                fill(shard, partition, runs, next, wanted).await;
+            }
             let aborted = match wanted.isolation {
-                Isolation::Committed => aborted_in(partition, range.start..end).await?,
-                Isolation::Uncommitted => Vec::new(),
+                Isolation::Committed => aborted_in(partition, &read).await?,
+                Isolation::Uncommitted => Some(Vec::new()),
             };
-            return Ok(Portion::Frames { runs, aborted });
+            if let Some(aborted) = aborted {
+                return Ok(Portion::Frames {
+                    runs: read.runs,
+                    aborted,
+                });
+            }
+        } else {
+            (from, skipped) = (next, Some(read.runs));
         }
         stint.go_on().await;
     }
 }
 
 /// Extends `runs`, which end at `from`, to `min_bytes` if the log and `max_bytes` allow: one read stops where the device would be
-/// needed again. Returns their new end. Errors and lost records are left for the next request to report.
+/// needed again. Errors and lost records are left for the next request to report.
 async fn fill(
     shard: &Shard,
     partition: &Rc<Partition>,
     runs: &mut Vec<Run>,
     mut from: Offset,
     wanted: Fetch<'_>,
-) -> Offset {
+) {
     // Any batch satisfies the default `min_bytes`.
     if wanted.min_bytes <= 1 {
-        return from;
+        return;
     }
     let mut missing = wanted.min_bytes.saturating_sub(batches_len(runs));
     let mut room = wanted.max_bytes.saturating_sub(frames_len(runs));
@@ -206,7 +241,14 @@ async fn fill(
         if range.is_empty() {
             break;
         }
-        let Ok((more, _)) = read(shard, partition, range, room, Source::Memory).await else {
+        let Ok(Some((
+            LogRead {
+                runs: more,
+                remote_aborted: None,
+            },
+            _,
+        ))) = try_read(shard, partition, range, room, Source::Memory).await
+        else {
             break;
         };
         let Some(last) = more.last().filter(|_| frames_len(&more) <= room) else {
@@ -221,7 +263,6 @@ async fn fill(
         runs.extend(more);
         stint.go_on().await;
     }
-    from
 }
 
 fn frames_len(runs: &[Run]) -> usize {

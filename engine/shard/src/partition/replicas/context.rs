@@ -28,6 +28,7 @@ use crate::metrics::ShardMetrics;
 use crate::partition::Partition;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
+use crate::partition::remote::RemoteReads;
 use crate::partition::troubles::Troubles;
 use crate::refused_sequences::RefusedSequences;
 
@@ -94,6 +95,7 @@ pub struct ReplicaContext {
     pullers: OnceCell<Pullers>,
     wake_times: WakeTimes,
     pub(crate) dirty: Rc<DirtyList>,
+    pub(crate) remote: Rc<RemoteReads>,
     /// The shard's logs that are damaged, have failed or are out of space.
     pub troubles: Troubles,
     pub(crate) follower_waits: FollowerWaits,
@@ -129,6 +131,7 @@ impl ReplicaContext {
             pullers: OnceCell::new(),
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
+            remote: Rc::default(),
             troubles: Troubles::default(),
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),

@@ -101,7 +101,7 @@ impl Partition {
     /// Returns the high watermark as known to this broker.
     pub fn high_watermark(&self) -> Offset {
         self.observe();
-        self.role.high_watermark.get()
+        self.source_end().unwrap_or(self.role.high_watermark.get())
     }
 
     /// Like [`Self::high_watermark`], without first reporting changes of the log to the replica.
@@ -112,6 +112,9 @@ impl Partition {
     /// Returns the high watermark, or `None` while a new leader does not know how far its
     /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
     pub fn visible_end(&self) -> Option<Offset> {
+        if let Some(source) = &self.source {
+            return source.end();
+        }
         self.observe();
         let replica = self.role.replica.borrow();
         match replica.as_ref().and_then(Replica::as_leader) {

@@ -211,7 +211,7 @@ impl Row {
         ]
     }
 
-    fn latency(&self) -> Vec<String> {
+    fn latency(&self, stages: &[Stage]) -> Vec<String> {
         let cell = |stage: &Stage| {
             let mut known = self.stages.iter();
             let known = known.find(|latency| latency.stage == stage.name());
@@ -219,7 +219,7 @@ impl Row {
                 format!("{}/{}", micros(latency.p50_us), micros(latency.p99_us))
             })
         };
-        let cells = Stage::ALL.iter().map(cell);
+        let cells = stages.iter().map(cell);
         std::iter::once(self.label()).chain(cells).collect()
     }
 }
@@ -247,10 +247,17 @@ impl View {
         let traffic: Vec<_> = std::iter::once(heading)
             .chain(rows().map(Row::traffic))
             .collect();
-        let names = Stage::ALL.iter().map(|stage| stage.name().to_uppercase());
+        let has_remote = self
+            .all
+            .stages
+            .iter()
+            .any(|it| it.stage == Stage::Remote.name());
+        let mut stages = Stage::ALL.to_vec();
+        stages.retain(|stage| *stage != Stage::Remote || has_remote);
+        let names = stages.iter().map(|stage| stage.name().to_uppercase());
         let heading = std::iter::once("SHARD".to_owned()).chain(names).collect();
         let latency: Vec<_> = std::iter::once(heading)
-            .chain(rows().map(Row::latency))
+            .chain(rows().map(|row| row.latency(&stages)))
             .collect();
         let coverage = match self.brokers.covered.is_empty() {
             true => format!("{EARLIER_RELEASE}\n"),

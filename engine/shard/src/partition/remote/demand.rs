@@ -1,0 +1,209 @@
+//! Loads the range at an offset for as long as readers ask for it, and decides when they get an
+//! error.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::{Offset, Timestamp};
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_storage::ReadError;
+use millrace_tier::TierError;
+
+use super::RemoteLog;
+use super::memory::Charge;
+use crate::planted::{Planted, is_planted};
+use crate::{clock, tasks};
+
+/// Maximum offsets of a partition that are loaded at once. Further readers wait.
+const MAX_DEMANDS: usize = 64;
+
+/// A load ends if no reader has asked for it in this time.
+pub(super) const ABANDONED: Duration = Duration::from_secs(30);
+
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// An offset that readers wait for.
+pub(super) struct Demand {
+    pub(super) asked: Cell<Instant>,
+    pub(super) failure: Failures,
+}
+
+/// The consecutive failures of an operation.
+#[derive(Default)]
+pub(super) struct Failures(RefCell<Option<Failure>>);
+
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub(super) error: TierError,
+    pub(super) since: Timestamp,
+    /// The start of the first failed attempt.
+    first: Instant,
+    pause: Duration,
+    /// Whether readers get the error instead of waiting.
+    is_reported: bool,
+}
+
+impl Demand {
+    pub(super) fn is_abandoned(&self) -> bool {
+        elapsed(self.asked.get()) >= ABANDONED
+    }
+}
+
+impl Failures {
+    pub(super) fn get(&self) -> Option<Failure> {
+        self.0.borrow().clone()
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.take();
+    }
+
+    /// Records the failure of an attempt that started at `begun`. Returns the pause before the next.
+    pub(super) fn add(&self, log: &RemoteLog, error: TierError, begun: Instant) -> Duration {
+        log.shard.failed_loads.update(|it| it + 1);
+        let is_of_object = !matches!(error, TierError::Bucket(_));
+        if is_of_object {
+            // Compaction or retention may have replaced the object.
+            log.catalog.forget_head();
+        }
+        let previous = self.0.take();
+        let is_confirmed = is_of_object && previous.as_ref().is_some_and(|it| it.error == error);
+        let mut failure = match previous {
+            Some(previous) => Failure {
+                error,
+                pause: MAX_PAUSE.min(2 * previous.pause),
+                ..previous
+            },
+            None => Failure {
+                error,
+                since: clock::timestamp(),
+                first: begun,
+                pause: MIN_PAUSE,
+                is_reported: false,
+            },
+        };
+        if !failure.is_reported
+            && (is_confirmed || elapsed(failure.first) >= log.shard.stores().read_timeout())
+        {
+            failure.is_reported = true;
+            if let Ok(partition) = log.partition() {
+                millrace_log::error!(partition = partition.name(), error = %failure.error, "cannot read from remote storage");
+            }
+        }
+        self.0.borrow_mut().insert(failure).pause
+    }
+
+    /// Returns the error for readers, if they should no longer wait.
+    pub(super) fn check(&self) -> Result<(), ReadError> {
+        match &*self.0.borrow() {
+            Some(_) if is_planted(Planted::StoreErrorOutOfRange) => Err(ReadError::OutOfRange {
+                offset: Offset::ZERO,
+                start: Offset::ZERO,
+                end: Offset::ZERO,
+            }),
+            Some(failure) if failure.is_reported => {
+                Err(ReadError::Remote(failure.error.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl RemoteLog {
+    /// Keeps the load at `from` alive, and returns whether there is one.
+    pub(super) fn renew_demand(&self, from: Offset) -> Result<bool, ReadError> {
+        if let Some(demand) = self.demands.borrow().get(&from) {
+            demand.asked.set(now());
+            return demand.failure.check().map(|()| true);
+        }
+        Ok(self.range_at(from).is_some_and(|it| !it.is_loaded())
+            || self.demands.borrow().len() >= MAX_DEMANDS)
+    }
+
+    /// Starts a load at `from`, unless there is one.
+    pub(super) fn demand(self: &Rc<Self>, from: Offset, max_bytes: usize) -> Result<(), ReadError> {
+        if self.renew_demand(from)? {
+            return Ok(());
+        }
+        self.shard.misses.update(|it| it + 1);
+        let demand = Rc::new(Demand {
+            asked: Cell::new(now()),
+            failure: Failures::default(),
+        });
+        self.demands.borrow_mut().insert(from, Rc::clone(&demand));
+        let log = Rc::clone(self);
+        tasks::catch_up_detached(async move {
+            log.serve(&demand, from, max_bytes).await;
+            log.demands.borrow_mut().remove(&from);
+            log.shard.memory.admit();
+            log.wake();
+        });
+        Ok(())
+    }
+
+    async fn serve(&self, demand: &Rc<Demand>, from: Offset, max_bytes: usize) {
+        let is_wanted =
+            || !demand.is_abandoned() && self.partition().is_ok_and(|it| it.is_remote(from));
+        while is_wanted() {
+            let mut begun = now();
+            let Some(error) = self
+                .attempt(demand, from, max_bytes, &mut begun)
+                .await
+                .err()
+            else {
+                return;
+            };
+            if !self.partition().is_ok_and(|it| it.is_remote(from)) {
+                return;
+            }
+            let pause = demand.failure.add(self, error, begun);
+            self.shard.memory.admit();
+            self.wake();
+            sleep(pause).await;
+            while demand.asked.get() < begun && is_wanted() {
+                sleep(MAX_PAUSE / 4).await;
+            }
+        }
+    }
+
+    /// Advances `begun` past a wait for memory, which does not count as a failure of the store.
+    async fn attempt(
+        &self,
+        demand: &Rc<Demand>,
+        from: Offset,
+        max_bytes: usize,
+        begun: &mut Instant,
+    ) -> Result<(), TierError> {
+        let (memory, mut granted) = (&self.shard.memory, None::<Charge>);
+        let range = loop {
+            let plan = self.plan(from, max_bytes).await?;
+            self.ranges
+                .borrow_mut()
+                .retain(|it| it.object == plan.entry.id || !it.offsets().contains(&from));
+            if let Some(range) = self.range_at(from) {
+                break range;
+            }
+            let bytes = plan.bytes();
+            if let Some(charge) = granted
+                .take()
+                .filter(|it| it.bytes >= bytes)
+                .or_else(|| memory.try_acquire(bytes))
+            {
+                let range = self.insert(&plan, charge);
+                self.load(plan, &range).await?;
+                break range;
+            }
+            drop(plan);
+            granted = memory.acquire(demand, bytes).await;
+            *begun = now();
+            if granted.is_none() {
+                return Ok(());
+            }
+        };
+        // Ignoring the commits since the plan lets readers advance however frequent commits are.
+        range.serial.update(|it| it.max(self.required_serial()));
+        Ok(())
+    }
+}

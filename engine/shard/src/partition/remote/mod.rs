@@ -1,0 +1,206 @@
+//! Reads the records of a partition that are only in an object store.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `reader` | the partition's read methods, which choose the tier |
+//! | `search` | lookups by timestamp |
+//! | `source` | polls the head of a read-only partition |
+//! | `demand` | loads that a reader waits for, and their retries |
+//! | `ahead` | read-ahead |
+//! | `range` | downloads and validates consecutive blocks of an object |
+//! | `catalog` | caches heads, pages and indexes |
+//! | `memory` | admits loads and evicts ranges |
+//!
+//! **Invariant:** loads are tasks of the shard. They outlive requests, and hold no partition while
+//! they wait for the store.
+//! **Invariant:** a store's error is never reported as an offset out of range or as local damage.
+
+mod ahead;
+mod catalog;
+mod demand;
+mod memory;
+mod range;
+mod reader;
+mod search;
+mod source;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
+
+use millrace_model::{LogId, Offset, Timestamp};
+use millrace_tier::{Bucket, BucketError, TierError};
+
+use super::Partition;
+use crate::notice::Notice;
+use catalog::Catalog;
+use demand::Demand;
+use memory::Memory;
+use range::CachedRange;
+pub use reader::{Access, LogRead, Residence};
+pub use search::time_of;
+pub(super) use source::Source;
+
+/// The shard's stores, settings and quota.
+pub(crate) trait RemoteStores {
+    /// Returns a read-only store, or the cluster's own.
+    fn bucket(&self, source: Option<&str>) -> Option<Rc<dyn Bucket>>;
+
+    /// Waits until the fetch quota allows a read of this size.
+    fn quota(&self, bytes: u64) -> Pin<Box<dyn Future<Output = ()>>>;
+
+    /// `remote.storage.read.timeout.ms`
+    fn read_timeout(&self) -> Duration;
+
+    /// `remote.storage.poll.interval.ms`
+    fn poll_interval(&self) -> Duration;
+}
+
+/// The remote reads of one shard.
+#[derive(Default)]
+pub(crate) struct RemoteReads {
+    stores: OnceCell<Box<dyn RemoteStores>>,
+    memory: Rc<Memory>,
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+    failed_loads: Cell<u64>,
+}
+
+/// A shard's totals of remote reads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemoteReadStats {
+    /// The memory in use, including that of loads in progress.
+    pub cache_bytes: u64,
+    /// Reads that were served from cached ranges.
+    pub hits: u64,
+    /// Reads that had to start a load.
+    pub misses: u64,
+    pub failed_loads: u64,
+}
+
+/// A partition that has readers but cannot be read from its store.
+#[derive(Clone, Debug)]
+pub struct RemoteReadFailure {
+    pub log: LogId,
+    pub message: String,
+    pub since: Timestamp,
+}
+
+impl RemoteReads {
+    /// Sets the stores. Only the first call takes effect.
+    pub(crate) fn connect(&self, stores: impl RemoteStores + 'static) {
+        let _ = self.stores.set(Box::new(stores));
+    }
+
+    pub(crate) fn stats(&self) -> RemoteReadStats {
+        RemoteReadStats {
+            cache_bytes: self.memory.bytes() as u64,
+            hits: self.hits.get(),
+            misses: self.misses.get(),
+            failed_loads: self.failed_loads.get(),
+        }
+    }
+
+    pub(crate) fn failures(&self) -> Vec<RemoteReadFailure> {
+        let failure_of = |log: &Rc<RemoteLog>| {
+            let of_source = log
+                .partition()
+                .ok()?
+                .source
+                .as_ref()
+                .and_then(|it| it.current_failure());
+            let failure = of_source.or_else(|| {
+                log.demands
+                    .borrow()
+                    .values()
+                    .find_map(|it| it.failure.get())
+            })?;
+            Some(RemoteReadFailure {
+                log: log.id,
+                message: failure.error.to_string(),
+                since: failure.since,
+            })
+        };
+        self.memory.logs().iter().filter_map(failure_of).collect()
+    }
+
+    fn stores(&self) -> &dyn RemoteStores {
+        &**self
+            .stores
+            .get()
+            .expect("the shard sets its stores before it opens a partition")
+    }
+}
+
+/// The cached ranges and the loads of one partition.
+pub(super) struct RemoteLog {
+    id: LogId,
+    partition: Weak<Partition>,
+    shard: Rc<RemoteReads>,
+    catalog: Catalog,
+    /// The ranges may overlap.
+    ranges: RefCell<Vec<Rc<CachedRange>>>,
+    demands: RefCell<BTreeMap<Offset, Rc<Demand>>>,
+    /// The timestamps at groups' committed offsets. `None` while a lookup is in progress.
+    lag_times: RefCell<BTreeMap<Offset, Option<Timestamp>>>,
+    /// The time of the last use, while [`Memory`] lists this log.
+    used: Cell<Option<Instant>>,
+    changed: Notice,
+}
+
+impl Partition {
+    /// Returns the state of remote reads, and marks it as used.
+    fn remote(&self) -> &Rc<RemoteLog> {
+        let remote = self.remote.get_or_init(|| {
+            Rc::new(RemoteLog {
+                id: self.id,
+                partition: Weak::clone(&self.me),
+                shard: Rc::clone(&self.context.remote),
+                catalog: Catalog::default(),
+                ranges: RefCell::default(),
+                demands: RefCell::default(),
+                lag_times: RefCell::default(),
+                used: Cell::new(None),
+                changed: Notice::default(),
+            })
+        });
+        if remote.used.replace(Some(millrace_runtime::now())).is_none() {
+            remote.shard.memory.register(remote, &self.log);
+        }
+        remote
+    }
+}
+
+impl RemoteLog {
+    fn partition(&self) -> Result<Rc<Partition>, TierError> {
+        let open = self
+            .partition
+            .upgrade()
+            .filter(|it| it.ended_with().is_none());
+        open.ok_or_else(|| unavailable("the partition is closed"))
+    }
+
+    fn bucket(&self) -> Result<Rc<dyn Bucket>, TierError> {
+        let settings = self.partition()?.log.settings();
+        let bucket = self
+            .shard
+            .stores()
+            .bucket(settings.remote_storage_source.as_deref());
+        bucket.ok_or_else(|| unavailable("it is not configured on this broker"))
+    }
+
+    /// Makes all waiting readers read again.
+    fn wake(&self) {
+        self.changed.notify();
+        if let Ok(partition) = self.partition() {
+            partition.watchers.notify_all(self.id);
+            partition.log.notify();
+        }
+    }
+}
+
+fn unavailable(reason: impl Into<String>) -> TierError {
+    BucketError::Unavailable(reason.into()).into()
+}

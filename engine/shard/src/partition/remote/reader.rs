@@ -1,0 +1,291 @@
+//! Reads a partition from the tier that has the offset.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use futures_lite::future::or;
+use millrace_model::Offset;
+use millrace_storage::{AbortedTransaction, ReadError};
+
+use super::range::MIN_RANGE;
+use super::{CachedRange, RemoteLog};
+use crate::pages::Run;
+use crate::partition::Partition;
+
+/// The expected pattern of reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// The following records are read ahead.
+    Sequential,
+    /// Only the requested blocks are loaded.
+    Random,
+}
+
+/// The place of the records at an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Residence {
+    /// A read does not have to wait for the store.
+    Available,
+    /// Watchers are notified when the load ends.
+    Loading,
+}
+
+/// The frames of one read, all from the same tier.
+#[derive(Default)]
+pub struct LogRead {
+    pub runs: Vec<Run>,
+    /// Remote frames come with their aborted transactions, because compaction can replace both.
+    pub remote_aborted: Option<Vec<AbortedTransaction>>,
+}
+
+impl LogRead {
+    pub fn local(runs: Vec<Run>) -> Self {
+        Self {
+            runs,
+            remote_aborted: None,
+        }
+    }
+}
+
+impl Partition {
+    /// Returns the first offset that is served from the disk.
+    pub fn local_start(&self) -> Offset {
+        self.source_end().unwrap_or_else(|| self.log.local_start())
+    }
+
+    /// Returns whether `offset` is in the log and must be read from the store.
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        offset < self.local_start() && offset >= self.log_start()
+    }
+
+    /// Returns whether a read at `offset` must use [`Self::try_read_remote`].
+    pub fn reads_remotely(&self, offset: Offset) -> bool {
+        self.is_read_only() || self.is_remote(offset)
+    }
+
+    /// Records a consumer's position, and starts to load the records there if they are remote.
+    ///
+    /// # Errors
+    /// The store cannot be read at this offset.
+    pub fn prepare_read(&self, from: Offset) -> Result<Residence, ReadError> {
+        if let Some(remote) = self.remote.get() {
+            remote.pass_ranges_before(from);
+        }
+        match self.is_remote(from)
+            && self
+                .remote()
+                .find(from, MIN_RANGE, Access::Sequential)?
+                .is_none()
+        {
+            true => Ok(Residence::Loading),
+            false => Ok(Residence::Available),
+        }
+    }
+
+    /// Like [`Self::prepare_read`], but starts no load. An error counts as the end of the load.
+    pub fn is_loading(&self, from: Offset) -> bool {
+        self.remote.get().is_some_and(|remote| {
+            remote.pass_ranges_before(from);
+            self.is_remote(from)
+                && remote.current(from).is_none()
+                && remote.renew_demand(from).unwrap_or(false)
+        })
+    }
+
+    /// Reads at least one frame and otherwise at most `max_bytes`, waiting for the store if necessary.
+    ///
+    /// # Errors
+    /// The offset is out of range, or the disk or the store cannot be read there.
+    pub async fn read(
+        &self,
+        range: Range<Offset>,
+        max_bytes: usize,
+        access: Access,
+    ) -> Result<LogRead, ReadError> {
+        loop {
+            if !self.reads_remotely(range.start) {
+                match Box::pin(self.log.read(range.start, max_bytes, range.end)).await {
+                    Err(ReadError::Evicted { .. }) => {}
+                    runs => return runs.map(LogRead::local),
+                }
+            }
+            match self.try_read_remote(range.clone(), max_bytes, access)? {
+                Some(read) => return Ok(read),
+                None => self.remote_changed().await?,
+            }
+        }
+    }
+
+    /// Reads remote frames from the cache. Returns `None` while they are being loaded.
+    ///
+    /// # Errors
+    /// The offset is below the log start offset, or the store cannot be read there.
+    pub fn try_read_remote(
+        &self,
+        range: Range<Offset>,
+        max_bytes: usize,
+        access: Access,
+    ) -> Result<Option<LogRead>, ReadError> {
+        let (from, start) = (range.start, self.log_start());
+        if from < start {
+            return Err(ReadError::OutOfRange {
+                offset: from,
+                start,
+                end: self.log_end(),
+            });
+        }
+        let (remote, end) = (self.remote(), range.end.min(self.local_start()));
+        if from >= end {
+            return Ok(Some(LogRead::default()));
+        }
+        remote.pass_ranges_before(from);
+        let mut cached = remote.find(from, max_bytes, access)?;
+        if cached.is_none() {
+            return Ok(None);
+        }
+        let (mut runs, mut aborted, mut next, mut room) = (Vec::new(), Vec::new(), from, max_bytes);
+        while let Some(cached_range) = cached.take() {
+            let contents = cached_range
+                .contents
+                .get()
+                .expect("a current range is loaded");
+            let mut more = self.log.select_frames(&contents.blocks, next..end, room);
+            if more.is_empty() && runs.is_empty() {
+                // Compaction has merged frames across the local start offset.
+                more = self.log.select_frames(&contents.blocks, range.clone(), 0);
+            }
+            let len: usize = more.iter().map(|run| run.range.len()).sum();
+            let Some(last) = more.last().filter(|_| runs.is_empty() || len <= room) else {
+                break;
+            };
+            let overlaps =
+                |it: &&AbortedTransaction| it.first < last.next && it.marker >= more[0].base;
+            aborted.extend(contents.aborted.iter().filter(overlaps));
+            (next, room) = (last.next, room.saturating_sub(len));
+            runs.extend(more);
+            if next == cached_range.offsets().end && next < end && room > 0 {
+                cached = remote.current(next);
+            }
+            remote.note_read(cached_range, next, access);
+        }
+        if runs.is_empty() {
+            return Err(ReadError::Remote(format!(
+                "this replica does not know yet that the batch at offset {from} is committed"
+            )));
+        }
+        aborted.sort_unstable_by_key(|it: &AbortedTransaction| (it.first, it.marker));
+        aborted.dedup();
+        remote.shard.hits.update(|it| it + 1);
+        Ok(Some(LogRead {
+            runs,
+            remote_aborted: Some(aborted),
+        }))
+    }
+
+    /// Returns the aborted transactions of a read, or `None` if its frames have been evicted since
+    /// and must be read again.
+    ///
+    /// # Errors
+    /// The local index cannot be read.
+    pub async fn aborted_in(
+        &self,
+        read: &LogRead,
+    ) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
+        let (None, Some(first), Some(last)) =
+            (&read.remote_aborted, read.runs.first(), read.runs.last())
+        else {
+            return Ok(Some(read.remote_aborted.clone().unwrap_or_default()));
+        };
+        match self.log.aborted_transactions(first.base..last.next).await {
+            Err(ReadError::Evicted { .. }) => Ok(None),
+            aborted => aborted.map(Some),
+        }
+    }
+
+    /// Waits until a reader of remote records should try again.
+    ///
+    /// # Errors
+    /// The partition is closed.
+    pub async fn remote_changed(&self) -> Result<(), ReadError> {
+        let changed = self.remote().changed.notified();
+        self.unless_closed(changed).await
+    }
+
+    pub(super) async fn unless_closed<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ReadError> {
+        let closed = async {
+            self.ended().await;
+            Err(ReadError::Remote("the partition is closed".to_owned()))
+        };
+        or(closed, async { Ok(work.await) }).await
+    }
+}
+
+impl RemoteLog {
+    /// Returns the range from which `offset` can be served now.
+    fn current(&self, offset: Offset) -> Option<Rc<CachedRange>> {
+        self.range_at(offset)
+            .filter(|it| it.is_loaded() && it.serial.get() >= self.required_serial())
+    }
+
+    /// Like [`Self::current`], but protects the range or starts its load.
+    fn find(
+        self: &Rc<Self>,
+        from: Offset,
+        max_bytes: usize,
+        access: Access,
+    ) -> Result<Option<Rc<CachedRange>>, ReadError> {
+        let Some(range) = self.current(from) else {
+            let len = match access {
+                Access::Sequential => MIN_RANGE,
+                Access::Random => max_bytes.clamp(MIN_RANGE / 4, MIN_RANGE),
+            };
+            return self.demand(from, len).map(|()| None);
+        };
+        range.used.set(millrace_runtime::now());
+        if access == Access::Sequential {
+            range.has_consumer.set(true);
+            range.is_passed.set(false);
+        }
+        Ok(Some(range))
+    }
+
+    fn note_read(self: &Rc<Self>, range: Rc<CachedRange>, to: Offset, access: Access) {
+        match access {
+            Access::Random if range.has_consumer.get() => {}
+            Access::Random => self.shard.memory.pass(self, range),
+            Access::Sequential => {
+                let before = range.consumed.replace(Some(to));
+                if before.is_none_or(|before| before < to && to == range.offsets().end) {
+                    self.read_ahead(&range);
+                }
+            }
+        }
+    }
+
+    /// A range is released only when its consumer asks for a later offset, because a response may
+    /// omit records that were read for it.
+    fn pass_ranges_before(self: &Rc<Self>, position: Offset) {
+        let local_start = self.partition().map_or(position, |it| it.local_start());
+        let is_behind = |range: &&Rc<CachedRange>| {
+            let end = range.offsets().end.min(local_start);
+            range
+                .consumed
+                .get()
+                .is_some_and(|to| (end..=position).contains(&to))
+        };
+        let behind: Vec<_> = self
+            .ranges
+            .borrow()
+            .iter()
+            .filter(is_behind)
+            .cloned()
+            .collect();
+        for range in behind {
+            range.consumed.set(None);
+            self.shard.memory.pass(self, range);
+        }
+    }
+}

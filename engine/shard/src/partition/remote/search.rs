@@ -1,0 +1,296 @@
+//! Lookups by timestamp over both tiers. A remote lookup reads the head, a page, an index and a block.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use futures_lite::future::or;
+use millrace_model::{BatchHeader, Offset, Timestamp};
+use millrace_runtime::{Sleep, now, sleep};
+use millrace_storage::ReadError;
+use millrace_tier::{Entry, Seek, TierError};
+
+use super::demand::Failures;
+use super::{Access, RemoteLog};
+use crate::pages::Run;
+use crate::partition::Partition;
+use crate::tasks;
+
+/// Bytes read at a time. It covers a block unless its frames are large.
+const SEARCH_READ_LEN: usize = 256 << 10;
+
+/// Maximum committed offsets of a partition whose timestamps are remembered.
+const MAX_LAG_TIMES: usize = 64;
+
+/// The start of an object or block that may contain a timestamp.
+struct Candidate {
+    base: Offset,
+    /// Whether it spans so little time that its records need not be read.
+    is_precise: bool,
+}
+
+impl Partition {
+    /// Returns the offset and timestamp of the first record with a timestamp of at least `time`.
+    ///
+    /// # Errors
+    /// The disk or the store cannot be read.
+    pub async fn find_timestamp(
+        &self,
+        time: Timestamp,
+    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+        self.find_timestamp_within(time, 0).await
+    }
+
+    /// Like [`Self::find_timestamp`], but saves requests if a remote record that is less than
+    /// `tolerance_ms` too old will do. The returned timestamp is then `time`.
+    ///
+    /// # Errors
+    /// The disk or the store cannot be read.
+    pub async fn find_timestamp_within(
+        &self,
+        time: Timestamp,
+        tolerance_ms: i64,
+    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+        let mut from = Offset::ZERO;
+        loop {
+            from = from.max(self.log_start());
+            let end = self.local_start();
+            if from >= end || time > self.remote_max_timestamp() {
+                match Box::pin(self.log.find_timestamp(time)).await {
+                    Err(ReadError::Evicted { .. }) => continue,
+                    found => return found,
+                }
+            }
+            let lookup = async |log: &RemoteLog| log.candidate(time, from, end, tolerance_ms).await;
+            let Some(candidate) = Box::pin(self.look_up(lookup))
+                .await?
+                .filter(|it| it.base < end)
+            else {
+                from = end;
+                continue;
+            };
+            from = from.max(candidate.base).max(self.log_start());
+            if candidate.is_precise {
+                return Ok(Some((from, time)));
+            }
+            let runs = Box::pin(self.read_for_search(from)).await?;
+            if let Some(found) = self.log.find_timestamp_in(&runs, time, from) {
+                return Ok(Some(found));
+            }
+            from = runs.last().map_or(from, |run| run.next);
+        }
+    }
+
+    /// Returns the largest timestamp in both tiers. Its record may not be readable.
+    pub fn max_timestamp(&self) -> Timestamp {
+        self.log.max_timestamp().max(self.remote_max_timestamp())
+    }
+
+    /// Returns the largest timestamp of the remote batches from the log start offset on.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn largest_remote_timestamp(&self) -> Result<Timestamp, ReadError> {
+        let (mut from, end) = (self.log_start(), self.local_start());
+        if from >= end {
+            return Ok(Timestamp::NONE);
+        }
+        let (block_end, mut largest) = self
+            .look_up(async |log| log.largest_after_block(from, end).await)
+            .await?;
+        while from < block_end.min(end) {
+            let runs = self.read_for_search(from).await?;
+            largest = runs
+                .iter()
+                .map(Run::max_timestamp)
+                .fold(largest, Timestamp::max);
+            from = runs
+                .last()
+                .map_or(from.plus(1), |run| run.next)
+                .max(self.log_start());
+        }
+        Ok(largest)
+    }
+
+    /// Returns the start of the block that contains the record before `end`, or `None` at the log
+    /// start offset.
+    ///
+    /// # Errors
+    /// The disk or the store cannot be read.
+    pub async fn block_start_before(&self, end: Offset) -> Result<Option<Offset>, ReadError> {
+        let Some(last) = end.0.checked_sub(1).map(Offset) else {
+            return Ok(None);
+        };
+        if !self.reads_remotely(last) {
+            match self.log.block_before(end).await {
+                Err(ReadError::Evicted { .. }) => {}
+                block => return Ok(block?.map(|it| it.base)),
+            }
+        }
+        let lookup = async |log: &RemoteLog| {
+            let head = log.head(end).await?;
+            if last < self.log_start() {
+                return Ok(None);
+            }
+            let index = log.index(log.object_at(&head, last).await?).await?;
+            Ok(index
+                .span(Seek::Offset(last), 0)
+                .map(|it| it.offsets.start.max(self.log_start())))
+        };
+        Box::pin(self.look_up(lookup)).await
+    }
+
+    /// Returns the timestamp of a remote record, if it is known by `deadline`. The result is
+    /// remembered, so monitoring the lag of a stopped group causes no further requests.
+    pub async fn remote_time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
+        let known = || self.remote.get()?.lag_times.borrow().get(&offset).copied();
+        if known().is_none() {
+            self.me.upgrade()?.start_time_lookup(offset);
+        }
+        let found = async {
+            while known()?.is_none() {
+                self.remote_changed().await.ok()?;
+            }
+            known()?
+        };
+        let late = async {
+            Sleep::until(deadline).await;
+            None
+        };
+        or(found, late).await
+    }
+
+    fn start_time_lookup(self: Rc<Self>, offset: Offset) {
+        let remote = Rc::clone(self.remote());
+        {
+            let mut times = remote.lag_times.borrow_mut();
+            if times.len() >= MAX_LAG_TIMES {
+                times.retain(|_, time| time.is_none());
+            }
+            if times.len() >= MAX_LAG_TIMES {
+                return;
+            }
+            times.insert(offset, None);
+        }
+        tasks::catch_up_detached(async move {
+            let read = self.read(offset..Offset(u64::MAX), 0, Access::Random).await;
+            match read.ok().and_then(|read| time_of(&read.runs, offset)) {
+                Some(time) => remote.lag_times.borrow_mut().insert(offset, Some(time)),
+                None => remote.lag_times.borrow_mut().remove(&offset),
+            };
+            remote.changed.notify();
+        });
+    }
+
+    fn remote_max_timestamp(&self) -> Timestamp {
+        match &self.source {
+            _ if self.local_start() <= self.log_start() => Timestamp::NONE,
+            Some(source) => source.max_timestamp(),
+            None => self.log.tier().newest,
+        }
+    }
+
+    /// Returns no frames if retention has passed `from`.
+    async fn read_for_search(&self, from: Offset) -> Result<Vec<Run>, ReadError> {
+        match self
+            .read(from..Offset(u64::MAX), SEARCH_READ_LEN, Access::Random)
+            .await
+        {
+            Err(ReadError::OutOfRange { .. }) if from < self.log_start() => Ok(Vec::new()),
+            read => Ok(read?.runs),
+        }
+    }
+
+    /// Repeats a lookup in the catalog until it succeeds or its error must be reported.
+    async fn look_up<T>(
+        &self,
+        lookup: impl AsyncFn(&RemoteLog) -> Result<T, TierError>,
+    ) -> Result<T, ReadError> {
+        let failures = Failures::default();
+        loop {
+            let (remote, begun) = (self.remote(), now());
+            let pause = match self.unless_closed(lookup(remote)).await? {
+                Ok(found) => return Ok(found),
+                Err(error) => failures.add(remote, error, begun),
+            };
+            failures.check()?;
+            self.unless_closed(sleep(pause)).await?;
+        }
+    }
+}
+
+impl RemoteLog {
+    async fn candidate(
+        &self,
+        time: Timestamp,
+        mut from: Offset,
+        end: Offset,
+        tolerance_ms: i64,
+    ) -> Result<Option<Candidate>, TierError> {
+        let is_precise =
+            |before: Timestamp| (1..tolerance_ms).contains(&time.0.saturating_sub(before.0));
+        let head = self.head(end).await?;
+        while let Some(found) = self.locate(&head, Seek::Time { time, from }).await?
+            && found.entry.base() < end
+        {
+            if is_precise(found.previous_time) {
+                return Ok(Some(Candidate {
+                    base: found.entry.base(),
+                    is_precise: true,
+                }));
+            }
+            let index = self.index(found.entry).await?;
+            if let Some(span) = index.span(Seek::Time { time, from }, 0) {
+                let base = span.offsets.start;
+                let previous = index.blocks.iter().rfind(|it| it.base < base);
+                return Ok(Some(Candidate {
+                    base,
+                    is_precise: previous.is_some_and(|it| is_precise(it.max_timestamp)),
+                }));
+            }
+            from = found.entry.end;
+        }
+        Ok(None)
+    }
+
+    /// Returns the end of the block that contains `from`, and the largest timestamp after it.
+    async fn largest_after_block(
+        &self,
+        from: Offset,
+        end: Offset,
+    ) -> Result<(Offset, Timestamp), TierError> {
+        let head = self.head(end).await?;
+        let from = from.max(head.log_start);
+        let (mut entries, mut largest) = (Rc::<[Entry]>::from(&*head.entries), Timestamp::NONE);
+        loop {
+            let later = entries.iter().filter(|it| it.base() >= from);
+            largest = later
+                .map(|it| it.max_timestamp)
+                .fold(largest, Timestamp::max);
+            let Some(&first) = entries.iter().find(|it| it.base() < from && from < it.end) else {
+                return Ok((from, largest));
+            };
+            if !first.is_page() {
+                let index = self.index(first).await?;
+                let later = &index.blocks[index.blocks.partition_point(|it| it.base < from)..];
+                largest = later
+                    .iter()
+                    .map(|it| it.max_timestamp)
+                    .fold(largest, Timestamp::max);
+                return Ok((later.first().map_or(first.end, |it| it.base), largest));
+            }
+            entries = self.page(first.id).await?;
+        }
+    }
+}
+
+/// Returns the timestamp of the record at `offset`, from the header of the first batch of `runs`.
+pub fn time_of(runs: &[Run], offset: Offset) -> Option<Timestamp> {
+    let run = runs.first()?;
+    let header = BatchHeader::parse(&run.as_bytes()[run.batches().next()?]).ok()?;
+    Some(
+        match header.base_offset >= offset && !header.attributes.has_delete_horizon() {
+            true => header.base_timestamp,
+            false => header.max_timestamp,
+        },
+    )
+}
