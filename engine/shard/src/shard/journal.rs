@@ -160,7 +160,7 @@ pub async fn open(
 
 /// Waits until a journal is first needed and creates it, retrying until that succeeds.
 pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
-    let journaling = Rc::clone(&directory.journaling);
+    let journaling = shard.journaling(&directory);
     loop {
         let wanted = journaling.wanted();
         if !journaling.is_wanted() {
@@ -205,7 +205,7 @@ async fn make_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
 /// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
 /// no timer while the journal is empty.
 pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
-    let journaling = Rc::clone(&directory.journaling);
+    let journaling = shard.journaling(&directory);
     let mut counted = None;
     loop {
         let holds = journaling.holds();
@@ -255,6 +255,13 @@ pub(super) async fn bring_in_the_rest(shard: Rc<Shard>, directory: Rc<Directory>
 }
 
 impl Shard {
+    /// Returns a directory's journaling. Also creates the replica context, so that the replicas'
+    /// clock starts with the shard instead of its first partition.
+    fn journaling(self: &Rc<Self>, directory: &Directory) -> Rc<Journaling> {
+        self.replicas();
+        Rc::clone(&directory.journaling)
+    }
+
     /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn bring_in(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
         if !self.metadata.is_held(log) {

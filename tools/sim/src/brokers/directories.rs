@@ -6,12 +6,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::block_on;
 use millrace_kafka::Request;
 use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
-use millrace_storage::disk::{Pace, ShardDisk};
+use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
 
 use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, pause};
@@ -177,6 +178,10 @@ fn simulate<T: 'static>(
     let machines: Vec<_> = (1..=brokers.into()).map(machine).collect();
     let mut disks = vec![(machines[0].disk(), machines[0].pace.clone())];
     disks.resize_with(directories, || (MemoryDisk::new(seed), Pace::default()));
+    for (index, (disk, _)) in disks.iter().enumerate().skip(1) {
+        let created = block_on(disk.create_dir_all(format!("/disk{index}").as_ref()));
+        created.expect("the disk has no fault yet");
+    }
     let further = disks[1..]
         .iter()
         .cloned()

@@ -1,12 +1,12 @@
 //! The `store` object, which names the only cluster that may write below a prefix.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_model::TopicId;
 use millrace_replication::cluster::Founding;
-use millrace_runtime::collections::HashMap;
 use millrace_runtime::{elapsed, now};
 use millrace_tier::{Bucket, Owner, keys};
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub(in crate::shard) struct Ownership {
     has_seen_store: Cell<bool>,
     refusal: RefCell<Option<String>>,
     backup_failure: RefCell<Option<String>>,
-    pub(super) descriptors: RefCell<HashMap<TopicId, Rc<SharedCheck<TopicRecord>>>>,
+    pub(super) descriptors: RefCell<BTreeMap<TopicId, Rc<SharedCheck<TopicRecord>>>>,
 }
 
 impl Shard {
