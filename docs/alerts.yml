@@ -65,10 +65,10 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full, and it refuses records.
       - alert: MillraceDiskFillsUp
-        expr: millrace_filesystem_free_bytes / millrace_filesystem_size_bytes < 0.1
+        expr: millrace_directory_free_bytes / millrace_directory_size_bytes < 0.1
         for: 15m
         annotations:
-          summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left.
+          summary: The disk {{ $labels.directory }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} left.
       - alert: MillraceCertificateEnds
         expr: millrace_certificate_remaining_seconds < 14 * 86400
         annotations:
@@ -115,3 +115,31 @@ groups:
         expr: sum by (instance) (millrace_delayed_full_partitions) > 0
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.instance }} have reached delivery.delay.max.bytes and reject records."
+      - alert: MillraceDirectoryOffline
+        expr: millrace_directory_state{state="offline"} == 1
+        annotations:
+          summary: The directory {{ $labels.directory }} of {{ $labels.instance }} is offline. Repair the disk and restart the broker.
+      - alert: MillraceDirectoryFault
+        expr: millrace_directory_state{state=~"full|hung|slow"} == 1
+        for: 1m
+        annotations:
+          summary: The directory {{ $labels.directory }} of {{ $labels.instance }} is {{ $labels.state }}.
+      - alert: MillraceStoreFailing
+        expr: millrace_remote_failing_stores + millrace_remote_backup_failing > 0
+        for: 5m
+        annotations:
+          summary: "The broker at {{ $labels.instance }} cannot use an object store: millctl storage status."
+      - alert: MillraceUploadsStalled
+        expr: millrace_remote_stalled_partitions > 0
+        for: 15m
+        annotations:
+          summary: "The uploads of {{ $value }} partitions of {{ $labels.instance }} fail or are overdue: millctl storage status."
+      - alert: MillraceBacklogFillsDisk
+        expr: millrace_remote_refusing_partitions > 0
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.instance }} refuse records until uploads free disk space."
+      - alert: MillraceRemoteReadsFail
+        expr: millrace_remote_unreadable_partitions > 0
+        for: 5m
+        annotations:
+          summary: "Consumers cannot read the remote records of {{ $value }} partitions of {{ $labels.instance }}: millctl storage status."

@@ -58,6 +58,14 @@ pub(crate) fn log_dir(root: &Path, id: LogId) -> PathBuf {
     root.join(LOGS_DIR).join(id.to_string())
 }
 
+/// The suffix of a log's incomplete copy in another data directory.
+pub const MOVING_SUFFIX: &str = ".moving";
+
+/// The directory of a log's incomplete copy below the data directory `root`.
+pub(crate) fn moving_dir(root: &Path, id: LogId) -> PathBuf {
+    root.join(LOGS_DIR).join(format!("{id}{MOVING_SUFFIX}"))
+}
+
 /// Parses a log id from a directory name: `<topic id>-<partition>`, with a suffix for a companion.
 #[must_use]
 pub fn log_id(name: &str) -> Option<LogId> {

@@ -37,6 +37,7 @@ mod segment;
 mod space;
 mod start_file;
 mod storage;
+mod switchable;
 mod sync;
 mod tail;
 mod tiered_transfer;
@@ -48,10 +49,11 @@ pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, OpenError, ReadError, Trouble};
 pub use index::IndexEntry;
 pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
-pub use layout::{LOGS_DIR, log_id};
+pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
-    Appended, Block, CacheLoan, FrameRun, Log, LogEnds, LogStats, Maintained, TieredStart,
+    Appended, Block, CacheLoan, CopiedMove, FrameRun, Log, LogEnds, LogMove, LogStats, Maintained,
+    MoveProgress, PausedMove, TieredStart,
 };
 pub use lost_file::Lost;
 pub use millrace_model::EpochStart;

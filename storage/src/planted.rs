@@ -60,6 +60,8 @@ millrace_model::planted_faults! {
     JournalMakesLogs,
     /// The log start offset moves above the data in the log's own files.
     StartAboveLog,
+    /// A move removes the source before the placement is recorded.
+    MoveRemovesSourceFirst,
     /// A re-created log gets the same life as its predecessor.
     JournalLifeRepeats,
     /// Records of open transactions are uploaded.

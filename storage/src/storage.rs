@@ -2,15 +2,16 @@
 
 use crate::OpenError;
 use crate::cache::Cache;
-use crate::disk::{Disk, DiskError, File as _, OpenMode};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
 use crate::lack::MemoryPressureSignal;
-use crate::layout::{LOGS_DIR, log_dir, log_id, segment_base};
+use crate::layout::{LOGS_DIR, START_FILE, log_dir, log_id, segment_base};
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
 use crate::producers::ProducerBudget;
 use crate::space::ZERO_WRITE;
+use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::tail::TailPool;
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::cell::{Cell, RefCell};
@@ -69,7 +70,7 @@ pub(crate) struct Shared<D: Disk> {
     /// The number of logs that are currently writing zeros.
     pub(crate) zeroing: Cell<u32>,
     next_log: Rc<Cell<u64>>,
-    open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
+    pub(crate) open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
 }
 
 impl<D: Disk> Shared<D> {
@@ -310,6 +311,19 @@ impl<D: Disk> Storage<D> {
             };
         }
         Ok(bytes)
+    }
+
+    /// Returns the size in the store that a closed log has recorded, if that can be read.
+    pub async fn closed_remote_bytes(&self, id: LogId) -> Option<u64> {
+        let path = log_dir(&self.shared.root, id).join(START_FILE);
+        let file = self.shared.disk.open(&path, OpenMode::Read).await.ok()?;
+        let len = file.len().await.ok()?.min(MAX_START_FILE_LEN) as usize;
+        let page = file
+            .read_at(0, len.next_multiple_of(BLOCK_LEN))
+            .await
+            .ok()?;
+        let start = StartFile::decode(page.as_ref(), id.checksum_seed()).ok()?;
+        Some(start.tier?.head.bytes)
     }
 
     /// Returns statistics for metrics.

@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { RealBroker } from './broker.js'
 import { deepEqual, equal, match, ok, rows, says, text, until } from './checks.js'
+import { storageTest } from './storage.js'
 
 /** The overview reports a transaction after 30 s. */
 const PROBLEM_WAIT_MS = 60_000
@@ -41,6 +42,7 @@ function issuer(folder) {
 }
 
 export const withOperations = [
+  storageTest,
   {
     name: 'an open transaction is named wherever it has an effect',
     async test({ cluster, open, kafka, look }) {

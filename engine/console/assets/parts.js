@@ -22,9 +22,9 @@ export const groupsHead = tabbedHead('Groups and queues', { groups: 'Groups', qu
 export const empty = (text, ...more) => h('div.empty', h('p', text), more)
 
 const STATES = {
-  good: ['fine', 'active', 'Stable', 'keeps up', 'stable', 'RUNNING'],
-  bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline', 'FAILED'],
-  warn: ['under-replicated', 'behind', 'blocked', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling', 'NotReady', 'UNASSIGNED', 'RESTARTING'],
+  good: ['fine', 'online', 'active', 'Stable', 'keeps up', 'stable', 'RUNNING'],
+  bad: ['leaderless', 'damaged', 'under-min-isr', 'stuck', 'falling back', 'dead', 'unreachable', 'offline', 'full', 'hung', 'failed', 'failing', 'stalled', 'FAILED'],
+  warn: ['under-replicated', 'behind', 'blocked', 'slow', 'cordoned', 'fenced', 'PreparingRebalance', 'CompletingRebalance', 'draining', 'starting', 'Assigning', 'Reconciling', 'NotReady', 'UNASSIGNED', 'RESTARTING'],
 }
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 

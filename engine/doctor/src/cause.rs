@@ -10,6 +10,12 @@ pub enum Cause {
     StolenCpu,
     /// The network loses packets.
     PacketLoss,
+    /// One of several data directories is offline, full, hung or slow.
+    FaultyDirectory,
+    /// An object store fails or throttles requests.
+    FailingStore,
+    /// Uploads fail or are overdue.
+    StalledUploads,
     /// Many small writes queue at the disk.
     ExhaustedIops,
     /// Writes are slow although they are few or large.
@@ -30,6 +36,8 @@ pub enum Cause {
     MemoryPressure,
     /// Consumers read from the disk.
     ColdReaders,
+    /// Consumers read from an object store.
+    RemoteReaders,
     /// Producers wait for each response before they send again.
     OneInFlight,
     /// Produce requests are slow, and no other cause applies.
@@ -43,6 +51,9 @@ impl Cause {
         match self {
             Self::StolenCpu => "Stolen CPU",
             Self::PacketLoss => "Packet loss",
+            Self::FaultyDirectory => "Faulty directory",
+            Self::FailingStore => "Failing store",
+            Self::StalledUploads => "Stalled uploads",
             Self::ExhaustedIops => "Exhausted IOPS",
             Self::SlowDevice => "Slow device",
             Self::SlowFollower => "Slow follower",
@@ -53,6 +64,7 @@ impl Cause {
             Self::SaturatedCpu => "Saturated CPU",
             Self::MemoryPressure => "Memory pressure",
             Self::ColdReaders => "Cold readers",
+            Self::RemoteReaders => "Remote readers",
             Self::OneInFlight => "One request in flight",
             Self::UnexplainedLatency => "Unexplained latency",
         }
@@ -70,6 +82,18 @@ impl Cause {
             Self::PacketLoss => &[
                 "Look for errors and drops with `ip -s link`, and check the link's bandwidth limit.",
                 "If receive buffers overflow, raise `net.core.rmem_max`; see `millrace tune --check`.",
+            ],
+            Self::FaultyDirectory => &[
+                "If it is offline, repair or mount the disk and restart the broker.",
+                "Otherwise add it to `cordoned.log.dirs`, and move replicas away with `millctl storage move`.",
+            ],
+            Self::FailingStore => &[
+                "Check the store's availability, the credentials and their permissions.",
+                "If it throttles requests, raise `remote.storage.upload.interval.ms`.",
+            ],
+            Self::StalledUploads => &[
+                "List the partitions, their causes and the free disk space with `millctl storage status`.",
+                "Find open transactions with `millctl transactions hanging`, and check `remote.log.manager.copy.max.bytes.per.second`.",
             ],
             Self::ExhaustedIops => &[
                 "Provision more IOPS for the volume, or add brokers.",
@@ -112,6 +136,10 @@ impl Cause {
             Self::ColdReaders => &[
                 "Find the consumers with lag: `millctl group describe GROUP`.",
                 "Give the caches more memory (`reader.memory.bytes`), or limit replays with a `consumer_byte_rate` quota.",
+            ],
+            Self::RemoteReaders => &[
+                "Find the consumers with lag: `millctl group describe GROUP`.",
+                "If this lag is usual, raise the topic's `local.retention.ms` or `local.retention.bytes`.",
             ],
             Self::OneInFlight => &[
                 "Send asynchronously, and set `max.in.flight.requests.per.connection=5`; idempotence preserves the order.",

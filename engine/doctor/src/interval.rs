@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use millrace_latency::sample::{
-    BrokerSample, FollowerWait, HostCounters, PartitionSample, ShardCounters, ShardSample,
+    BrokerSample, FollowerWait, HostCounters, PartitionSample, RemoteCounters, ShardCounters,
+    ShardSample,
 };
+use millrace_latency::storage::StorageDocument;
 
 /// What a broker did between two samples.
 #[derive(Default)]
@@ -15,6 +17,9 @@ pub(crate) struct Interval {
     /// The kinds of quota that delayed a client.
     pub(crate) quotas: Vec<String>,
     pub(crate) host: HostCounters,
+    /// The state in the second sample.
+    pub(crate) storage: StorageDocument,
+    pub(crate) remote: RemoteCounters,
     /// The sum over all shards.
     pub(crate) total: ShardCounters,
     pub(crate) shards: Vec<ShardInterval>,
@@ -52,6 +57,8 @@ impl Interval {
             is_disk_slow: before.is_disk_slow || after.is_disk_slow,
             quotas: quotas.map(|(name, _)| name.clone()).collect(),
             host: after.host.since(before.host),
+            storage: after.storage.clone(),
+            remote: RemoteCounters::from(&after.storage).since((&before.storage).into()),
             ..Self::default()
         };
         for (before, after) in before.shards.iter().zip(&after.shards) {

@@ -1,6 +1,7 @@
 //! Tests the rules on three brokers with 64 shards each, observed for one second.
 
 use millrace_latency::sample::{FollowerWait, PartitionSample, ShardCounters, ShardSample};
+use millrace_latency::storage::{DirectoryEntry, StoreEntry};
 
 use super::Cause::*;
 use super::*;
@@ -204,4 +205,42 @@ fn silent_and_restarted_brokers_are_named() {
     ] {
         assert!(text.contains(part), "{text}");
     }
+}
+
+#[test]
+fn a_faulty_directory_is_named() {
+    let directory = |path: &str, state: &str| DirectoryEntry {
+        path: path.to_owned(),
+        state: state.to_owned(),
+        ..DirectoryEntry::default()
+    };
+    let diagnosis = check(&[FaultyDirectory], |it| {
+        it.storage.directories = vec![directory("/a", "online"), directory("/b", "hung")];
+    });
+    assert_eq!(
+        diagnosis.findings[0].evidence[0].text,
+        "directory /b is hung"
+    );
+}
+
+#[test]
+fn a_store_is_reported_only_if_it_delays_something() {
+    let store = |throttled| StoreEntry {
+        gets: 100,
+        read_bytes: 1 << 20,
+        throttled,
+        ..StoreEntry::default()
+    };
+    check(&[], |it| {
+        it.storage.stores = vec![store(1)];
+        it.storage.tiering.backlog_age_ms = 500_000;
+    });
+    check(&[FailingStore, StalledUploads], |it| {
+        it.storage.stores = vec![store(50)];
+        it.storage.tiering.stall_cause = Some("the store is throttling requests".to_owned());
+    });
+    check(&[RemoteReaders], |it| {
+        it.storage.stores = vec![store(0)];
+        it.storage.tiering.cache_misses = 100;
+    });
 }

@@ -14,6 +14,7 @@
 //! | [`ConnectionsDocument`] | the connections and their activity |
 //! | [`ClientsDocument`] | the metrics that clients report |
 //! | [`TroublesDocument`] | a broker's readiness and its partitions with problems |
+//! | [`storage::StorageDocument`] | data directories, object stores and upload backlogs |
 //! | [`HeldBackDocument`] | open transactions that block `read_committed` consumers |
 //! | [`ReplicasDocument`], [`SingleReplicas`] | the replicas of all partitions, and the partitions that have only one |
 //!
@@ -43,6 +44,7 @@ pub mod sample;
 mod scale;
 mod slow;
 mod stage;
+pub mod storage;
 mod troubles;
 pub mod words;
 

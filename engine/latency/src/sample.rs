@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::storage::{StorageDocument, StoreEntry};
+
 /// The diagnostic page that returns a [`BrokerSample`] as JSON.
 pub const PATH: &str = "/sample";
 
@@ -23,6 +25,8 @@ pub struct BrokerSample {
     pub throttled_ms_ago: BTreeMap<String, u64>,
     /// The kernel's counters.
     pub host: HostCounters,
+    /// The data directories and stores. Sizes cover only open logs.
+    pub storage: StorageDocument,
     /// The shards, in order.
     pub shards: Vec<ShardSample>,
 }
@@ -156,5 +160,34 @@ counters! {
         batches,
         /// Their total time in the `replicate` stage, in microseconds.
         wait_us,
+    }
+}
+
+counters! {
+    /// The use of all object stores by a broker.
+    RemoteCounters {
+        /// Requests of all kinds.
+        requests,
+        /// Requests that failed.
+        errors,
+        /// Requests that were throttled.
+        throttled,
+        /// Bytes read.
+        read_bytes,
+        /// Reads of consumers that waited for a store.
+        cache_misses,
+    }
+}
+
+impl From<&StorageDocument> for RemoteCounters {
+    fn from(storage: &StorageDocument) -> Self {
+        let sum = |of: fn(&StoreEntry) -> u64| storage.stores.iter().map(of).sum();
+        Self {
+            requests: sum(|it| it.puts + it.gets + it.lists + it.deletes),
+            errors: sum(|it| it.errors),
+            throttled: sum(|it| it.throttled),
+            read_bytes: sum(|it| it.read_bytes),
+            cache_misses: storage.tiering.cache_misses,
+        }
     }
 }

@@ -23,6 +23,9 @@ pub struct TroublesDocument {
     /// versions do not report it.
     #[serde(default)]
     pub certificates: Vec<String>,
+    /// The problems of data directories, object stores and uploads. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage: Vec<String>,
     /// The fingerprint of `delegation.token.secret.key`, if it is set. `/readyz` omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegation_key: Option<u16>,
@@ -57,6 +60,9 @@ impl fmt::Display for TroublesDocument {
         }
         if let Some(fault) = &self.disk {
             writeln!(f, "disk: {}", visible(fault, SHOWN))?;
+        }
+        for problem in &self.storage {
+            writeln!(f, "storage: {}", visible(problem, SHOWN))?;
         }
         for why in &self.certificates {
             writeln!(f, "certificates: {}", visible(why, SHOWN))?;

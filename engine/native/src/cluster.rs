@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_operations::observe::{ClusterSummary, count_partition, glance};
-use millrace_operations::operations::{Caller, cluster};
+use millrace_operations::operations::{Caller, cluster, directories};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     BrokerState, Cluster, ClusterTopic, ElectionKind, MetadataSummary, Partition, VOTER_ALIVE_MS,
@@ -48,7 +48,7 @@ pub(super) async fn answer(
     Ok(Response::Cluster(Box::new(told)))
 }
 
-async fn change(shard: &Shard, caller: &Caller<'_>, ask: ClusterAsk) -> Result<(), Refusal> {
+async fn change(shard: &Rc<Shard>, caller: &Caller<'_>, ask: ClusterAsk) -> Result<(), Refusal> {
     match ask {
         ClusterAsk::AddVoter { broker } => {
             cluster::change_voters(shard, caller, VoterChange::Add(broker)).await
@@ -62,6 +62,9 @@ async fn change(shard: &Shard, caller: &Caller<'_>, ask: ClusterAsk) -> Result<(
         ClusterAsk::Unregister { broker } => cluster::unregister(shard, caller, broker).await,
         ClusterAsk::Reassign { log, replicas } => {
             cluster::reassign(shard, caller, log, replicas).await
+        }
+        ClusterAsk::MoveReplica { log, directory } => {
+            directories::move_replica(shard, caller, Ok(log), &directory).await
         }
         ClusterAsk::ElectPreferred { logs } => {
             let elected = cluster::elect(shard, caller, ElectionKind::Preferred, &logs).await;

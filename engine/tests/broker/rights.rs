@@ -365,6 +365,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                     log,
                     replicas: None,
                 },
+                ClusterAsk::MoveReplica {
+                    log,
+                    directory: "/data".to_owned(),
+                },
                 ClusterAsk::ElectPreferred { logs: vec![log] },
                 ClusterAsk::AddVoter { broker: other },
                 ClusterAsk::RemoveVoter { broker: other },

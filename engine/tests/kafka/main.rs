@@ -13,6 +13,7 @@ mod connections;
 mod delays;
 mod delegation_tokens;
 mod directories;
+mod directory_moves;
 mod dynamic_settings;
 mod fetch;
 mod handoff;

@@ -7,6 +7,7 @@ use millrace_engine::metrics::{
     GroupProgress, GroupsInState, GroupsReport, HeldBackPartition, MemberLag, MetadataReport,
     ProcessReport, Report, ShardMetrics, TransactionsReport, Usage,
 };
+use millrace_latency::storage::{DirectoryEntry, StorageDocument, StoreEntry};
 use millrace_model::{ErrorCode, ShardId};
 
 use crate::{check, code, header, heading, row};
@@ -59,6 +60,16 @@ fn broker() -> BrokerReport {
         file_system: Some(FileSystemReport {
             size: 1 << 40,
             free: 1 << 30,
+        }),
+        storage: Some(StorageDocument {
+            directories: vec![DirectoryEntry {
+                path: "/data".to_owned(),
+                total_bytes: Some(1 << 40),
+                usable_bytes: Some(1 << 30),
+                ..DirectoryEntry::default()
+            }],
+            stores: vec![StoreEntry::default()],
+            ..StorageDocument::default()
         }),
         certificates: vec![CertificateEnd {
             certificate: "server".to_owned(),

@@ -274,6 +274,18 @@ impl Client {
         broker: BrokerId,
         path: impl Into<String>,
     ) -> Result<String, ClientError> {
+        let request = Request::Observe { path: path.into() };
+        match self.request_at(broker, &request).await? {
+            Response::Text(text) => Ok(text),
+            other => Err(control::unexpected(other)),
+        }
+    }
+
+    pub(crate) async fn request_at(
+        &self,
+        broker: BrokerId,
+        request: &Request,
+    ) -> Result<Response, ClientError> {
         let serving = self.shared().directory().serving();
         let Some((_, addr)) = serving.into_iter().find(|(id, _)| *id == broker) else {
             let message = format!("broker {broker} is not available");
@@ -288,11 +300,7 @@ impl Client {
             addr,
             shard,
         });
-        let request = Request::Observe { path: path.into() };
-        match control::request(&link, &request).await? {
-            Response::Text(text) => Ok(text),
-            other => Err(control::unexpected(other)),
-        }
+        control::request(&link, request).await
     }
 
     /// Creates a producer for one topic.

@@ -111,6 +111,24 @@ impl Client {
         self.ask_cluster(ask).await.map(drop)
     }
 
+    /// Starts moving a broker's replica to another of its data directories, given by its absolute
+    /// path. This cancels any other move of the replica.
+    ///
+    /// # Errors
+    /// `LOG_DIR_NOT_FOUND`; `KAFKA_STORAGE_ERROR` if either directory is offline;
+    /// `INVALID_REPLICA_ASSIGNMENT` if the target is cordoned; `REPLICA_NOT_AVAILABLE` if the broker
+    /// has no replica, in which case it uses the directory if it gets one.
+    pub async fn move_replica(
+        &self,
+        broker: BrokerId,
+        log: LogId,
+        directory: &str,
+    ) -> Result<(), ClientError> {
+        let directory = directory.to_owned();
+        let request = Request::Cluster(ClusterAsk::MoveReplica { log, directory });
+        self.request_at(broker, &request).await.map(drop)
+    }
+
     /// Elects the preferred leaders of these partitions.
     ///
     /// # Errors

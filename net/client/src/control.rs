@@ -142,6 +142,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | ClusterAsk::Compare
             | ClusterAsk::Voters
             | ClusterAsk::Cordon { .. }
+            | ClusterAsk::MoveReplica { .. }
             | ClusterAsk::Reassign { .. }
             | ClusterAsk::ElectPreferred { .. },
         ) => true,

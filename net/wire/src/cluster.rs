@@ -52,6 +52,13 @@ pub enum ClusterAsk {
     },
     /// Reports the state of each known broker's copy of the metadata.
     Compare,
+    /// Starts moving the responding broker's replica to another of its data directories.
+    MoveReplica {
+        /// The partition.
+        log: LogId,
+        /// The absolute path of the target.
+        directory: String,
+    },
 }
 
 /// The response to a `ClusterAsk`.

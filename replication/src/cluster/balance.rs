@@ -76,7 +76,9 @@ impl Cluster {
             let Some(instead) = replacement(&mut loads, log, &staying) else {
                 // Internal topics shrink to the number of remaining brokers, including offline
                 // ones, but only once the remaining replicas are all in sync.
-                let are_all = loads.iter().all(|it| staying.contains(&it.broker));
+                let are_all = self
+                    .brokers()
+                    .all(|it| it.cordoned || staying.contains(&it.id));
                 let are_whole = staying.iter().all(|it| partition.in_sync.contains(it));
                 let shrinks = is_own && are_all && are_whole && !staying.is_empty();
                 return shrinks.then_some((log, staying));

@@ -46,6 +46,7 @@ mod broker;
 mod command;
 mod companions;
 mod configs;
+mod cordoned_directories;
 mod difference;
 mod disk_faults;
 mod disk_health;

@@ -102,7 +102,10 @@ impl Cluster {
 
     /// Returns the loads of the brokers that can receive replicas.
     pub(super) fn loads(&self) -> Vec<Load> {
-        let candidates = || self.brokers().filter(|broker| !broker.cordoned);
+        let candidates = || {
+            self.brokers()
+                .filter(|broker| self.takes_replicas(broker.id))
+        };
         let is_well = |id| self.is_active(id) && self.disk_fault(id).is_none();
         // A broker with a disk fault comes last, like one that is down, unless no broker is better off.
         let any_is_well = candidates().any(|broker| is_well(broker.id));

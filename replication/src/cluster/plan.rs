@@ -142,6 +142,7 @@ impl Cluster {
                 self.check_name(&name, false)?;
                 self.check_topic_count()?;
                 self.check_room(count_of(&assignments)?, 0)?;
+                self.check_directories(assignments.iter().flatten())?;
                 self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::DeleteTopic { name } => {
@@ -267,7 +268,10 @@ impl Cluster {
                     ),
                 );
             }
-            Some(chosen) => chosen,
+            Some(chosen) => {
+                self.check_directories(chosen.iter().flatten())?;
+                chosen
+            }
             None => {
                 let replication = topic
                     .partitions

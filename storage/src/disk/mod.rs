@@ -148,7 +148,8 @@ pub trait Disk: Clone + 'static {
     /// Lists a directory, sorted by name. A missing directory is an error.
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError>;
 
-    /// Renames a file within one file system, replacing the target.
+    /// Renames a file within one file system, replacing the target. A directory can be renamed
+    /// within its parent, to a name that does not exist.
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError>;
 
     /// Removes a file.

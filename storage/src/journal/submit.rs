@@ -42,6 +42,13 @@ impl<D: Disk> Journal<D> {
         true
     }
 
+    /// Removes `log` from the queue for the next write.
+    pub(crate) fn leave(&self, log: &Log<D>) {
+        let log = log.downgrade();
+        self.waiting.borrow_mut().retain(|it| !it.ptr_eq(&log));
+        leave_line(&log);
+    }
+
     /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoRoom::NotYet`].
     pub(super) fn submit(&self, disk: &D) {
         while let Some(least) = self.first_waiting() {

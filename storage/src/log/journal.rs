@@ -10,6 +10,7 @@
 
 use super::Log;
 use super::recover::write_lost_file;
+use super::relocate::Writes;
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::filler;
@@ -376,7 +377,8 @@ impl<D: Disk> State<D> {
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
         let is_sound = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
-        self.mark.is_some() && self.life != 0 && is_alone && is_sound && self.appender.may_give()
+        let is_member = self.mark.is_some() && self.life != 0 && self.writes == Writes::Running;
+        is_member && is_alone && is_sound && self.appender.may_give()
     }
 
     /// Records that everything below `end` is durable in the journal.

@@ -22,6 +22,7 @@
 //! | `replace` | replaces old segments with a compacted one |
 //! | `walk` | reads a whole segment sequentially |
 //! | `truncate` | truncates the log or empties it |
+//! | `relocate` | moves the log to another data directory |
 //! | `mend` | repairs damage |
 //! | `transactions` | transactional appends, markers, the last stable offset |
 //! | `journal` | hands frames to the shard's journal and replays them |
@@ -48,6 +49,7 @@ mod mend;
 mod prepare;
 mod read;
 mod recover;
+mod relocate;
 mod remote;
 mod repair;
 mod replace;
@@ -66,12 +68,14 @@ use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::Why;
 use crate::storage::{RecoveryReport, Shared};
+use crate::switchable::Switchable;
 use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
 use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
+pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
 pub use remote::CacheLoan;
 pub use replica::LogEnds;
 use sent::{ProducerInput, TransactionMode};
@@ -176,7 +180,7 @@ pub struct LogStats {
 
 /// The state shared by all clones of a [`Log`].
 pub(crate) struct LogShared<D: Disk> {
-    storage: Rc<Shared<D>>,
+    storage: Switchable<Rc<Shared<D>>>,
     id: LogId,
     /// The name used in log messages.
     name: RefCell<Rc<str>>,
@@ -184,7 +188,7 @@ pub(crate) struct LogShared<D: Disk> {
     number: Cell<u64>,
     /// Whether an index is being read ahead.
     index_comes: Cell<bool>,
-    dir: PathBuf,
+    dir: Switchable<PathBuf>,
     state: RefCell<State<D>>,
     tail: Rc<RefCell<Tail<D>>>,
     watch: Rc<Watch>,
@@ -256,11 +260,11 @@ impl<D: Disk> Log<D> {
         let shared = LogShared {
             id,
             name: RefCell::new(id.to_string().into()),
-            dir,
+            dir: Switchable::new(dir),
             number: Cell::new(storage.number()),
             index_comes: Cell::new(false),
             tail: storage.tails.tail(written),
-            storage: Rc::clone(storage),
+            storage: Switchable::new(Rc::clone(storage)),
             state: RefCell::new(state),
             watch: Rc::default(),
             device: Rc::default(),

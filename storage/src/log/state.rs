@@ -1,6 +1,7 @@
 //! A log's state and its synchronous operations: accepting frames, rolling back failed ones, and
 //! maintaining the cursors. Does no I/O.
 
+use super::relocate::Writes;
 use super::sent::{ProducerInput, TransactionMode};
 use super::tiers::Tiering;
 use crate::appender::{Appender, WriteHeaderState};
@@ -113,6 +114,7 @@ pub(crate) struct State<D: Disk> {
     /// The size of the unsynced writes. `unsynced_since` is the caller's time of the oldest one.
     pub(crate) unsynced_bytes: u64,
     pub(crate) unsynced_since: Option<Timestamp>,
+    pub(crate) writes: Writes,
     pub(crate) space: Space,
     pub(crate) spares: Vec<Spare>,
     /// The latest time that any caller has passed in. It never decreases.
@@ -202,6 +204,7 @@ impl<D: Disk> State<D> {
             unsynced_bytes: 0,
             unsynced_since: None,
             space: recovered.space,
+            writes: Writes::Running,
             spares: Vec::new(),
             clock: now,
             told: now,

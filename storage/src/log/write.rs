@@ -45,6 +45,9 @@ impl<D: Disk> Log<D> {
     /// Performs at most `most` writes.
     pub(super) async fn drain_by(&self, most: usize) {
         for _ in 0..most {
+            if self.must_park() {
+                self.park_writer().await;
+            }
             let Some(write) = self.submit() else { break };
             let written = match self.carry_out(&write).await {
                 Ok(()) => self.flush_if_full().await,

@@ -18,6 +18,7 @@ use millrace_security::delegation::DelegationKey;
 use super::addresses::{Advertised, Listener};
 use super::budgets::Budgets;
 use super::cluster::{Rack, ReplicaSelector, VoterTarget, Voters};
+use super::cordons::Cordons;
 use super::directories::{DirectoryIds, Paths};
 use super::groups::Assignors;
 use super::hosts::Hosts;
@@ -229,6 +230,8 @@ settings! {
     /// Comma-separated directories for partitions, one for each disk, or none to use data.dir. A
     /// list in log.dirs sets this.
     data_dirs: Paths = "data.dirs", "none", Restart;
+    /// Comma-separated data directories that keep their replicas but get no new ones, or * for all.
+    cordoned_log_dirs: Cordons = "cordoned.log.dirs", "", Live;
     /// Comma-separated IDs of data directories whose data is permanently lost, or none. An empty
     /// directory may take their place, and their replicas are recreated empty, even the last replica
     /// of a partition.

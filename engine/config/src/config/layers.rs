@@ -193,6 +193,13 @@ fn check(config: &Config, layer: &Layer, report: &mut Report) {
             "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch",
         );
     }
+    let directories = match config.data_dirs.0.as_slice() {
+        [] => std::slice::from_ref(&config.data_dir),
+        several => several,
+    };
+    if let Err(why) = config.cordoned_log_dirs.check(directories) {
+        report.reject(layer.winner("cordoned.log.dirs").refused(why));
+    }
     if config.log_dir_failure_timeout.0.is_zero() {
         report.reject(
             layer

@@ -24,6 +24,7 @@
 mod addresses;
 mod budgets;
 mod cluster;
+mod cordons;
 mod directories;
 mod documentation;
 mod effective;
@@ -57,6 +58,7 @@ pub use addresses::{Advertised, Listener};
 pub use budgets::Budgets;
 pub use budgets::{MemoryLimit, Resources, Shortfall};
 pub use cluster::{ClusterConfig, Rack, ReplicaSelector, Voter, Voters};
+pub use cordons::Cordons;
 pub use directories::{DirectoryIds, Paths};
 pub use effective::Effective;
 pub use error::{ConfigError, Source};

@@ -17,7 +17,7 @@ use std::{io, thread};
 
 use millrace_controller::random_cluster_id;
 use millrace_model::{BrokerId, DirectoryId, LogId};
-use millrace_storage::{LOGS_DIR, log_id};
+use millrace_storage::{LOGS_DIR, MOVING_SUFFIX, log_id};
 
 use super::state::absolute;
 use super::table::Table;
@@ -143,6 +143,11 @@ impl<'a> Discovery<'a> {
             let removed = fs::remove_dir_all(&copy).map_err(io_error("remove", &copy));
             if let Err(error) = removed.and_then(|()| sync_directory(&logs)) {
                 states[index].fail(error.to_string());
+            }
+        }
+        for state in states.iter().filter(|it| it.failure().is_none()) {
+            if let Err(error) = remove_partial_copies(&state.path.join(LOGS_DIR)) {
+                state.fail(error.to_string());
             }
         }
         locks.extend(self.online.into_iter().filter_map(|it| it.lock));
@@ -477,4 +482,14 @@ fn mismatch<T>(path: &Path, reason: impl Into<String>) -> Result<T, DataDirError
         path: path.to_owned(),
         reason: reason.into(),
     })
+}
+
+/// Removes the copies of interrupted moves.
+fn remove_partial_copies(logs: &Path) -> Result<(), DataDirError> {
+    for entry in fs::read_dir(logs).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().ends_with(MOVING_SUFFIX) {
+            fs::remove_dir_all(entry.path()).map_err(io_error("remove", &entry.path()))?;
+        }
+    }
+    Ok(())
 }

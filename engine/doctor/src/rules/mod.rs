@@ -7,6 +7,7 @@ mod clients;
 mod cpu;
 mod network;
 mod storage;
+mod tiering;
 
 use crate::interval::Interval;
 use crate::{Cause, Evidence, Finding};
@@ -34,6 +35,9 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
     let findings = [
         find(Cause::StolenCpu, &cpu::stolen),
         find(Cause::PacketLoss, &network::packet_loss),
+        find(Cause::FaultyDirectory, &tiering::faulty_directory),
+        find(Cause::FailingStore, &tiering::failing_store),
+        find(Cause::StalledUploads, &tiering::stalled_uploads),
         find(Cause::ExhaustedIops, &storage::exhausted_iops),
         find(Cause::SlowDevice, &storage::slow_device),
         find(Cause::SlowFollower, &|it| followers.slow(it)),
@@ -44,6 +48,7 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
         saturation(Cause::SaturatedCpu),
         find(Cause::MemoryPressure, &storage::memory_pressure),
         find(Cause::ColdReaders, &storage::cold_readers),
+        find(Cause::RemoteReaders, &tiering::remote_readers),
         find(Cause::OneInFlight, &clients::one_in_flight),
     ];
     let mut findings: Vec<Finding> = findings.into_iter().flatten().collect();

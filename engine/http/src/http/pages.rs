@@ -62,6 +62,11 @@ const PAGES: &[(&str, Handler, &str)] = &[
         "partitions that are damaged, read-only, offline or without space; ?format=json",
     ),
     (
+        "/storage",
+        Handler::Observed,
+        "data directories, object stores and upload backlogs, as JSON; ?topic=NAME",
+    ),
+    (
         "/connections",
         Handler::Observed,
         "client connections and their activity; ?format=json",

@@ -1,24 +1,26 @@
-//! DescribeLogDirs and AlterReplicaLogDirs, for the broker's single data directory.
+//! DescribeLogDirs and AlterReplicaLogDirs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_config::file_system::{Space, space};
 use millrace_kafka::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopic, AlterReplicaLogDirTopicResult,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsPartition,
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use millrace_model::{ErrorCode, LogId, PartitionId};
+use millrace_operations::operations::directories::{self, ReplicaUse};
 use millrace_operations::operations::names::{self, TopicRef};
-use millrace_operations::operations::owners::ask_owners;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
+use millrace_shard::partition::Directory;
 use millrace_shard::shard::{Shard, partition_count};
 
 use crate::context::RequestContext;
+
+/// Kafka's value for a size or lag that is not known.
+const UNKNOWN: i64 = -1;
 
 /// Handles DescribeLogDirs. Unknown topics are omitted, as in Kafka.
 pub(crate) async fn describe_log_dirs(
@@ -27,52 +29,58 @@ pub(crate) async fn describe_log_dirs(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let wanted = wanted(shard, &request).await;
-    let data_dir = data_dir(shard);
-    let (topics, error) = match described(shard, wanted).await {
-        Ok(topics) => (topics, ErrorCode::None),
-        Err(refusal) => (Vec::new(), refusal.code),
+    let logs = wanted.into_values().flatten();
+    let replicas = match directories::measure(shard, logs).await {
+        Ok(replicas) => replicas,
+        Err(refusal) => {
+            return DescribeLogDirsResponse {
+                error_code: refusal.code as i16,
+                ..DescribeLogDirsResponse::default()
+            };
+        }
     };
-    // If the file system does not report its size, return -1 (unknown), as Kafka does.
-    let space = space(&data_dir).ok();
-    let bytes = |of: fn(Space) -> u64| {
-        space.map_or(-1, |space| i64::try_from(of(space)).unwrap_or(i64::MAX))
-    };
+    let mut results = Vec::new();
+    for directory in shard
+        .directories()
+        .iter()
+        .filter(|it| it.state().holds_logs())
+    {
+        results.push(describe(shard, directory, &replicas).await);
+    }
     DescribeLogDirsResponse {
-        results: vec![DescribeLogDirsResult {
-            error_code: error as i16,
-            log_dir: data_dir.display().to_string(),
-            topics,
-            total_bytes: bytes(|space| space.total),
-            usable_bytes: bytes(|space| space.usable),
-            is_cordoned: is_cordoned(shard),
-        }],
+        results,
         ..DescribeLogDirsResponse::default()
     }
 }
 
-/// Handles AlterReplicaLogDirs. The only valid destination is the directory that already holds the
-/// replicas, so nothing moves.
+/// Handles AlterReplicaLogDirs. It responds when the moves have started.
 pub(crate) async fn alter_replica_log_dirs(
     shard: &Rc<Shard>,
-    _: &RequestContext,
+    context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let (data_dir, is_cordoned) = (data_dir(shard), is_cordoned(shard));
     let (mut response, mut pace) = (AlterReplicaLogDirsResponse::default(), shard.pace());
     for dir in request.dirs {
-        let is_data_dir = Path::new(&dir.path) == data_dir;
         for topic in &dir.topics {
-            pace.steps(1 + topic.partitions.len()).await;
-            let known = names::find(shard, TopicRef::Name(&topic.name)).ok();
-            response.results.push(topic_result(topic, |index| {
-                match known.as_ref().and_then(|it| it.partition(index).ok()) {
-                    _ if !is_data_dir => ErrorCode::LogDirNotFound,
-                    _ if is_cordoned => ErrorCode::InvalidReplicaAssignment,
-                    Some(log) if shard.metadata().is_held(log) => ErrorCode::None,
-                    Some(_) => ErrorCode::ReplicaNotAvailable,
-                    None => ErrorCode::UnknownTopicOrPartition,
+            pace.step().await;
+            let known = names::find(shard, TopicRef::Name(&topic.name));
+            let mut result = topic_result(topic, ErrorCode::None);
+            for partition in &mut result.partitions {
+                pace.step().await;
+                let log = known
+                    .as_ref()
+                    .ok()
+                    .and_then(|it| it.partition(partition.partition_index).ok());
+                let log = log.ok_or_else(|| {
+                    Refusal::new(ErrorCode::UnknownTopicOrPartition, "unknown partition")
+                });
+                if let Err(refusal) =
+                    directories::move_replica(shard, &context.caller(), log, &dir.path).await
+                {
+                    partition.error_code = refusal.code as i16;
                 }
-            }));
+            }
+            response.results.push(result);
         }
     }
     response
@@ -85,36 +93,20 @@ pub(crate) fn deny_alter_replica_log_dirs(
 ) -> AlterReplicaLogDirsResponse {
     let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
     AlterReplicaLogDirsResponse {
-        results: topics
-            .map(|it| topic_result(it, |_| refusal.code))
-            .collect(),
+        results: topics.map(|it| topic_result(it, refusal.code)).collect(),
         ..Default::default()
     }
 }
 
-fn topic_result(
-    topic: &AlterReplicaLogDirTopic,
-    code: impl Fn(i32) -> ErrorCode,
-) -> AlterReplicaLogDirTopicResult {
+fn topic_result(topic: &AlterReplicaLogDirTopic, code: ErrorCode) -> AlterReplicaLogDirTopicResult {
     let result = |index: &i32| AlterReplicaLogDirPartitionResult {
         partition_index: *index,
-        error_code: code(*index) as i16,
+        error_code: code as i16,
     };
     AlterReplicaLogDirTopicResult {
         topic_name: topic.name.clone(),
         partitions: topic.partitions.iter().map(result).collect(),
     }
-}
-
-fn data_dir(shard: &Shard) -> PathBuf {
-    let config = shard.config();
-    std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone())
-}
-
-/// Returns whether the broker, and therefore its directory, receives no new replicas (KIP-1066).
-fn is_cordoned(shard: &Shard) -> bool {
-    let cluster = shard.metadata().cluster();
-    cluster.broker(shard.broker()).is_some_and(|it| it.cordoned)
 }
 
 /// Partitions by topic, sorted and without duplicates.
@@ -157,31 +149,62 @@ async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsBy
     wanted
 }
 
-/// Collects the size of each log from the shard that owns it.
-async fn described(
-    shard: &Rc<Shard>,
-    wanted: PartitionsByTopic,
-) -> Result<Vec<DescribeLogDirsTopic>, Refusal> {
-    let mut pace = shard.pace();
-    let questions = pace.map(wanted.values().flatten(), |log| (*log, ())).await;
-    let size = |owner: Rc<Shard>, log, ()| async move {
-        let bytes = owner.disk_bytes(log).await;
-        bytes.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
-    };
-    let mut sizes = ask_owners(shard, questions, size).await.into_iter();
-    let mut topics = Vec::with_capacity(wanted.len());
-    for (name, logs) in wanted {
-        let mut partitions = Vec::with_capacity(logs.len());
-        for (log, bytes) in logs.into_iter().zip(&mut sizes) {
-            partitions.push(DescribeLogDirsPartition {
-                partition_index: i32::try_from(log.partition.0).unwrap_or(i32::MAX),
-                partition_size: i64::try_from(bytes?).unwrap_or(i64::MAX),
-                ..DescribeLogDirsPartition::default()
-            });
+/// Describes one directory. `replicas` is ordered by topic.
+async fn describe(
+    shard: &Shard,
+    directory: &Directory,
+    replicas: &[ReplicaUse],
+) -> DescribeLogDirsResult {
+    let state = directory.state();
+    let is_online = directory.is_online();
+    let space = state.space();
+    let (mut topics, mut pace) = (Vec::new(), shard.pace());
+    for of_topic in replicas
+        .chunk_by(|a, b| a.log.topic == b.log.topic)
+        .take_while(|_| is_online)
+    {
+        let partitions = pace.filter_map(of_topic, |it| entry(directory, it)).await;
+        if !partitions.is_empty() {
+            let name = shard.metadata().name(of_topic[0].log.topic).to_string();
+            topics.push(DescribeLogDirsTopic { name, partitions });
         }
-        pace.steps(partitions.len()).await;
-        let name = name.to_string();
-        topics.push(DescribeLogDirsTopic { name, partitions });
     }
-    Ok(topics)
+    DescribeLogDirsResult {
+        error_code: match is_online {
+            true => ErrorCode::None as i16,
+            false => ErrorCode::KafkaStorageError as i16,
+        },
+        log_dir: state.path().display().to_string(),
+        topics,
+        total_bytes: space.map_or(UNKNOWN, |it| signed(it.total)),
+        usable_bytes: space.map_or(UNKNOWN, |it| signed(it.usable)),
+        is_cordoned: directories::is_cordoned(shard, directory),
+    }
+}
+
+/// Describes the replica or its future copy, if the directory has either.
+fn entry(directory: &Directory, replica: &ReplicaUse) -> Option<DescribeLogDirsPartition> {
+    let partition_index = i32::try_from(replica.log.partition.0).unwrap_or(i32::MAX);
+    if replica.directory == Some(directory.index()) {
+        return Some(DescribeLogDirsPartition {
+            partition_index,
+            partition_size: signed(replica.bytes.unwrap_or(0)),
+            ..DescribeLogDirsPartition::default()
+        });
+    }
+    let progress = replica
+        .moving
+        .as_ref()
+        .filter(|it| it.target == directory.index())?
+        .progress;
+    Some(DescribeLogDirsPartition {
+        partition_index,
+        partition_size: progress.map_or(0, |it| signed(it.copied_bytes)),
+        offset_lag: progress.map_or(UNKNOWN, |it| signed(it.offset_lag)),
+        is_future_key: true,
+    })
+}
+
+fn signed(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
 }

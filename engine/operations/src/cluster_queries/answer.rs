@@ -23,7 +23,7 @@ use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
-    open_transactions, produce, progress, records, stored_records, timeline,
+    open_transactions, produce, progress, records, storage_status, stored_records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -207,6 +207,7 @@ pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
         out_records: traffic.out_records,
         acknowledged: traffic.acknowledged,
         troubles: observe::troubles(shard).await?,
+        storage: storage_status::summary(shard).await?.problems(),
     })
 }
 

@@ -149,6 +149,8 @@ pub struct AboutBroker {
     pub out_records: u64,
     pub acknowledged: Counts,
     pub troubles: Vec<TroubleEntry>,
+    /// The problems of its directories, stores and uploads.
+    pub storage: Vec<String>,
 }
 
 /// A topic's totals on one broker.

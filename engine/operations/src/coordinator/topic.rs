@@ -109,6 +109,6 @@ impl CoordinatorTopic {
 fn replication(shard: &Shard, wanted: u32) -> usize {
     let cluster = shard.metadata().cluster();
     // Brokers that are currently down count too: they catch up when they return.
-    let brokers = cluster.brokers().filter(|broker| !broker.cordoned);
+    let brokers = cluster.brokers().filter(|it| cluster.takes_replicas(it.id));
     brokers.count().min(wanted as usize).max(1)
 }

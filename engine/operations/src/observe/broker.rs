@@ -17,6 +17,7 @@ use millrace_wire::PartitionCounts;
 
 use super::{count_partition, health, held_back};
 use crate::coordinator::groups;
+use crate::operations::storage_status;
 
 /// Approximate number of samples per shard.
 const LINES_A_SHARD: usize = 500;
@@ -67,6 +68,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
             size: space.total,
             free: space.usable,
         }),
+        storage: storage_status::summary(shard).await.ok(),
         certificates: ends
             .into_iter()
             .map(|(certificate, end)| CertificateEnd {

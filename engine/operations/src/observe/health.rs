@@ -18,6 +18,7 @@ use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, Query, TopicFilter, json, text};
+use crate::operations::storage_status;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
 
@@ -123,6 +124,10 @@ pub(super) async fn answer(
             && partition.is_none_or(|partition| partition.parse() == Ok(trouble.partition))
     });
     let document = TroublesDocument {
+        storage: match form {
+            Form::Text | Form::Json => storage_status::summary(shard).await?.problems(),
+            Form::Message => Vec::new(),
+        },
         delegation_key: shard
             .config()
             .delegation_key
@@ -149,6 +154,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         certificates: shard.certificates().refused(),
+        storage: Vec::new(),
         delegation_key: None,
         total,
         troubles,

@@ -15,6 +15,7 @@
 //! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
 //! | `/replicas` | `topic`, `partition` | a page of the replicas of all partitions, starting at the given one |
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
+//! | `/storage` | `topic` | data directories, stores and backlogs, or the directories of a topic's replicas |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
@@ -40,6 +41,7 @@ mod replicas;
 mod report;
 mod sample;
 mod slow;
+mod storage;
 mod traffic;
 
 use std::rc::Rc;
@@ -125,6 +127,9 @@ pub(crate) async fn answer_for(
             replicas::answer(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
         }
         "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
+        "/storage" => {
+            storage::answer(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
+        }
         "/sample" => sample::answer(shard, query, may_describe).await,
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),

@@ -10,6 +10,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
 use super::{Page, PageError, TopicFilter, json};
+use crate::operations::storage_status;
 
 pub(super) async fn answer(
     shard: &Rc<Shard>,
@@ -27,6 +28,7 @@ pub(super) async fn answer(
             Some(DiskFault::Slow | DiskFault::Hung)
         ),
         throttled_ms_ago: shard.quotas().throttled_ms_ago(),
+        storage: storage_status::summary(shard).await?,
         ..BrokerSample::default()
     };
     let mut pace = shard.pace();

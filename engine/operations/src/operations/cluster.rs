@@ -29,6 +29,15 @@ pub async fn reassign(
     target: Option<Vec<BrokerId>>,
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
+    {
+        let cluster = shard.metadata().cluster();
+        let is_new = |id: &&BrokerId| {
+            cluster
+                .partition(log)
+                .is_some_and(|it| !it.replicas.contains(id))
+        };
+        cluster.check_directories(target.iter().flatten().filter(is_new))?;
+    }
     let told = format!(
         "{}-{}: {target:?}",
         shard.metadata().name(log.topic),

@@ -17,8 +17,10 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::{Override, Refusal};
 use millrace_security::rules;
+use millrace_shard::shard::cordon::CORDONED_LOG_DIRS;
 use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
 
+use super::directories::check_cordons;
 use super::layers::Layers;
 use super::{Caller, Intent, change, tiering_settings};
 
@@ -165,6 +167,10 @@ impl<'a> Resource<'a> {
             }
         };
         change(self.shard, request, intent).await?;
+        if intent == Intent::Make && names.contains(CORDONED_LOG_DIRS) {
+            // The next assignment must see the change. A failed report is retried in the background.
+            let _ = self.shard.report_cordons().await;
+        }
         if intent == Intent::Make && !names.is_empty() {
             let subject = &self.subject;
             caller.audit_change(
@@ -209,7 +215,10 @@ impl<'a> Resource<'a> {
             let Some(value) = value else {
                 return Ok((name, None));
             };
-            let legal = judge(setting, owner, &value);
+            let mut legal = judge(setting, owner, &value);
+            if name == CORDONED_LOG_DIRS {
+                legal = legal.and_then(|it| check_cordons(self.shard, owner, &it).map(|()| it));
+            }
             let value =
                 legal.map_err(|why| Refusal::new(code, format!("{name}={value}: {why}")))?;
             Ok((name, Some(value)))

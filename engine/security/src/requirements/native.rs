@@ -207,6 +207,7 @@ impl NativeApi {
             }
             ClusterAsk::Cordon { .. }
             | ClusterAsk::Unregister { .. }
+            | ClusterAsk::MoveReplica { .. }
             | ClusterAsk::Reassign { .. }
             | ClusterAsk::ElectPreferred { .. }
             | ClusterAsk::AddVoter { .. }

@@ -2,6 +2,7 @@
 //!
 //! These values are computed at scrape time, so they cost an idle broker nothing.
 
+use millrace_latency::storage::StorageDocument;
 use millrace_replication::cluster::DiskFault;
 
 use super::exposition::{Kind, Page};
@@ -22,6 +23,8 @@ pub struct BrokerReport {
     pub metadata: Option<MetadataReport>,
     /// The file system of the data directory.
     pub file_system: Option<FileSystemReport>,
+    /// The data directories and stores.
+    pub storage: Option<StorageDocument>,
     /// The certificates in use.
     pub certificates: Vec<CertificateEnd>,
     /// Number of events missing from the audit file, or `None` if no file is configured.
@@ -124,6 +127,9 @@ pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnap
         let help = "Space on the data directory's file system that is available to the broker.";
         page.family("filesystem_free", Kind::Gauge, Unit::Bytes, help)
             .value(file_system.free);
+    }
+    if let Some(storage) = &report.storage {
+        super::storage::render(page, storage);
     }
     let help = "Time until a certificate in use expires; below zero when it has.";
     let name = "certificate_remaining";

@@ -20,6 +20,7 @@ mod prometheus;
 mod series;
 mod slow;
 mod stages;
+mod storage;
 mod table;
 mod thread;
 mod topics;

@@ -133,6 +133,12 @@ impl Partition {
         Rc::clone(&self.directory.borrow())
     }
 
+    /// Adopts the directory to which the log is moving. Its writes must be paused.
+    pub(crate) fn set_directory(&self, directory: &Rc<Directory>) {
+        self.directory.replace(Rc::clone(directory));
+        self.member.change_journal();
+    }
+
     /// Returns whether the directory accepts a batch from a producer.
     pub(super) fn accepts_produced(&self) -> bool {
         self.accepts_within(&self.directory.borrow().requests)

@@ -67,6 +67,7 @@ impl Shard {
         self.apply_settings(None);
         self.limit_connections();
         self.learn_producer_expiration();
+        self.learn_cordons();
         for service in self.services.iter() {
             service.configured(self);
         }

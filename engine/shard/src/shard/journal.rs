@@ -271,6 +271,13 @@ impl Shard {
             }
             return true;
         }
+        if self
+            .directory_of(log)
+            .is_some_and(|it| it.index() != directory.index())
+        {
+            directory.storage().forget_moved_log(log);
+            return true;
+        }
         match self.replica(log).await {
             Ok(partition) => {
                 partition.destage().await;

@@ -172,6 +172,8 @@ impl Shard {
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
             uploads: OnceCell::new(),
+            moves: super::moves::Moves::default(),
+            is_reporting_cordons: false.into(),
             deleted_logs: DeletedLogs::default(),
             task_watch: parts.task_watch,
             config: LiveConfig::new(Config::clone(&config)),
@@ -217,6 +219,7 @@ impl Shard {
             let destaging = journal::destage(Rc::clone(self), Rc::clone(directory));
             self.spawn(named(Work::WriteJournal, destaging));
         }
+        self.learn_cordons();
         self.watch_directories();
         let minutes = maintenance::keep_minutes(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));

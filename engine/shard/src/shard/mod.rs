@@ -10,6 +10,7 @@ pub mod certificates;
 mod compaction;
 mod companions;
 pub mod condition;
+pub mod cordon;
 mod deadlines;
 mod deleted_logs;
 mod directories;
@@ -27,6 +28,7 @@ mod maintenance;
 mod membership;
 pub mod mesh;
 mod metadata;
+pub mod moves;
 mod opening;
 mod openings;
 pub mod pace;
@@ -45,7 +47,7 @@ mod snapshot;
 pub mod stores;
 pub mod tiering;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -134,6 +136,8 @@ pub struct Shard {
     /// Created for the first tiered partition.
     uploads: OnceCell<tiering::uploads::Uploads>,
     deleted_logs: DeletedLogs,
+    moves: moves::Moves,
+    is_reporting_cordons: Cell<bool>,
     task_watch: Arc<TaskWatch>,
 }
 

@@ -116,6 +116,20 @@ impl Shard {
         Ok(bytes)
     }
 
+    /// Returns a partition's size in the store as far as this replica knows, without opening it.
+    pub async fn remote_bytes(&self, id: LogId) -> u64 {
+        let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
+        match (self.partitions.open(id), self.directory_of(id)) {
+            (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
+            (None, Some(directory)) if is_tiered() && !directory.is_stalled.get() => directory
+                .storage()
+                .closed_remote_bytes(id)
+                .await
+                .unwrap_or(0),
+            _ => 0,
+        }
+    }
+
     /// Like [`Self::disk_bytes`], but counts only the logs that are open.
     pub fn open_disk_bytes(&self, id: LogId) -> u64 {
         let logs = self.metadata.companions(id.topic).logs(id);
@@ -148,6 +162,7 @@ impl Shard {
                 self.broker(),
             ));
         }
+        self.learn_cordons();
         self.note_joined();
         let (mut brokers_changed, mut deleted) = (false, Vec::new());
         for change in &published.changes {
@@ -314,6 +329,7 @@ fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
 }
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
+    shard.moves.placement_settled(id).await;
     let directory = match shard.place(id).await {
         Ok(directory) => directory,
         Err(refusal) => return finish_opening(shard, id, Err(refusal)).await,

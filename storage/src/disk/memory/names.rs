@@ -124,7 +124,7 @@ impl Tree {
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let id = self.file(from)?;
+        let entry = self.find(from)?;
         let (from_dir, from_name) = self.place(from)?;
         let (to_dir, to_name) = self.place(to)?;
         if let Some(Entry::Dir(_)) = self.dirs[&to_dir].now.get(&to_name) {
@@ -139,7 +139,7 @@ impl Tree {
             Edit {
                 dir: to_dir,
                 name: to_name,
-                entry: Some(Entry::File(id)),
+                entry: Some(entry),
             },
         ]);
         Ok(())

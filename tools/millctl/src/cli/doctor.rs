@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use millrace_client::{Client, ClientError};
-use millrace_doctor::{MAX_SECONDS, Samples, diagnose};
+use millrace_client::Client;
+use millrace_doctor::{MAX_SECONDS, diagnose};
 use millrace_latency::sample::PATH;
-use millrace_model::ErrorCode;
-use millrace_wire::BrokerInfo;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::connect::{failure, is_about_rights};
+use super::connect::failure;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note};
+use super::reports::collect;
 
 /// The time after which a broker is reported as missing.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,12 +26,13 @@ pub(super) struct Doctor {
 pub(super) async fn run(client: &Client, doctor: &Doctor, output: &Output) -> Result<(), Failure> {
     let metadata = client.metadata(Some(&[])).await;
     let brokers = metadata.map_err(|error| failure(&error))?.brokers;
-    let before = sample_all(client, &brokers).await?;
+    let sample_all = || collect(client, &brokers, PATH, SAMPLE_TIMEOUT);
+    let before = sample_all().await?;
     if !output.is_json() {
         note(&format!("observing the cluster for {} s", doctor.seconds));
     }
     sleep(Duration::from_secs(doctor.seconds)).await;
-    let diagnosis = diagnose(&before, &sample_all(client, &brokers).await?);
+    let diagnosis = diagnose(&before, &sample_all().await?);
     output.result(&diagnosis, ToString::to_string)?;
     match diagnosis.missing.is_empty() {
         true => Ok(()),
@@ -41,43 +40,5 @@ pub(super) async fn run(client: &Client, doctor: &Doctor, output: &Output) -> Re
             Exit::Connection,
             "not all brokers could be observed",
         )),
-    }
-}
-
-/// Fails only if the user lacks permission. Other errors are part of the samples.
-async fn sample_all(client: &Client, brokers: &[BrokerInfo]) -> Result<Samples, Failure> {
-    let mut requests = JoinSet::new();
-    for broker in brokers {
-        let (client, id) = (client.clone(), broker.id);
-        requests.spawn(async move {
-            (
-                id,
-                timeout(SAMPLE_TIMEOUT, client.observe_at(id, PATH)).await,
-            )
-        });
-    }
-    let mut samples = Samples::new();
-    for (id, response) in requests.join_all().await {
-        let sample = match response {
-            Ok(Ok(text)) => {
-                serde_json::from_str(&text).map_err(|error| format!("invalid sample: {error}"))
-            }
-            Ok(Err(error)) => Err(reason(&error)?),
-            Err(_) => Err(format!("it did not answer within {SAMPLE_TIMEOUT:?}")),
-        };
-        samples.insert(id.0, sample);
-    }
-    Ok(samples)
-}
-
-fn reason(error: &ClientError) -> Result<String, Failure> {
-    let (ClientError::Broker { code, .. } | ClientError::Refused { code, .. }) = error else {
-        return Ok(error.to_string());
-    };
-    match *code {
-        code if is_about_rights(code) => Err(failure(error)),
-        ErrorCode::InvalidRequest => Ok("it runs an older release".to_owned()),
-        ErrorCode::BrokerIdNotRegistered => Ok("it is stopped or fenced".to_owned()),
-        _ => Ok(error.to_string()),
     }
 }

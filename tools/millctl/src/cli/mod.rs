@@ -29,6 +29,7 @@ mod partial;
 mod position;
 mod produce;
 mod queue;
+mod reports;
 mod scope;
 mod storage;
 mod support;

@@ -5,15 +5,8 @@ use super::super::row::{Family, boolean, int, list, long};
 pub(super) const FAMILIES: &[Family] = &[
     Family {
         help: "Moving replicas between the log directories of a broker.",
-        without_effect: Some("a broker has one data directory"),
-        rows: &[
-            list("cordoned.log.dirs").is("").per_broker(),
-            int("num.replica.alter.log.dirs.threads"),
-            long("replica.alter.log.dirs.io.max.bytes.per.second")
-                .is("9223372036854775807")
-                .from(0)
-                .everywhere(),
-        ],
+        without_effect: Some("each shard copies one replica at a time"),
+        rows: &[int("num.replica.alter.log.dirs.threads")],
     },
     Family {
         help: "The cluster metadata log and the controller quorum.",

@@ -43,7 +43,8 @@ pub(super) async fn all(
 ) -> Vec<Trouble> {
     let caller = request.caller();
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    let mut others = of_logs(heard, &may_describe);
+    let mut others = of_storage(heard);
+    others.extend(of_logs(heard, &may_describe));
     others.extend(of_topics(&glance.ill, &may_describe));
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
@@ -69,6 +70,21 @@ pub(super) async fn all(
             }
         });
     gone.chain(others).take(MAX_TROUBLES).collect()
+}
+
+fn of_storage(heard: &Brokers) -> Vec<Trouble> {
+    let mut all = Vec::new();
+    for (id, about) in heard.now.iter() {
+        all.extend(about.storage.iter().map(|problem| {
+            let text = format!("Broker {id}: {problem}.");
+            Trouble {
+                page: Some("disks"),
+                ..trouble(Severity::Bad, text, "millctl storage status")
+            }
+        }));
+    }
+    all.sort_by(|a, b| a.text.cmp(&b.text));
+    all
 }
 
 fn of_logs(heard: &Brokers, may_describe: TopicFilter<'_>) -> Vec<Trouble> {

@@ -1,6 +1,7 @@
 //! A partition's use of its shard's journal.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use futures_lite::future::or;
 use millrace_model::Offset;
@@ -24,6 +25,12 @@ pub(in crate::partition) struct Member {
 }
 
 impl Member {
+    /// Makes the log join the journal of its new directory when it needs it.
+    pub(in crate::partition) fn change_journal(&self) {
+        self.standing.set(JournalMembership::Outside);
+        self.is_in_line.set(false);
+    }
+
     pub(in crate::partition) fn is_waiting(&self) -> bool {
         self.waiting.get().is_some()
     }
@@ -151,7 +158,9 @@ impl Partition {
                 }
             };
             drop(turn);
-            partition.member.standing.set(standing);
+            if Rc::ptr_eq(&directory, &partition.directory()) {
+                partition.member.standing.set(standing);
+            }
             // Wake a writer that waits for a permit, because it can now use the journal.
             partition.log.notify();
         };

@@ -143,7 +143,7 @@ impl Shard {
 
     /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this
     /// broker are placed together, which spreads them evenly and takes one write.
-    pub(super) async fn place(&self, log: LogId) -> Result<Rc<Directory>, Refusal> {
+    pub async fn place(&self, log: LogId) -> Result<Rc<Directory>, Refusal> {
         let set = &self.directories.set;
         loop {
             match self.directory_of(log) {

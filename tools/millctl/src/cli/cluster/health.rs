@@ -97,6 +97,12 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, 
             .as_deref()
             .map(serde_json::from_str::<TroublesDocument>)
         {
+            disks.extend(
+                report
+                    .storage
+                    .iter()
+                    .map(|it| format!("broker {broker}: {it}")),
+            );
             keys.entry(report.delegation_key)
                 .or_default()
                 .push(broker.0);

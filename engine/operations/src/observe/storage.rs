@@ -1,0 +1,52 @@
+//! `/storage`: the broker's directories, stores and backlogs, or the directories of one topic.
+
+use std::rc::Rc;
+
+use millrace_latency::storage::PlacementEntry;
+use millrace_model::LogId;
+use millrace_shard::partition::Directory;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
+
+use super::{Page, PageError, Query, TopicFilter, json};
+use crate::operations::disk;
+use crate::operations::owners::ask_owners;
+
+pub(super) const KEYS: &[&str] = &["topic"];
+
+pub(super) async fn answer(
+    shard: &Rc<Shard>,
+    query: &Query<'_>,
+    may_describe: TopicFilter<'_>,
+) -> Result<Page, PageError> {
+    let Some(name) = query.value("topic") else {
+        return Ok(json(&disk::measure(shard, may_describe).await?.storage));
+    };
+    let cluster = shard.metadata().cluster().clone();
+    let topic = cluster
+        .topic_named(name)
+        .filter(|_| may_describe(name))
+        .ok_or_else(|| {
+            PageError::Missing(format!(
+                "topic `{name}` does not exist, or you may not describe it"
+            ))
+        })?;
+    let here = |(log, _)| shard.metadata().is_held(log).then_some((log, ()));
+    let logs = shard.pace().filter_map(topic.logs(), here).await;
+    let ask = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
+    let entries = ask_owners(shard, logs, ask).await.into_iter();
+    let entries = entries.collect::<Result<Vec<_>, _>>()?;
+    Ok(beside(entries.len(), move || json(&entries)).await)
+}
+
+fn placement(owner: &Shard, log: LogId) -> PlacementEntry {
+    let path = |it: &Rc<Directory>| it.state().path().display().to_string();
+    let status = owner.move_status(log);
+    let running = status.as_ref().filter(|it| it.failure.is_none());
+    PlacementEntry {
+        partition: log.partition.0,
+        directory: owner.directory_of(log).map(path),
+        moving_to: running.map(|it| path(&owner.directories()[usize::from(it.target.0)])),
+        failure: status.and_then(|it| it.failure),
+    }
+}

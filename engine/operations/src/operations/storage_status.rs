@@ -1,0 +1,225 @@
+//! Collects the state of this broker's data directories, stores and uploads. It does no I/O, so it
+//! works while a disk or a store hangs. Sizes cover only open logs; [`super::disk`] measures all.
+
+use std::cmp::Reverse;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_latency::storage::{
+    BacklogEntry, DirectoryEntry, MoveEntry, StorageDocument, StoreEntry,
+};
+use millrace_model::ShardId;
+use millrace_replication::Refusal;
+use millrace_shard::clock;
+use millrace_shard::partition::{BacklogCause, Directory, Partition, TierStatus};
+use millrace_shard::shard::Shard;
+
+use super::directories::is_cordoned;
+
+/// Maximum moves, and maximum backlogs, that a broker lists.
+const MAX_LISTED: usize = 100;
+
+/// An upload is overdue this long after the upload interval and the copy lag have passed.
+const OVERDUE_AFTER: Duration = Duration::from_secs(60);
+
+/// Returns the state without the lists that name topics.
+///
+/// # Errors
+/// A shard has stopped.
+pub async fn summary(shard: &Rc<Shard>) -> Result<StorageDocument, Refusal> {
+    describe(shard, &|_| false).await
+}
+
+/// Returns the state, with the moves and backlogs of the topics that the caller may describe.
+pub(super) async fn describe(
+    shard: &Rc<Shard>,
+    may_describe: &dyn Fn(&str) -> bool,
+) -> Result<StorageDocument, Refusal> {
+    let mut parts = shard.on_all(of_shard).await.into_iter();
+    let mut all = parts.next().expect("a broker has a shard")?;
+    for part in parts {
+        merge(&mut all, part?);
+    }
+    let stalled = all.backlogs.first().filter(|it| it.stalled);
+    all.tiering.stall_cause = stalled.map(|it| it.cause.clone());
+    all.backlogs.retain(|it| may_describe(&it.topic));
+    all.moves.retain(|it| may_describe(&it.topic));
+    Ok(all)
+}
+
+/// The part of shard 0 includes the broker-wide state.
+async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
+    let mut part = StorageDocument {
+        broker: shard.broker().0,
+        directories: vec![DirectoryEntry::default(); shard.directories().len()],
+        ..StorageDocument::default()
+    };
+    if shard.id() == ShardId(0) {
+        part.directories = shard
+            .directories()
+            .iter()
+            .map(|it| directory(&shard, it))
+            .collect();
+        part.stores = stores(&shard);
+        part.tiering.backup_failure = shard.backup_failure();
+    }
+    let mut pace = shard.pace();
+    for partition in shard.open_partitions() {
+        let entry = &mut part.directories[usize::from(partition.directory().index().0)];
+        entry.replicas += u64::from(partition.id().companion_kind().is_none());
+        entry.log_bytes += partition.log().stats().disk_bytes;
+        add_uploads(&mut part, &shard, &partition);
+        pace.step().await;
+    }
+    add_moves(&mut part, &shard).await;
+    add_reads(&mut part, &shard);
+    truncate(&mut part);
+    part
+}
+
+fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
+    let state = directory.state();
+    let fault = match shard.directories().len() {
+        1 => shard.condition().disk,
+        _ => state.fault(),
+    };
+    let name = match state.failure() {
+        Some(_) => "offline",
+        None => fault.map_or("online", |it| it.name()),
+    };
+    let space = state.space();
+    DirectoryEntry {
+        path: state.path().display().to_string(),
+        state: name.to_owned(),
+        failure: state.failure().map(str::to_owned),
+        cordoned: is_cordoned(shard, directory),
+        metadata: state.holds_metadata(),
+        total_bytes: space.map(|it| it.total),
+        usable_bytes: space.map(|it| it.usable),
+        ..DirectoryEntry::default()
+    }
+}
+
+fn stores(shard: &Shard) -> Vec<StoreEntry> {
+    let entries = shard.store_statuses().into_iter().map(|it| {
+        let foreign = shard.store_refusal().filter(|_| it.name.is_none());
+        StoreEntry {
+            failure: it.refusal.or(foreign).or(it.failing_for.and(it.last_error)),
+            source: it.name,
+            url: it.url,
+            puts: it.puts,
+            gets: it.gets,
+            lists: it.lists,
+            deletes: it.deletes,
+            errors: it.errors,
+            throttled: it.throttled,
+            written_bytes: it.bytes_written,
+            read_bytes: it.bytes_read,
+        }
+    });
+    entries.collect()
+}
+
+fn add_uploads(part: &mut StorageDocument, shard: &Shard, partition: &Partition) {
+    let Some(status) = partition.tier_status().filter(|_| partition.is_leader()) else {
+        return;
+    };
+    let totals = &mut part.tiering;
+    totals.remote_bytes += status.tier.bytes;
+    totals.refusing_partitions += u64::from(status.refuses_appends);
+    if let Some(backlog) = backlog(shard, partition, &status) {
+        totals.backlog_bytes += backlog.bytes;
+        totals.backlog_age_ms = totals.backlog_age_ms.max(backlog.age_ms);
+        totals.stalled_partitions += u64::from(backlog.stalled);
+        part.backlogs.push(backlog);
+    }
+}
+
+fn backlog(shard: &Shard, partition: &Partition, status: &TierStatus) -> Option<BacklogEntry> {
+    let age_ms = status
+        .backlog_since
+        .map(|since| clock::timestamp().0.saturating_sub(since.0));
+    let age_ms = u64::try_from(age_ms.unwrap_or(0)).unwrap_or(0);
+    let settings = shard.tier_settings();
+    let usual = settings.upload_interval + settings.commit_interval + OVERDUE_AFTER;
+    let lag_ms = partition.log().settings().copy_lag_limit_ms();
+    let is_overdue =
+        lag_ms.is_some_and(|lag| Duration::from_millis(age_ms.saturating_sub(lag)) > usual);
+    let stalled = match &status.cause {
+        Some(BacklogCause::Store(_) | BacklogCause::Stopped(_) | BacklogCause::Log(_)) => true,
+        Some(BacklogCause::CopyDisabled) => return None,
+        Some(BacklogCause::OpenTransaction | BacklogCause::Quota) | None => is_overdue,
+    };
+    (stalled || status.backlog_bytes > 0).then(|| BacklogEntry {
+        topic: shard.metadata().name(partition.id().topic).to_string(),
+        partition: partition.id().partition.0,
+        bytes: status.backlog_bytes,
+        age_ms,
+        stalled,
+        cause: match &status.cause {
+            Some(cause) => cause.to_string(),
+            None if is_overdue => "uploads have not caught up".to_owned(),
+            None => "waiting for the next upload".to_owned(),
+        },
+    })
+}
+
+async fn add_moves(part: &mut StorageDocument, shard: &Shard) {
+    let mut pace = shard.pace();
+    for (log, status) in shard.move_statuses() {
+        let target = shard.directories()[usize::from(status.target.0)].state();
+        part.moving += u64::from(status.failure.is_none());
+        part.moves.push(MoveEntry {
+            topic: shard.metadata().name(log.topic).to_string(),
+            partition: log.partition.0,
+            to: target.path().display().to_string(),
+            copied_bytes: status.progress.map_or(0, |it| it.copied_bytes),
+            remaining_bytes: status.progress.map(|it| it.remaining_bytes),
+            failure: status.failure,
+        });
+        pace.step().await;
+    }
+}
+
+fn add_reads(part: &mut StorageDocument, shard: &Shard) {
+    let (stats, failures) = (shard.remote_read_stats(), shard.remote_read_failures());
+    let totals = &mut part.tiering;
+    totals.cache_bytes = stats.cache_bytes;
+    totals.cache_hits = stats.hits;
+    totals.cache_misses = stats.misses;
+    totals.unreadable_partitions = failures.len() as u64;
+    totals.read_failure = failures.into_iter().next().map(|it| it.message);
+}
+
+fn merge(all: &mut StorageDocument, part: StorageDocument) {
+    for (sum, one) in all.directories.iter_mut().zip(part.directories) {
+        sum.replicas += one.replicas;
+        sum.log_bytes += one.log_bytes;
+    }
+    let (sum, one) = (&mut all.tiering, part.tiering);
+    sum.remote_bytes += one.remote_bytes;
+    sum.backlog_bytes += one.backlog_bytes;
+    sum.backlog_age_ms = sum.backlog_age_ms.max(one.backlog_age_ms);
+    sum.stalled_partitions += one.stalled_partitions;
+    sum.refusing_partitions += one.refusing_partitions;
+    sum.unreadable_partitions += one.unreadable_partitions;
+    sum.read_failure = sum.read_failure.take().or(one.read_failure);
+    sum.cache_bytes += one.cache_bytes;
+    sum.cache_hits += one.cache_hits;
+    sum.cache_misses += one.cache_misses;
+    all.moving += part.moving;
+    all.moves.extend(part.moves);
+    all.backlogs.extend(part.backlogs);
+    truncate(all);
+}
+
+fn truncate(document: &mut StorageDocument) {
+    document
+        .backlogs
+        .sort_by_key(|it| Reverse((it.stalled, it.age_ms)));
+    document.backlogs.truncate(MAX_LISTED);
+    document
+        .moves
+        .sort_by_key(|it| (it.failure.is_none(), it.remaining_bytes.is_none()));
+    document.moves.truncate(MAX_LISTED);
+}

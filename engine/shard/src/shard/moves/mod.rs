@@ -1,0 +1,143 @@
+//! Moves replicas between the data directories of a broker (KIP-113).
+//!
+//! Each moving partition has one task, which works towards the target that was requested last.
+//! Requests are kept in memory, so a restart abandons them.
+
+mod attempt;
+mod throttle;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use millrace_config::data_dir::DirectoryIndex;
+use millrace_model::LogId;
+pub use millrace_storage::MoveProgress;
+
+use super::Shard;
+use crate::budget::MemoryBudget;
+use crate::notice::Notice;
+use crate::partition::partition_name;
+use attempt::{Attempt, Interruption};
+use throttle::MoveThrottle;
+
+/// The state of a move.
+#[derive(Clone, Debug)]
+pub struct MoveStatus {
+    pub target: DirectoryIndex,
+    /// `None` until copying starts.
+    pub progress: Option<MoveProgress>,
+    /// The reason why the move was abandoned. It is kept until the next request.
+    pub failure: Option<String>,
+}
+
+/// The moves of a shard's partitions.
+pub(super) struct Moves {
+    /// An entry without a failure has a task.
+    statuses: RefCell<BTreeMap<LogId, MoveStatus>>,
+    /// Lets one partition copy at a time.
+    turn: MemoryBudget,
+    /// The partition whose placement is being changed.
+    switching: Cell<Option<LogId>>,
+    switched: Notice,
+    retargeted: Notice,
+    /// Only that of shard 0 is used.
+    throttle: MoveThrottle,
+}
+
+impl Default for Moves {
+    fn default() -> Self {
+        Self {
+            statuses: RefCell::default(),
+            turn: MemoryBudget::new(1, usize::MAX),
+            switching: Cell::new(None),
+            switched: Notice::default(),
+            retargeted: Notice::default(),
+            throttle: MoveThrottle::default(),
+        }
+    }
+}
+
+impl Moves {
+    /// Waits until a log can be opened. A new companion would otherwise be created in the directory
+    /// that its partition is leaving.
+    pub(super) async fn placement_settled(&self, log: LogId) {
+        while self.switching.get() == Some(log.parent()) {
+            self.switched.notified().await;
+        }
+    }
+
+    fn target(&self, log: LogId) -> DirectoryIndex {
+        self.statuses.borrow()[&log].target
+    }
+
+    fn update(&self, log: LogId, change: impl FnOnce(&mut MoveStatus)) {
+        change(
+            self.statuses
+                .borrow_mut()
+                .get_mut(&log)
+                .expect("a task has an entry"),
+        );
+    }
+}
+
+impl Shard {
+    /// Starts moving a partition of this shard and its companions, instead of any earlier move.
+    pub fn start_move(self: &Rc<Self>, log: LogId, target: DirectoryIndex) {
+        let mut statuses = self.moves.statuses.borrow_mut();
+        let running = statuses.get(&log).filter(|it| it.failure.is_none());
+        let before = running.map(|it| it.target);
+        if before == Some(target) {
+            return;
+        }
+        statuses.insert(
+            log,
+            MoveStatus {
+                target,
+                progress: None,
+                failure: None,
+            },
+        );
+        drop(statuses);
+        match before {
+            Some(_) => self.moves.retargeted.notify(),
+            None => self.spawn_catch_up_detached(run(Rc::clone(self), log)),
+        }
+    }
+
+    /// Returns the move of a partition of this shard, if it is in progress or has failed.
+    pub fn move_status(&self, log: LogId) -> Option<MoveStatus> {
+        self.moves.statuses.borrow().get(&log).cloned()
+    }
+
+    /// Returns this shard's moves that are in progress or have failed.
+    pub fn move_statuses(&self) -> BTreeMap<LogId, MoveStatus> {
+        let mut statuses = self.moves.statuses.borrow_mut();
+        statuses.retain(|log, it| it.failure.is_none() || self.metadata.is_held(*log));
+        statuses.clone()
+    }
+}
+
+async fn run(shard: Rc<Shard>, log: LogId) {
+    let moves = &shard.moves;
+    loop {
+        let target = moves.target(log);
+        let result = Attempt::new(&shard, log, target).run().await;
+        match result {
+            _ if moves.target(log) != target => {}
+            Err(Interruption::Retargeted) => {}
+            Err(Interruption::Failed(why)) if shard.metadata.is_held(log) => {
+                let partition = partition_name(&shard.metadata.name(log.topic), log);
+                millrace_log::warn!(%partition, why, "cannot move the replica to another directory");
+                return moves.update(log, |it| {
+                    it.progress = None;
+                    it.failure = Some(why);
+                });
+            }
+            Ok(()) | Err(Interruption::Failed(_)) => {
+                moves.statuses.borrow_mut().remove(&log);
+                return;
+            }
+        }
+    }
+}

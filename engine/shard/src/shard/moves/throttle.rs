@@ -1,0 +1,50 @@
+//! `replica.alter.log.dirs.io.max.bytes.per.second`, which all moves of a broker share.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::ShardId;
+use millrace_runtime::{elapsed, now, sleep};
+
+use crate::shard::Shard;
+
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// A throttled move notices a new rate within this time.
+const LONGEST_WAIT: Duration = Duration::from_millis(250);
+
+/// The time and length of the last chunk. The wait is derived from the current rate, so that raising
+/// a very low rate takes effect at once.
+#[derive(Default)]
+pub(super) struct MoveThrottle(Cell<Option<(Instant, u64)>>);
+
+impl MoveThrottle {
+    /// Admits a chunk, or returns the time until the next attempt.
+    fn admit(&self, bytes: u64, rate: u64) -> Result<(), Duration> {
+        let wait = match self.0.get() {
+            _ if rate == 0 => LONGEST_WAIT,
+            Some((at, last)) => {
+                Duration::from_secs_f64(last as f64 / rate as f64).saturating_sub(elapsed(at))
+            }
+            None => Duration::ZERO,
+        };
+        if !wait.is_zero() {
+            return Err(wait.min(LONGEST_WAIT));
+        }
+        self.0.set(Some((now(), bytes)));
+        Ok(())
+    }
+}
+
+/// Waits until `bytes` may be copied.
+pub(super) async fn admit(shard: &Rc<Shard>, bytes: u64) {
+    let configured = || shard.config().settings_of_kafka.get(RATE)?.parse().ok();
+    while let Some(rate) = shard.metadata.broker_setting(RATE).or_else(configured) {
+        let ask = async move |first: Rc<Shard>| first.moves.throttle.admit(bytes, rate);
+        match shard.on(ShardId(0), ask).await {
+            Ok(Err(wait)) => sleep(wait).await,
+            Ok(Ok(())) | Err(_) => return,
+        }
+    }
+}

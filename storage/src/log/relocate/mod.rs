@@ -1,0 +1,248 @@
+//! Moves open logs to another data directory of their shard. `storage/FORMAT.md` has the crash
+//! argument.
+//!
+//! **Invariant:** from the last copy until the placement is recorded, both directories have every
+//! durable frame, and neither is written.
+
+mod copy;
+mod pause;
+
+use super::Log;
+use crate::disk::{Disk, DiskError};
+use crate::layout::{LOGS_DIR, log_dir, moving_dir};
+use crate::planted::{Planted, is_planted};
+use crate::position::Position;
+use crate::space::Space;
+use crate::{ChangeError, Storage};
+use copy::LogCopy;
+pub use copy::MoveProgress;
+use millrace_model::LogId;
+use pause::Pause;
+pub(super) use pause::Writes;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+
+/// The move of logs that share one placement. Their compaction is suspended while it exists.
+///
+/// Afterwards, the caller removes the unused copies with [`Storage::discard_copy`].
+pub struct LogMove<D: Disk> {
+    target: Storage<D>,
+    copies: Vec<LogCopy<D>>,
+}
+
+/// A move whose logs are not written until it is dropped.
+pub struct PausedMove<D: Disk> {
+    moving: LogMove<D>,
+    _pauses: Vec<Pause<D>>,
+}
+
+/// A paused move whose copies are complete and durable.
+pub struct CopiedMove<D: Disk>(PausedMove<D>);
+
+impl<D: Disk> LogMove<D> {
+    /// Creates a move to `target`, which must share its caches with the logs' storage.
+    #[must_use]
+    pub fn to(target: &Storage<D>) -> Self {
+        Self {
+            target: target.clone(),
+            copies: Vec::new(),
+        }
+    }
+
+    /// Adds a log, and removes any earlier copy of it from the target.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if the log is read-only or the target cannot be written.
+    ///
+    /// # Panics
+    /// If the log is in the target directory.
+    pub async fn add(&mut self, log: &Log<D>) -> Result<(), ChangeError> {
+        // After a failed commit, the earlier copy may be the one that the placement names.
+        log.is_read_only()?;
+        let target = &self.target.shared;
+        assert!(
+            log.shared.storage.root != target.root,
+            "a log moves to another directory"
+        );
+        let copy = LogCopy::new(log.clone(), Rc::clone(target));
+        self.target.discard_copy(log.id()).await?;
+        target.disk.create_dir_all(&copy.dir).await?;
+        log.shared.breaks_off.set(log.shared.breaks_off.get() + 1);
+        self.copies.push(copy);
+        Ok(())
+    }
+
+    /// Copies what the logs contain now. Before each chunk, `pace` receives its length and the
+    /// progress. The move must be dropped if `pace` breaks.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if a log is read-only or a disk fails.
+    pub async fn copy(
+        &mut self,
+        mut pace: impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, ChangeError> {
+        for index in 0..self.copies.len() {
+            let (all, copy) = (self.progress(), &mut self.copies[index]);
+            let before = copy.progress();
+            let mut pace = async |len, now: MoveProgress| {
+                let progress = MoveProgress {
+                    copied_bytes: all.copied_bytes - before.copied_bytes + now.copied_bytes,
+                    remaining_bytes: all.remaining_bytes - before.remaining_bytes
+                        + now.remaining_bytes,
+                    offset_lag: all.offset_lag - before.offset_lag + now.offset_lag,
+                };
+                pace(len, progress).await
+            };
+            copy.log.is_read_only()?;
+            if copy
+                .copy_segments(Position::block_floor, &mut pace)
+                .await?
+                .is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns the progress of all logs together.
+    #[must_use]
+    pub fn progress(&self) -> MoveProgress {
+        let mut all = MoveProgress::default();
+        for one in self.copies.iter().map(LogCopy::progress) {
+            all.copied_bytes += one.copied_bytes;
+            all.remaining_bytes += one.remaining_bytes;
+            all.offset_lag += one.offset_lag;
+        }
+        all
+    }
+
+    /// Writes the logs' journaled frames to their files, and pauses their writes. The future must be
+    /// driven to completion. When the pause ends, the caller checks [`Log::wants_writer`].
+    ///
+    /// # Errors
+    /// [`ChangeError`] if a log is read-only, or has no space for its journaled frames.
+    pub async fn pause(self) -> Result<PausedMove<D>, ChangeError> {
+        let mut pauses = Vec::new();
+        for copy in &self.copies {
+            pauses.push(Pause::begin(&copy.log).await?);
+        }
+        Ok(PausedMove {
+            moving: self,
+            _pauses: pauses,
+        })
+    }
+}
+
+impl<D: Disk> Drop for LogMove<D> {
+    fn drop(&mut self) {
+        for LogCopy { log, .. } in &self.copies {
+            log.shared.breaks_off.set(log.shared.breaks_off.get() - 1);
+        }
+    }
+}
+
+impl<D: Disk> PausedMove<D> {
+    /// Copies the rest and gives the copies their final names. Dropping the future ends the move.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the logs continue in their source directory.
+    pub async fn copy_rest(mut self) -> Result<CopiedMove<D>, DiskError> {
+        let target = Rc::clone(&self.moving.target.shared);
+        for copy in &mut self.moving.copies {
+            let mut unpaced = async |_, _| ControlFlow::Continue(());
+            let _ = copy
+                .copy_segments(Position::block_ceil, &mut unpaced)
+                .await?;
+            copy.copy_other_files().await?;
+            target.disk.sync_dir(&copy.dir).await?;
+            target
+                .disk
+                .rename(&copy.dir, &log_dir(&target.root, copy.log.id()))
+                .await?;
+        }
+        target.disk.sync_dir(&target.root.join(LOGS_DIR)).await?;
+        Ok(CopiedMove(self))
+    }
+}
+
+impl<D: Disk> CopiedMove<D> {
+    /// Awaits `record`, which durably names the target as the logs' directory, and resumes the logs
+    /// there.
+    ///
+    /// # Errors
+    /// The error of `record`. Either directory may be named then, so the logs become read-only, and
+    /// both copies must stay until the next start.
+    pub async fn commit<E>(self, record: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        let copies = &self.0.moving.copies;
+        if is_planted(Planted::MoveRemovesSourceFirst) {
+            for LogCopy { log, .. } in copies {
+                let _ = log
+                    .shared
+                    .storage
+                    .disk
+                    .remove_dir_all(&log.shared.dir)
+                    .await;
+            }
+        }
+        let recorded = record.await;
+        for copy in copies {
+            match recorded {
+                Ok(()) => copy.log.continue_in(copy),
+                Err(_) => copy
+                    .log
+                    .shut("its move to another directory could not be recorded"),
+            }
+        }
+        recorded
+    }
+}
+
+impl<D: Disk> Log<D> {
+    fn continue_in(&self, copy: &LogCopy<D>) {
+        let (shared, target, id) = (&self.shared, &copy.target, self.id());
+        // With new keys, a reader that is opening a source file discards it and retries.
+        let number = shared.number.replace(target.number());
+        shared.storage.files.close_log(number);
+        shared.storage.cache.forget_log(number);
+        shared.forget_spares();
+        if let Some(journal) = shared.storage.journal() {
+            journal.forget(id);
+        }
+        shared.storage.open.borrow_mut().remove(&id);
+        target.open.borrow_mut().insert(id, self.downgrade());
+        shared.storage.switch(Rc::clone(target), Rc::ptr_eq);
+        shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
+        let mut state = shared.state.borrow_mut();
+        let (life, in_log) = (state.life, state.appender.in_log());
+        state.mark = target.journal().map(|it| it.opened(id, life, in_log));
+        state.space = Space::of_file(copy.last_len());
+    }
+}
+
+impl<D: Disk> Storage<D> {
+    /// Releases the journal's runs of a log that has moved to another directory.
+    pub fn forget_moved_log(&self, id: LogId) {
+        if let Some(journal) = self.shared.journal() {
+            journal.forget(id);
+        }
+    }
+
+    /// Removes this directory's complete or partial copy of a log that is placed in another one.
+    ///
+    /// # Errors
+    /// [`DiskError`]; another call can remove the remaining files.
+    pub async fn discard_copy(&self, id: LogId) -> Result<(), DiskError> {
+        let (disk, root) = (&self.shared.disk, &self.shared.root);
+        let moving = moving_dir(root, id);
+        disk.remove_dir_all(&moving).await?;
+        // The rename keeps a partly removed copy from being mistaken for a log.
+        match disk.rename(&log_dir(root, id), &moving).await {
+            Ok(()) => disk.sync_dir(&root.join(LOGS_DIR)).await?,
+            Err(error) if error.is_not_found() || error.is_full() => {}
+            Err(error) => return Err(error),
+        }
+        disk.remove_dir_all(&moving).await?;
+        self.remove_log(id).await
+    }
+}

@@ -1,0 +1,89 @@
+//! Pauses all changes to a log's files. Appends collect in memory meanwhile, as on a slow disk.
+
+use crate::disk::Disk;
+use crate::log::Log;
+use crate::watch::{Pass, either};
+use crate::{ChangeError, Latch};
+
+/// The state of a log's writes. The journal is used only while they are running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    Running,
+    /// The writer stops once the log's files have everything that was given to the journal.
+    Pausing,
+    /// The writer has stopped between two writes, and still holds the device gate.
+    Parked,
+}
+
+/// Keeps the files unchanged until it is dropped.
+pub(super) struct Pause<D: Disk> {
+    log: Log<D>,
+    gates: Vec<Pass>,
+}
+
+impl<D: Disk> Pause<D> {
+    /// Waits until the files contain every durable frame and no task changes them.
+    pub(super) async fn begin(log: &Log<D>) -> Result<Self, ChangeError> {
+        let (shared, gates) = (&log.shared, vec![log.without_compaction().await]);
+        let mut pause = Self {
+            log: log.clone(),
+            gates,
+        };
+        shared.state.borrow_mut().writes = Writes::Pausing;
+        if let Some(journal) = shared.storage.journal() {
+            journal.leave(log);
+        }
+        // A busy writer never releases the gate.
+        let parked = async {
+            while shared.state.borrow().writes != Writes::Parked {
+                log.changed().await;
+            }
+        };
+        let entered = async { pause.gates.push(shared.device.enter().await) };
+        either(parked, entered).await;
+        while log.depends_on_journal() && !log.is_latched() {
+            log.drain_by(1).await;
+        }
+        pause.gates.push(shared.ahead.enter().await);
+        pause.gates.push(shared.changes.enter().await);
+        log.is_read_only()?;
+        match log.depends_on_journal() {
+            true => Err(Latch::Full.into()),
+            false => Ok(pause),
+        }
+    }
+}
+
+impl<D: Disk> Drop for Pause<D> {
+    fn drop(&mut self) {
+        let shared = &self.log.shared;
+        shared.state.borrow_mut().writes = Writes::Running;
+        self.gates.clear();
+        if shared.state.borrow().is_lost() && !shared.device.is_taken() {
+            self.log.take_back();
+        }
+        shared.watch.notify();
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Whether the writer must call [`Log::park_writer`] before its next write.
+    pub(in crate::log) fn must_park(&self) -> bool {
+        self.shared.state.borrow().writes != Writes::Running && !self.depends_on_journal()
+    }
+
+    /// Waits until the pause ends. The caller holds the device gate.
+    pub(in crate::log) async fn park_writer(&self) {
+        while self.must_park() {
+            self.shared.state.borrow_mut().writes = Writes::Parked;
+            self.shared.watch.notify();
+            while self.shared.state.borrow().writes == Writes::Parked {
+                self.changed().await;
+            }
+        }
+    }
+
+    fn depends_on_journal(&self) -> bool {
+        self.written_end() < self.shared.state.borrow().appender.next_to_give()
+    }
+}
