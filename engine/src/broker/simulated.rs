@@ -205,6 +205,17 @@ impl SimulatedBroker {
         all
     }
 
+    /// Returns the memory that reads from the object store use.
+    #[must_use]
+    pub fn remote_cache_bytes(&self) -> u64 {
+        let shards = self.shards.borrow();
+        shards
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|it| it.remote_read_stats().cache_bytes)
+            .sum()
+    }
+
     /// Returns whether all shards are serving.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Tests tiered storage with a directory as the store.
 
+mod read_only;
+mod reads;
 mod settings;
 mod uploads;
 

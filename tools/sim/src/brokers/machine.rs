@@ -130,11 +130,15 @@ impl Machine {
             true => "journal = \"on\"",
             false => "journal = \"off\"",
         };
+        let cache = match self.settings.contains("shard.cache.bytes") {
+            true => "",
+            false => "shard.cache.bytes = \"1MiB\"",
+        };
         let text = format!(
             "data.dir = \"/data\"\nnode.id = {}\ncluster.id = \"{cluster}\"\ncontroller.quorum.voters = \"{}\"\n\
              quic = \"{own}:{QUIC}\"\nkafka = \"{own}:{KAFKA}\"\nhttp = \"none\"\n\
              tls.certificate.file = \"cert\"\ntls.key.file = \"key\"\ntls.ca.file = \"ca\"\n\
-             shard.cache.bytes = \"1MiB\"\nshard.tail.bytes = \"1MiB\"\n\
+             {cache}\nshard.tail.bytes = \"1MiB\"\n\
              log.segment.bytes = \"1MiB\"\n\
              transaction.state.log.num.partitions = 2\nlog.level = \"trace\"\n{journal}\n{}\n",
             self.id,
@@ -214,6 +218,11 @@ impl Machine {
         broker
             .as_ref()
             .map_or_else(Vec::new, |it| it.replicas(topic))
+    }
+
+    pub(super) fn remote_cache_bytes(&self) -> u64 {
+        let broker = self.broker.borrow();
+        broker.as_ref().map_or(0, |it| it.remote_cache_bytes())
     }
 
     /// Starts a clean shutdown.

@@ -46,7 +46,18 @@ impl Script {
     /// segments are sealed, uploaded and evicted within a second.
     #[must_use]
     pub fn start(seed: u64, replicas: &[u32], settings: &[(&str, &str)]) -> Self {
-        let of_broker = broker_settings("shard.memory.bytes = \"8MiB\"");
+        Self::start_with(seed, replicas, settings, "")
+    }
+
+    /// Like [`Self::start`], with additional broker settings in TOML.
+    #[must_use]
+    pub fn start_with(
+        seed: u64,
+        replicas: &[u32],
+        settings: &[(&str, &str)],
+        of_broker: &str,
+    ) -> Self {
+        let of_broker = broker_settings(&format!("shard.memory.bytes = \"8MiB\"\n{of_broker}"));
         let machine = |id| Machine::new(id, 1, 1, of_broker.clone(), seed);
         let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
         let script = Self {
@@ -173,6 +184,12 @@ impl Script {
     pub fn tiers(&self, broker: u32) -> TierView {
         let replicas = self.machine(broker).replicas(TOPIC);
         replicas.first().and_then(|it| it.tiers).unwrap_or_default()
+    }
+
+    /// Returns the memory that a broker's reads from the bucket use.
+    #[must_use]
+    pub fn remote_cache_bytes(&self, broker: u32) -> u64 {
+        self.machine(broker).remote_cache_bytes()
     }
 
     /// Repeats a client's `attempt` until it returns a value.

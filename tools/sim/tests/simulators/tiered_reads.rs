@@ -1,0 +1,373 @@
+//! Reads from a slow or failing bucket, in virtual time.
+
+use std::time::Duration;
+
+use millrace_engine::planted::{Planted, plant};
+use millrace_kafka::*;
+use millrace_model::TransactionResult::Abort;
+use millrace_model::{BatchBuilder, BatchHeader, BatchSpec, ErrorCode, Header, Timestamp};
+use millrace_sim::brokers::tiering::{Script, healthy};
+use millrace_tier::memory::Faults;
+
+use crate::tiered_replicas::outage;
+
+const SECOND: Duration = Duration::from_secs(1);
+const TOPIC: &str = "cold";
+const EARLIEST_LOCAL: i64 = -4;
+
+/// A cluster with a further topic on broker 1, whose record at offset N has the timestamp 10 N.
+struct Cold(Script);
+
+impl Cold {
+    /// Writes batches of one record to each partition, and waits for their eviction.
+    fn start(of_broker: &str, partitions: i32, batches: i64, len: usize) -> Self {
+        let cold = Self(Script::start_with(1, &[1], &[], of_broker));
+        let settings = [
+            ("remote.storage.enable", "true"),
+            ("retention.ms", "-1"),
+            ("local.retention.bytes", "0"),
+            ("segment.ms", "400"),
+        ];
+        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let assignment = |partition_index| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: vec![1],
+        };
+        let topics = vec![CreatableTopic {
+            name: TOPIC.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: (0..partitions).map(assignment).collect(),
+            configs: settings.map(config).into(),
+        }];
+        cold.0.ask(
+            1,
+            5,
+            CreateTopicsRequest {
+                topics,
+                timeout_ms: 5_000,
+                validate_only: false,
+            },
+        );
+        (0..batches).for_each(|offset| cold.produce(0..partitions, offset, len));
+        cold.0.until("all records are evicted", || {
+            cold.0.pass(SECOND);
+            cold.list(partitions, EARLIEST_LOCAL, 0)
+                .iter()
+                .all(|it| it.offset == batches)
+        });
+        cold.0.pass(3 * SECOND);
+        cold
+    }
+
+    fn produce(&self, partitions: std::ops::Range<i32>, offset: i64, len: usize) {
+        let (mut builder, headers): (_, [Header<'_>; 0]) = (BatchBuilder::new(), []);
+        builder
+            .append(None, Some(&vec![7; len]), headers, Timestamp(10 * offset))
+            .unwrap();
+        let records = Some(builder.build(&BatchSpec::default()).unwrap().into());
+        let first = PartitionProduceData { index: 0, records };
+        let partition_data = partitions
+            .map(|index| PartitionProduceData {
+                index,
+                ..first.clone()
+            })
+            .collect();
+        let topic_data = vec![TopicProduceData {
+            name: TOPIC.to_owned(),
+            partition_data,
+            ..Default::default()
+        }];
+        let Response::Produce(response) = self.0.ask(
+            1,
+            9,
+            ProduceRequest {
+                acks: -1,
+                timeout_ms: 30_000,
+                topic_data,
+                transactional_id: None,
+            },
+        ) else {
+            panic!("another response");
+        };
+        for result in &response.responses[0].partition_responses {
+            assert_eq!((result.error_code, result.base_offset), (0, offset));
+        }
+    }
+
+    fn list(
+        &self,
+        partitions: i32,
+        timestamp: i64,
+        timeout_ms: i32,
+    ) -> Vec<ListOffsetsPartitionResponse> {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let topics = vec![ListOffsetsTopic {
+            name: TOPIC.to_owned(),
+            partitions: (0..partitions).map(partition).collect(),
+        }];
+        match self.0.ask(
+            1,
+            11,
+            ListOffsetsRequest {
+                replica_id: -1,
+                isolation_level: 0,
+                topics,
+                timeout_ms,
+            },
+        ) {
+            Response::ListOffsets(mut response) => response.topics.remove(0).partitions,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Fetches with a wait of 10 ms, and advances the position of each partition that has one.
+    /// Returns the time taken.
+    fn fetch(&self, positions: &mut [i64]) -> Duration {
+        let partition = |(partition, &fetch_offset)| FetchPartition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: 1 << 20,
+            ..Default::default()
+        };
+        let partitions = (0..)
+            .zip(&*positions)
+            .filter(|(_, offset)| **offset >= 0)
+            .map(partition)
+            .collect();
+        let topics = vec![FetchTopic {
+            topic: TOPIC.to_owned(),
+            partitions,
+            ..Default::default()
+        }];
+        let request = FetchRequest {
+            max_wait_ms: 10,
+            min_bytes: 1,
+            max_bytes: 50 << 20,
+            topics,
+            ..Default::default()
+        };
+        let begun = self.0.world.age();
+        let Response::Fetch(response) = self.0.ask(1, 11, request) else {
+            panic!("another response");
+        };
+        for data in &response.responses[0].partitions {
+            assert_eq!(data.error_code, 0);
+            let (bytes, mut at) = (data.records.chunks().concat(), 0);
+            let position = &mut positions[data.partition_index as usize];
+            while at < bytes.len() {
+                let header = BatchHeader::parse(&bytes[at..]).unwrap();
+                assert_eq!(header.base_offset.0, *position as u64);
+                (at, *position) = (at + header.len, *position + 1);
+            }
+        }
+        self.0.world.age() - begun
+    }
+
+    /// Reads the first partition and returns the time taken.
+    fn read_to(&self, end: i64) -> Duration {
+        let (mut position, begun) = ([0], self.0.world.age());
+        self.0.until("all records are read", || {
+            self.fetch(&mut position);
+            position == [end]
+        });
+        self.0.world.age() - begun
+    }
+
+    fn set_latency(&self, latency: Duration) {
+        self.0.bucket().set_faults(Faults {
+            latency: latency..latency + SECOND / 1000,
+            ..healthy()
+        });
+    }
+}
+
+fn gets(cluster: &Script) -> u64 {
+    cluster.bucket().requests().gets
+}
+
+fn code(cluster: &Script, broker: u32, from: u64) -> ErrorCode {
+    ErrorCode::from_i16(cluster.fetch(broker, from).error_code)
+}
+
+#[test]
+fn a_time_is_found_behind_a_page_in_four_requests() {
+    let cold = Cold::start("", 1, 530, 17 << 10);
+    assert!(
+        cold.0
+            .bucket()
+            .keys()
+            .iter()
+            .any(|key| key.contains(".page"))
+    );
+    for (time, offset) in [(1_001, 101), (0, 0), (5_290, 529), (5_291, -1), (-3, 529)] {
+        let before = gets(&cold.0);
+        let found = &cold.list(1, time, 0)[0];
+        assert_eq!((found.error_code, found.offset), (0, offset));
+        assert!(gets(&cold.0) - before <= 4);
+    }
+    cold.read_to(530);
+}
+
+#[test]
+fn searches_run_concurrently_and_outlive_their_timeout() {
+    let cold = Cold::start("remote.list.offsets.request.timeout.ms = 300", 20, 2, 100);
+    cold.set_latency(SECOND / 2);
+    for timeout_ms in [0, 100] {
+        assert!(
+            cold.list(20, 5, timeout_ms)
+                .iter()
+                .all(|it| it.error_code == ErrorCode::RequestTimedOut as i16)
+        );
+    }
+    assert!(cold.list(20, -2, 1).iter().all(|it| it.offset == 0));
+    assert!(
+        cold.list(20, 5, 1_400)
+            .iter()
+            .all(|it| (it.offset, it.timestamp) == (1, 10))
+    );
+}
+
+#[test]
+fn five_hundred_cold_partitions_all_advance_and_do_not_delay_a_hot_one() {
+    let cold = Cold::start("", 501, 1, 6 << 10);
+    cold.set_latency(2 * SECOND);
+    let mut positions = vec![0; 501];
+    positions[500] = 1;
+    assert!(
+        cold.fetch(&mut positions) >= SECOND / 2,
+        "remote.fetch.max.wait.ms applies"
+    );
+    cold.0.until("all partitions are read", || {
+        let hot = positions[500];
+        cold.produce(500..501, hot, 10);
+        assert!(cold.fetch(&mut positions) < SECOND / 10);
+        assert_eq!(positions[500], hot + 1);
+        assert!(cold.0.remote_cache_bytes(1) <= 768 << 10);
+        cold.0.pass(SECOND / 2);
+        !positions.contains(&0)
+    });
+}
+
+#[test]
+fn a_paused_consumer_causes_no_requests_and_gives_up_its_memory() {
+    let cold = Cold::start("", 40, 1, 100 << 10);
+    let mut paused = [0; 39];
+    cold.fetch(&mut paused);
+    cold.0.pass(SECOND);
+    let before = gets(&cold.0);
+    cold.0.pass(10 * SECOND);
+    assert_eq!(gets(&cold.0), before);
+
+    let mut other = [-1; 40];
+    other[39] = 0;
+    (0..4).for_each(|_| _ = cold.fetch(&mut other));
+    assert_eq!(other[39], 1);
+    cold.0
+        .until("the slow consumer has read all partitions", || {
+            cold.fetch(&mut paused);
+            cold.0.pass(4 * SECOND);
+            !paused.contains(&0)
+        });
+}
+
+#[test]
+fn read_ahead_crosses_objects_and_loads_each_once() {
+    let cold = Cold::start("shard.cache.bytes = \"32MiB\"", 1, 80, 17 << 10);
+    cold.set_latency(SECOND);
+    let before = gets(&cold.0);
+    assert!(cold.read_to(80) < 16 * SECOND);
+    assert_eq!(gets(&cold.0) - before, 81);
+}
+
+#[test]
+fn the_fetch_quota_limits_cold_reads() {
+    let cold = Cold::start(
+        "remote.log.manager.fetch.max.bytes.per.second = 20000",
+        1,
+        11,
+        20_000,
+    );
+    assert!((10 * SECOND..12 * SECOND).contains(&cold.read_to(11)));
+}
+
+#[test]
+fn an_abort_is_known_without_reading_its_marker() {
+    let cluster = Script::start(1, &[2, 3], &[]);
+    let transaction = cluster.begin("aborted", 0..10);
+    (1..6).for_each(|it| _ = cluster.produce(2_000 * it..2_000 * (it + 1)));
+    cluster.end(transaction, Abort);
+    cluster.until_evicted(2, 10_011);
+    cluster.until_evicted(3, 10_011);
+    cluster.pass(3 * SECOND);
+    assert!(cluster.head().entries.len() >= 3);
+    for broker in [2, 3] {
+        let before = gets(&cluster);
+        assert!(cluster.read(broker, 0..10).is_empty());
+        assert_eq!(gets(&cluster) - before, 2, "the head and one object");
+        assert_eq!(
+            cluster.read(broker, 0..10_011),
+            Vec::from_iter(2_000..12_000)
+        );
+    }
+}
+
+#[test]
+fn a_missing_or_damaged_object_fails_only_its_range() {
+    let cluster = Script::start(1, &[2, 3], &[]);
+    (0..4).for_each(|it| _ = cluster.produce(2_000 * it..2_000 * (it + 1)));
+    cluster.until_evicted(2, 8_000);
+    let (head, state, bucket) = (cluster.head(), cluster.metadata().state, cluster.bucket());
+    let keys = [1, 2].map(|at| head.entries[at].key(head.log));
+    let objects = keys.clone().map(|key| bucket.object(&key));
+    let mut damaged = objects[1].clone().unwrap().to_vec();
+    damaged[1_000] ^= 1;
+    bucket.set_object(&keys[0], None);
+    bucket.set_object(&keys[1], Some(damaged.into()));
+    for from in [2_000, 4_000] {
+        assert_eq!(code(&cluster, 2, from), ErrorCode::KafkaStorageError);
+    }
+    assert_eq!(cluster.read(2, 0..2_000).len(), 2_000);
+    assert_eq!(cluster.read(2, 6_000..8_000).len(), 2_000);
+    cluster.pass(5 * SECOND);
+    assert_eq!(cluster.metadata().state, state);
+
+    keys.iter()
+        .zip(objects)
+        .for_each(|(key, object)| bucket.set_object(key, object));
+    assert_eq!(cluster.read(2, 0..8_000), Vec::from_iter(0..8_000));
+}
+
+/// Returns the first error of a consumer during an outage, and its delay.
+fn error_in_outage(fault: Option<Planted>) -> (ErrorCode, Duration) {
+    let cluster = Script::start(1, &[2, 3], &[]);
+    cluster.produce(0..10);
+    cluster.until_evicted(2, 10);
+    cluster.bucket().set_faults(outage());
+    plant(fault);
+    let begun = cluster.world.age();
+    cluster.until("the read fails", || code(&cluster, 2, 0) != ErrorCode::None);
+    let error = (code(&cluster, 2, 0), cluster.world.age() - begun);
+    plant(None);
+    cluster.bucket().set_faults(healthy());
+    assert_eq!(cluster.read(2, 0..10), Vec::from_iter(0..10));
+    error
+}
+
+#[test]
+fn an_outage_becomes_a_storage_error_and_never_resets_a_consumer() {
+    let (code, delay) = error_in_outage(None);
+    assert_eq!(code, ErrorCode::KafkaStorageError);
+    assert!((30 * SECOND..35 * SECOND).contains(&delay));
+    assert_eq!(
+        error_in_outage(Some(Planted::StoreErrorOutOfRange)).0,
+        ErrorCode::OffsetOutOfRange
+    );
+}
