@@ -22,6 +22,8 @@ BROKER_SETTINGS = {
     "remote.storage.delete.delay.ms": 2000,
     "remote.storage.snapshot.interval.ms": 1000,
     "log.retention.check.interval.ms": 500,
+    # The free space of the host must not affect a test.
+    "remote.storage.disk.limit.percent": 100,
 }
 TOPIC_SETTINGS = ("remote.storage.enable=true", "local.retention.bytes=0", "segment.bytes=65536")
 
