@@ -12,6 +12,8 @@ pub struct Space {
     pub total: u64,
     /// The space available to the broker.
     pub usable: u64,
+    /// The space that files occupy. Reserved blocks are neither used nor usable.
+    pub used: u64,
 }
 
 /// Returns the space on the file system that contains `path`.
@@ -28,6 +30,10 @@ pub fn space(path: &Path) -> io::Result<Space> {
     }
     Ok(Space {
         total: answer.f_blocks.saturating_mul(answer.f_frsize),
+        used: answer
+            .f_blocks
+            .saturating_sub(answer.f_bfree)
+            .saturating_mul(answer.f_frsize),
         usable: answer.f_bavail.saturating_mul(answer.f_frsize),
     })
 }

@@ -306,6 +306,7 @@ mod tests {
         let set = DirectorySet::in_memory(&["/a", "/b", "/c", "/d", "/e"].map(PathBuf::from));
         for (directory, usable) in set.all().iter().zip([300, 600, 900, 900, 40]) {
             directory.set_space(Some(Space {
+                used: 0,
                 total: 1000,
                 usable,
             }));

@@ -6,6 +6,7 @@ use millrace_kafka::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecords
 use millrace_model::ErrorCode;
 use millrace_model::TransactionResult::Abort;
 use millrace_sim::brokers::tiering::{Script, healthy};
+use millrace_tier::keys;
 use millrace_tier::memory::Faults;
 
 use crate::tiered_replicas::{SWITCH_OFF, outage};
@@ -128,6 +129,46 @@ fn a_crash_at_any_step_of_an_upload_leaves_no_gap_and_no_orphan() {
         cluster.bucket().audit(log).unwrap().orphans.is_empty()
     });
     assert_eq!(cluster.read(2, 0..12), Vec::from_iter(0..12));
+}
+
+#[test]
+fn a_disk_that_fills_up_during_an_outage_recovers_by_eviction() {
+    let cluster = Script::start(1, &[2], &[]);
+    cluster.produce(0..1000);
+    cluster.until_evicted(2, 1000);
+    cluster.bucket().set_faults(outage());
+    for base in (1000..9000).step_by(1000) {
+        cluster.produce(base..base + 1000);
+        cluster.pass(SECOND);
+    }
+    let disk = cluster.disk(2);
+    disk.set_capacity(Some(disk.allocated()));
+    // The next append fails before the first object is stored.
+    cluster.bucket().set_faults(Faults {
+        latency: SECOND / 4..SECOND / 4,
+        ..healthy()
+    });
+    assert_eq!(cluster.produce(9000..9010), 9000);
+    assert!(cluster.tiers(2).local_start.0 > 1000);
+    assert_eq!(cluster.read(2, 0..9010), Vec::from_iter(0..9010));
+}
+
+#[test]
+fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
+    let cluster = Script::start(1, &[2], &[("local.retention.ms", "5000")]);
+    cluster.produce(0..10);
+    until_uploaded(&cluster, 10);
+    cluster.pass(SECOND);
+    let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
+    let head = bucket.object(&key);
+    bucket.set_object(&key, None);
+    cluster.produce(10..20);
+    cluster.pass(10 * SECOND);
+    assert_eq!(bucket.object(&key), None);
+    assert_eq!(cluster.tiers(2).local_start.0, 0);
+    bucket.set_object(&key, head);
+    cluster.until_evicted(2, 20);
+    assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
 }
 
 #[test]

@@ -48,8 +48,9 @@ impl Shard {
         let Some(space) = space.filter(|space| space.total > 0) else {
             return DiskLevel::Normal;
         };
-        let used = u128::from(space.total.saturating_sub(space.usable)) * 100;
-        let reaches = |percent: u64| used >= u128::from(percent) * u128::from(space.total);
+        // This is the percentage that `df` reports.
+        let (used, usable) = (u128::from(space.used), u128::from(space.usable));
+        let reaches = |percent: u64| used * 100 >= u128::from(percent) * (used + usable);
         match u64::from(self.config().remote_disk_limit) {
             100 => DiskLevel::Normal,
             limit if reaches(limit) => DiskLevel::AtLimit,
