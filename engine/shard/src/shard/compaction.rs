@@ -26,7 +26,7 @@ use crate::partition::Partition;
 
 /// Retry delay after a failed compaction. The cause, corruption or a failing device, is rarely
 /// transient, and every attempt reads the log.
-const LEFT_ALONE: Duration = Duration::from_secs(10 * 60);
+pub(super) const LEFT_ALONE: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum size of the key table. A smaller one covers so little of a log per pass that compaction
 /// would never finish.
@@ -77,18 +77,13 @@ impl ToCompact {
 
 /// Compacts logs as they become due. Never returns.
 pub(super) async fn compact_logs(shard: Rc<Shard>) {
-    let shards = usize::from(shard.shards().get());
     let to_compact = shard.maintenance.due_for_compaction();
     let mut left_alone = HashMap::default();
     loop {
         let considered = to_compact.considered.notified();
         left_alone.retain(|_, until| *until > millrace_runtime::now());
         while let Some(partition) = to_compact.most_urgent(&shard.partitions, &left_alone) {
-            let memory = shard
-                .metadata
-                .broker_setting("log.cleaner.dedupe.buffer.size");
-            let memory = memory.unwrap_or(shard.config().log_cleaner_buffer.as_usize());
-            let memory = (memory / shards).max(LEAST_MEMORY);
+            let memory = key_memory(&shard);
             let doing = Work::Compaction.on(partition.id());
             match named(doing, compact(&shard, &partition, memory)).await {
                 Pass::Done => {}
@@ -100,6 +95,15 @@ pub(super) async fn compact_logs(shard: Rc<Shard>) {
         }
         considered.await;
     }
+}
+
+/// Returns the size of the key table for one pass on this shard.
+pub(super) fn key_memory(shard: &Shard) -> usize {
+    let memory = shard
+        .metadata
+        .broker_setting("log.cleaner.dedupe.buffer.size");
+    let memory = memory.unwrap_or(shard.config().log_cleaner_buffer.as_usize());
+    (memory / usize::from(shard.shards().get())).max(LEAST_MEMORY)
 }
 
 /// The outcome of a compaction pass.

@@ -116,12 +116,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Records that compaction has rewritten the objects below `compacted_to`, and has completed a
-    /// pass up to `cleaned_to`. Neither offset decreases.
+    /// Records that compaction may rewrite the objects below `compacted_to`, which never decreases,
+    /// and that no key has two records below `cleaned_to`.
     pub fn mark_compacted(&mut self, compacted_to: Offset, cleaned_to: Offset) {
         let draft = self.edit();
         draft.compacted_to = draft.compacted_to.max(compacted_to).min(draft.tiered_end);
-        draft.cleaned_to = draft.cleaned_to.max(cleaned_to).min(draft.compacted_to);
+        draft.cleaned_to = cleaned_to.min(draft.compacted_to);
     }
 
     /// Abandons every upload that has not been added to the draft.

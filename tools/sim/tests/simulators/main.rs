@@ -17,6 +17,7 @@ mod planted_broker_faults;
 mod planted_faults;
 mod produce_timeouts;
 mod tiered_reads;
+mod tiered_compaction;
 mod tiered_recovery;
 mod tiered_replicas;
 mod tiered_uploads;

@@ -219,7 +219,7 @@ impl Script {
 
     fn write(&self, values: Range<u64>, stamp: ProducerStamp, transaction: Option<&str>) -> u64 {
         let mut builder = BatchBuilder::new();
-        let now = Timestamp((FIRST_WALL + self.world.age()).as_millis() as i64);
+        let now = self.now();
         for number in values {
             let (value, headers): (_, [Header<'_>; 0]) = (
                 RecordId {
@@ -238,7 +238,18 @@ impl Script {
             producer: Some(stamp),
             ..BatchSpec::default()
         });
-        let records = Some(batch.expect("the batch has records").into());
+        self.send(batch.expect("the batch has records"), transaction)
+    }
+
+    /// Returns the virtual wall-clock time.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        Timestamp((FIRST_WALL + self.world.age()).as_millis() as i64)
+    }
+
+    /// Writes an encoded batch with `acks=all` and returns its offset.
+    pub fn send(&self, batch: Vec<u8>, transaction: Option<&str>) -> u64 {
+        let records = Some(batch.into());
         let request = ProduceRequest {
             transactional_id: transaction.map(str::to_owned),
             acks: -1,

@@ -8,6 +8,7 @@ use millrace_model::LeaderEpoch;
 use millrace_runtime::{elapsed, random, sleep};
 use millrace_tier::{Bucket, Claim, Head, TierError, Writer, sweep};
 
+use super::compaction::Compaction;
 use super::replacement::Replacement;
 use super::reserve;
 use crate::partition::{BacklogCause, Partition};
@@ -28,6 +29,7 @@ const SWEEP_RETRY_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Term {
     pub(super) writer: Writer,
     pub(super) replacement: Option<Replacement>,
+    pub(super) compaction: Compaction,
     begun: Instant,
     /// The confirmed head, shared with the sweep.
     confirmed: Rc<RefCell<Rc<Head>>>,
@@ -69,6 +71,7 @@ impl Term {
         let term = Self {
             writer,
             replacement: Replacement::if_needed(log, &head),
+            compaction: Compaction::default(),
             begun: millrace_runtime::now(),
             confirmed: Rc::new(RefCell::new(head)),
         };

@@ -11,11 +11,13 @@
 //! | `claim` | starts a term, and sweeps the orphans of earlier ones |
 //! | `objects` | reads the log into objects |
 //! | `replacement` | uploads a log again that was compacted before tiering began |
+//! | `compaction` | compacts the objects of compacted topics |
 //! | `disk` | early eviction and backpressure on a filling disk |
 //!
 //! **Invariant:** an idle partition has no timer and causes no request.
 
 mod claim;
+mod compaction;
 mod disk;
 mod objects;
 mod policy;
@@ -53,6 +55,7 @@ pub(in crate::shard) struct Uploads {
     turns: MemoryBudget,
     probes: MemoryBudget,
     sweeps: MemoryBudget,
+    compactions: compaction::CompactionQueue,
     evictions: disk::EvictionRounds,
     warned: Cell<Option<Instant>>,
 }
@@ -81,7 +84,11 @@ impl Shard {
 
     /// Returns when a partition next needs its upload task if it receives no records.
     pub(in crate::shard) fn uploads_due(&self, partition: &Partition) -> Option<Timestamp> {
+        let compaction = compaction::earliest(partition.log());
         policy::idle_until(partition.log())
+            .into_iter()
+            .chain(compaction)
+            .min()
     }
 
     fn uploads(&self) -> &Uploads {
@@ -91,6 +98,7 @@ impl Shard {
             turns: budget(TURNS),
             probes: budget(PROBES),
             sweeps: budget(1),
+            compactions: compaction::CompactionQueue::default(),
             evictions: disk::EvictionRounds::default(),
             warned: Cell::default(),
         })

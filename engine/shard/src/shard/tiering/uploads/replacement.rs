@@ -53,10 +53,14 @@ impl Term {
         };
         objects.push(object);
         self.writer.replace(bucket, &objects).await?;
-        self.replacement = None;
+        // The copy may have records that compaction had removed from the old objects.
+        let cleaned_to = self
+            .replacement
+            .take()
+            .map_or(self.writer.draft().cleaned_to, |_| Offset::ZERO);
         // Other replicas must not serve values whose tombstones these objects lack.
         self.writer
-            .mark_compacted(log.precompacted_end(), Offset::ZERO);
+            .mark_compacted(log.precompacted_end(), cleaned_to);
         Ok(())
     }
 }

@@ -173,7 +173,8 @@ impl Uploader {
             true => Some(self.commit_due(partition)),
             false => draft.trash_since.map(|since| after(since, grace)),
         };
-        upload.into_iter().chain(head).min()
+        let compaction = self.compaction_due(partition);
+        upload.into_iter().chain(head).chain(compaction).min()
     }
 
     /// Publishes the result of a turn.

@@ -71,13 +71,14 @@ impl Uploader {
         if is_planted(Planted::EvictionBeforeHead) {
             term.publish(partition);
         }
+        let compacted = self.compact(partition, bucket, term).await;
         let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
         let emptied = term.writer.empty_trash(bucket, cutoff).await;
         if self.commit_due(partition) <= clock::timestamp() {
             self.commit(partition, bucket, term).await?;
         }
         uploaded.and(expired)?;
-        emptied?;
+        compacted.and(emptied)?;
         Ok(())
     }
 
@@ -88,9 +89,16 @@ impl Uploader {
         term: &mut Term,
     ) -> Result<(), BacklogCause> {
         if term.writer.is_dirty() && partition.leads_in() == self.epoch {
+            let ends_pass = term.writer.draft().cleaned_to > term.writer.head().cleaned_to;
             term.writer.commit(bucket, clock::timestamp()).await?;
             self.last_commit = clock::timestamp();
             term.publish(partition);
+            if ends_pass {
+                self.shard
+                    .services
+                    .iter()
+                    .for_each(|it| it.compacted(partition.id()));
+            }
         }
         Ok(())
     }
