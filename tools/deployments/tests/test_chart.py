@@ -106,6 +106,24 @@ def test_listeners_https_and_scraping(engine: Engine, minimal_image: Image, char
     assert (scrape({}), scrape({"Authorization": f"Basic {credentials}"})) == (401, 200)
 
 
+def test_volumes_and_an_unreachable_bucket(engine: Engine, minimal_image: Image, chart: Path) -> None:
+    stored = {
+        "millrace-certificates": certificate_secret(make_certificates(engine)),
+        "keys": {"credentials": b"AWS_ACCESS_KEY_ID=testkey\nAWS_SECRET_ACCESS_KEY=testsecret\n"},
+    }
+    bucket = {"url": "s3://records/prefix", "endpoint": "http://127.0.0.1:9000", "secret": "keys"}
+    release = Release(engine, minimal_image, render(engine, chart, {"storage": {"volumes": 3}, "bucket": bucket}), stored)
+    Client(f"{BOOTSTRAP}:9092").check(*INSIDE, replicas=3)
+
+    claims = [claim["metadata"]["name"] for claim in objects(release.manifest, "StatefulSet")[0]["spec"]["volumeClaimTemplates"]]
+    assert claims == ["data", "data-1", "data-2"]
+    assert all((engine.directory / f"millrace-0-{claim}/data/meta.properties").exists() for claim in claims)
+    status = release.pods[0].output("millctl", "storage", "status")
+    assert "/var/lib/millrace-2/data" in status
+    assert bucket["url"] in status
+    assert "testsecret" not in status + release.pods[0].log()
+
+
 def test_only_changed_settings_restart_the_brokers(engine: Engine, chart: Path) -> None:
     def template(values: dict[str, Any]) -> dict[str, Any]:
         return objects(render(engine, chart, values), "StatefulSet")[0]["spec"]["template"]

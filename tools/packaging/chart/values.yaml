@@ -30,9 +30,25 @@ settings:
   min.insync.replicas: 2
 
 storage:
+  # The number of volumes per broker, each with one data directory of this size and class.
+  volumes: 1
   size: 100Gi
   # Defaults to the cluster's default storage class.
   className: ""
+
+# The object store for tiered storage.
+bucket:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://ACCOUNT/CONTAINER/PREFIX.
+  url: ""
+  endpoint: ""
+  region: ""
+  # A Secret with the credentials file under the key `credentials`.
+  secret: ""
+  # Instead of a Secret: web-identity, container, instance, environment or anonymous.
+  credentials: ""
+
+# An existing service account for the pods, for example one with access to the bucket.
+serviceAccountName: ""
 
 resources:
   requests:
@@ -95,6 +111,7 @@ volumes: []
 volumeMounts: []
 
 podAnnotations: {}
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}

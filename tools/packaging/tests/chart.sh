@@ -9,6 +9,7 @@ everything='internal.protocol=SSL,internal.tlsSecret=a,external.protocol=SASL_SS
 everything+=',https.enabled=true,https.tlsSecret=c,caBundle.configMap=d,env[0].name=A,env[0].value=a,envFrom[0].secretRef.name=e'
 everything+=',volumes[0].name=f,volumes[0].secret.secretName=f,volumeMounts[0].name=f,volumeMounts[0].mountPath=/f'
 everything+=',affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=kubernetes.io/hostname'
+everything+=',storage.volumes=3,bucket.url=s3://a/b,bucket.secret=g,serviceAccountName=h,podLabels.i=j'
 render --set "$everything"
 grep -q podAntiAffinity "$work/manifest.yaml"
 for values in "$everything" brokers=5 'racks={a,b,c}' 'external.addresses={a:1000,b:1000,c:1000}' brokers=3; do
@@ -46,7 +47,7 @@ volumeClaimTemplates:
 END
 
 for values in 'racks={a}' brokers=1 unknown=1 'external.addresses={a,b,c}' external.protocol=SSL internal.tlsSecret=a https.tlsSecret=a \
-    'internal.protocol=PLAINTEXT,external.addresses={a:1,b:1,c:1}'; do
+    bucket.url=s3://a/b bucket.secret=a 'internal.protocol=PLAINTEXT,external.addresses={a:1,b:1,c:1}'; do
     fails helm template millrace "$chart" --set "$values" >/dev/null 2>"$work/refusal"
     grep -m 1 -iE 'must|not allowed|match' "$work/refusal"
 done

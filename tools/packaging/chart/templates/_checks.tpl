@@ -20,6 +20,14 @@
 {{- fail (printf "%s.protocol must be SSL or SASL_SSL if %s.tlsSecret is set" $name $name) }}
 {{- end }}
 {{- end }}
+{{- with .Values.bucket }}
+{{- if and .url (eq (empty .secret) (empty .credentials)) }}
+{{- fail "bucket.url must be set together with either bucket.secret or bucket.credentials" }}
+{{- end }}
+{{- if and (not .url) (or .endpoint .region .secret .credentials) }}
+{{- fail "bucket.url must be set if another value of bucket is" }}
+{{- end }}
+{{- end }}
 {{- if and .Values.https.tlsSecret (not .Values.https.enabled) }}
 {{- fail "https.enabled must be true if https.tlsSecret is set" }}
 {{- end }}

@@ -20,6 +20,19 @@
 {{- $_ := set $settings "broker.rack" (index . $.broker) }}
 {{- end }}
 
+{{- $directories := list (get $values.settings "data.dir" | default (get $settings "data.dir")) }}
+{{- range $volume := untilStep 1 (int $values.storage.volumes) 1 }}
+{{- $directories = append $directories (printf "/var/lib/millrace-%d/data" $volume) }}
+{{- $_ := set $settings "data.dirs" (join "," $directories) }}
+{{- end }}
+{{- range $name, $value := $values.bucket }}
+{{- if and $value (eq $name "secret") }}
+{{- $_ := set $settings "remote.storage.credentials" "file:/bucket/credentials" }}
+{{- else if $value }}
+{{- $_ := set $settings (printf "remote.storage.%s" $name) $value }}
+{{- end }}
+{{- end }}
+
 {{- if $values.internal.protocol }}
 {{- $listeners := "INTERNAL://:9092" }}
 {{- $advertised := printf "INTERNAL://%s" (include "millrace.advertised" .) }}

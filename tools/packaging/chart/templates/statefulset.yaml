@@ -15,6 +15,10 @@ the checksum covers the founders, and the Secret's files are listed in blocks of
 {{- $files = append $files (base $value) }}
 {{- end }}
 {{- end }}
+{{- $suffixes := list "" }}
+{{- range $volume := untilStep 1 (int .Values.storage.volumes) 1 }}
+{{- $suffixes = append $suffixes (printf "-%d" $volume) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -34,6 +38,9 @@ spec:
   template:
     metadata:
       labels: {{- include "millrace.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/config: {{ join "" $shared | sha256sum }}
         {{- with .Values.podAnnotations }}
@@ -42,6 +49,9 @@ spec:
     spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
       {{- end }}
       automountServiceAccountToken: false
       # The variables of a Service named kafka or millrace would look like broker settings.
@@ -124,7 +134,9 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/millrace}
+            {{- range $suffixes }}
+            - {name: data{{ . }}, mountPath: /var/lib/millrace{{ . }}}
+            {{- end }}
             - {name: config, mountPath: /etc/millrace, readOnly: true}
             - {name: certificates, mountPath: /certs, readOnly: true}
             - {name: keys, mountPath: /key.pem, subPathExpr: $(POD).pem, readOnly: true}
@@ -136,6 +148,9 @@ spec:
             {{- end }}
             {{- if .Values.caBundle.configMap }}
             - {name: trust, mountPath: /trust, readOnly: true}
+            {{- end }}
+            {{- if (.Values.bucket).secret }}
+            - {name: bucket-credentials, mountPath: /bucket, readOnly: true}
             {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
@@ -178,17 +193,23 @@ spec:
         - name: trust
           configMap: {name: {{ . | quote }}}
         {{- end }}
+        {{- with (.Values.bucket).secret }}
+        - name: bucket-credentials
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+        {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
+    {{- range $suffixes }}
     - metadata:
-        name: data
+        name: data{{ . }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $.Values.storage.className }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ $.Values.storage.size }}
+    {{- end }}
