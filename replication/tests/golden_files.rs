@@ -14,12 +14,13 @@ use millrace_model::{
 };
 use millrace_replication::cluster::{
     Acl, AclFilter, AlterPartition, Ask, Cluster, ClusterRequest, ClusterSnapshotError, Command,
-    CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, ElectionKind,
-    Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember,
-    Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation, Partition,
-    PartitionOutcome, PatternFilter, PatternType, PeerAddress, PeerAnswer, PeerRequest, Permission,
-    QUEUES, QuotaAmount, QuotaChange, QuotaEntity, Registration, Resignation, ResourceType,
-    ScramCredential, ScramMechanism, TokenChange, VoterChange,
+    CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, DeletionStage,
+    ElectionKind, Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat,
+    InSyncMember, Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation,
+    Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress, PeerAnswer, PeerRequest,
+    Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity, Registration, RemoteChange,
+    Resignation, ResourceType, ScramCredential, ScramMechanism, TIERED_STORAGE, TokenChange,
+    VoterChange,
 };
 use millrace_replication::quorum::{
     Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
@@ -697,6 +698,93 @@ fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
     }
     found.push(("snapshot", snapshot));
     check("queues.txt", &found);
+}
+
+#[test]
+fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
+    let Command::Register(mut registration) = commands().swap_remove(2).1 else {
+        unreachable!("the third command registers a broker");
+    };
+    registration.features.most = TIERED_STORAGE;
+    let (broker, id) = (registration.id, TopicId([5; 16]));
+    let enabled = |name: &str| Override {
+        name: name.to_owned(),
+        value: "true".to_owned(),
+    };
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        id,
+        overrides: ["remote.storage.activated", "remote.storage.enable"]
+            .map(enabled)
+            .into(),
+        assignments: vec![vec![broker]],
+    };
+    let advance = |epoch, stage| {
+        Command::from(RemoteChange::Advance {
+            topic: id,
+            epoch: LeaderEpoch(epoch),
+            stage,
+        })
+    };
+    let import = Command::from(RemoteChange::Import {
+        topic: topic.clone(),
+        epoch: LeaderEpoch(10),
+    });
+    let undelete = Command::from(RemoteChange::Undelete(topic));
+    let commands = [
+        (
+            "found",
+            Command::Found {
+                cluster: registration.cluster,
+                level: TIERED_STORAGE,
+            },
+        ),
+        ("register", Command::Register(registration)),
+        (
+            "unfence",
+            Command::Unfence {
+                broker,
+                epoch: BrokerEpoch(2),
+            },
+        ),
+        (
+            "skip-producer-ids",
+            RemoteChange::SkipProducerIds { generation: 2 }.into(),
+        ),
+        ("import", import.clone()),
+        ("delete", Command::DeleteTopic { id }),
+        (
+            "retain",
+            advance(11, DeletionStage::Retained { since_ms: 7 }),
+        ),
+        ("undelete", undelete.clone()),
+        ("delete-again", Command::DeleteTopic { id }),
+        ("purge", advance(13, DeletionStage::Purging)),
+        (
+            "retain-late",
+            advance(13, DeletionStage::Retained { since_ms: 8 }),
+        ),
+    ];
+    let (mut state, mut found) = (Cluster::default(), Vec::new());
+    for (name, command) in commands {
+        state.apply(state.applied().next(), &command).unwrap();
+        found.push((name, command.to_bytes_at(TIERED_STORAGE)));
+    }
+    let deleted = RemoteChange::ImportDeleted(state.deleted_topic(id).unwrap().clone());
+    found.push((
+        "import-deleted",
+        Command::from(deleted).to_bytes_at(TIERED_STORAGE),
+    ));
+    found.push(("snapshot", state.to_snapshot()));
+    check("remote_topics.txt", &found);
+    assert_eq!(Cluster::from_snapshot(&state.to_snapshot()).unwrap(), state);
+    for stale in [undelete, import, advance(11, DeletionStage::Purged)] {
+        state.apply(state.applied().next(), &stale).unwrap_err();
+    }
+    state
+        .apply(state.applied().next(), &advance(13, DeletionStage::Purged))
+        .unwrap();
+    assert_eq!(state.deleted_topics().len(), 0);
 }
 
 #[test]

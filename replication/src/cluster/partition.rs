@@ -14,7 +14,7 @@ use crate::metadata::Override;
 pub struct ClusterTopic {
     /// The name, unique among existing topics.
     pub name: Arc<str>,
-    /// The topic ID, which is never reused.
+    /// The topic ID, which no other topic ever has.
     pub id: TopicId,
     /// Settings that override the brokers' defaults, sorted by name and unique.
     pub overrides: Vec<Override>,

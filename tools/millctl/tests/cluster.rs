@@ -11,6 +11,7 @@ mod cluster {
     mod local;
     mod queues;
     mod replication;
+    mod restore;
     mod rig;
     mod security;
     mod share_groups;

@@ -16,7 +16,7 @@ use millrace_shard::shard::pace::beside;
 use millrace_shard::shard::tiering::descriptor::{
     Descriptor, Revision, SettingValues, TopicRecord, TopicState, retention_defaults,
 };
-use millrace_shard::shard::tiering::document::{self, Document};
+use millrace_shard::shard::tiering::document::{self, Document, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::{digest, invalid, is_responsible, snapshot_generation, try_all};
@@ -91,7 +91,13 @@ impl MetadataSnapshot {
                     topic: topic.clone(),
                 },
             );
-            Some(async move { descriptor.write(bucket, id).await })
+            Some(async move {
+                match descriptor.write(bucket, id).await {
+                    // The topic's uploads report this. It must not stop the snapshots of all others.
+                    Err(StoreError::Refused(_)) => Ok(()),
+                    result => result,
+                }
+            })
         }));
         described.await?;
         let is_outdated = |it: &Self| it.revision <= revision && it.contents() != self.contents();
@@ -147,6 +153,7 @@ impl MetadataWriter {
         })
         .await;
         // After a failure, the store may have either snapshot.
+        self.inputs = None;
         if digest != self.digest.take() {
             snapshot
                 .write(shard, snapshot_generation(shard).await?)

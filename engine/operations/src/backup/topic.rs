@@ -82,6 +82,13 @@ impl TopicPlan {
         if minimum > Some(topic.replication) {
             notes.push("min.insync.replicas exceeds the replication factor".to_owned());
         }
+        if let Some(source) = topic.overrides.get(TIERING_SOURCE)
+            && shard.source_bucket(source).is_none()
+        {
+            notes.push(format!(
+                "it cannot be read until remote.storage.sources has `{source}`"
+            ));
+        }
         let defaults = retention_defaults(&shard.metadata().defaults());
         for (name, value) in &topic.defaults {
             if defaults.get(name) != Some(value) && !topic.overrides.contains_key(name) {

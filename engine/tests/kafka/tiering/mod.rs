@@ -1,7 +1,10 @@
 //! Tests tiered storage with a directory as the store.
 
+mod cluster_restore;
+mod deleted_topics;
 mod read_only;
 mod reads;
+mod restore_api;
 mod settings;
 mod uploads;
 

@@ -66,6 +66,13 @@ type Key = (LogId, (i64, i16), i32, bool);
 /// The index of a marker in the request, and of a partition within the marker.
 type At = (usize, usize);
 
+fn is_read_only(shard: &Shard, log: LogId) -> bool {
+    let cluster = shard.metadata().cluster();
+    cluster
+        .topic(log.topic)
+        .is_some_and(|it| it.remote_source().is_some())
+}
+
 /// Writes markers and returns an error code for each partition of each. On return, the successful
 /// ones are durable and committed.
 pub async fn write_markers(
@@ -81,6 +88,11 @@ pub async fn write_markers(
         for topic in &to_write.partitions {
             for partition in &topic.partitions {
                 match locate(shard, &topic.topic, *partition) {
+                    Some(log) if is_read_only(shard, log) => told.push(match asker {
+                        // The transaction wrote to an earlier topic of this name.
+                        MarkerOrigin::Coordinator => ErrorCode::None,
+                        MarkerOrigin::Person => ErrorCode::PolicyViolation,
+                    }),
                     Some(log) => {
                         let log = shard.metadata().log_for_producers(log);
                         let ending = PendingMarker { log, marker, flow };

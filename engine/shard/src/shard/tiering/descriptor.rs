@@ -117,13 +117,14 @@ impl Shard {
 impl Document for Descriptor {}
 
 impl Descriptor {
-    /// Stores the descriptor, unless the stored one is equivalent or newer.
+    /// Stores the descriptor, unless the stored one is as recent. An unchanged topic is written too,
+    /// so that the late record of a deletion cannot replace that of its restore.
     pub async fn write(&self, bucket: &dyn Bucket, id: TopicId) -> Result<(), StoreError> {
         let change = |stored: Option<&Self>| match stored {
             Some(it) if it.generation > self.generation => Err(StoreError::Refused(
                 "another cluster has taken over the store".to_owned(),
             )),
-            Some(it) if it.topic == self.topic || it.revision >= self.revision => Ok(None),
+            Some(it) if it.revision >= self.revision => Ok(None),
             _ => Ok(Some(self.clone())),
         };
         document::update(bucket, &keys::topic(id), change)
