@@ -173,6 +173,10 @@ impl<D: Disk> Cache<D> {
         self.trim();
     }
 
+    pub(crate) fn request_growth(&self) {
+        self.lack.tell();
+    }
+
     fn local_limit(&self) -> usize {
         self.limit.get() - self.lent.get().min(self.lendable())
     }

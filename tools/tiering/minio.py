@@ -113,12 +113,12 @@ class Minio:
             connection.close()
 
 
-def signed_headers(host: str, path: str) -> dict[str, str]:
-    """Signs an empty PUT with AWS Signature Version 4."""
+def signed_headers(host: str, path: str, method: str = "PUT") -> dict[str, str]:
+    """Signs a request without a body with AWS Signature Version 4."""
     now, empty = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256().hexdigest()
     headers = {"host": host, "x-amz-content-sha256": empty, "x-amz-date": now}
     names, scope = ";".join(headers), f"{now[:8]}/us-east-1/s3/aws4_request"
-    request = "\n".join(["PUT", path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, empty])
+    request = "\n".join([method, path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, empty])
     digest = f"AWS4{SECRET_KEY}".encode()
     for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}"):
         digest = hmac.digest(digest, part.encode(), "sha256")

@@ -18,6 +18,11 @@ impl<D: Disk> CacheLoan<D> {
         self.0.lendable()
     }
 
+    /// Signals that a larger cache would help. A cache with a fixed size does not grow.
+    pub fn request_growth(&self) {
+        self.0.request_growth();
+    }
+
     /// Sets the bytes in use, and evicts local blocks to make room for them.
     pub fn set(&self, bytes: usize) {
         self.0.lend(bytes);

@@ -204,7 +204,7 @@ pub(super) fn browsed(rig: &Rig, query: &str) -> Vec<u64> {
         .unwrap_or_else(|| panic!("{page}"));
     records
         .iter()
-        .map(|it| it["offset"].as_u64().unwrap())
+        .map(|it| it["offset"].as_str().unwrap().parse().unwrap())
         .collect()
 }
 

@@ -21,7 +21,8 @@ struct Cold(Script);
 impl Cold {
     /// Writes batches of one record to each partition, and waits for their eviction.
     fn start(of_broker: &str, partitions: i32, batches: i64, len: usize) -> Self {
-        let cold = Self(Script::start_with(1, &[1], &[], of_broker));
+        let of_broker = format!("auto.replica.rebalance.enable = false\n{of_broker}");
+        let cold = Self(Script::start_with(1, &[1], &[], &of_broker));
         let settings = [
             ("remote.storage.enable", "true"),
             ("retention.ms", "-1"),

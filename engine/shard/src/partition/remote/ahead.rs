@@ -32,6 +32,9 @@ impl RemoteLog {
         window: usize,
     ) -> Result<(), TierError> {
         let (memory, end) = (&self.shard.memory, self.partition()?.local_start());
+        if window == MAX_WINDOW {
+            memory.request_limit((MAX_WINDOW + 2) * MAX_RANGE);
+        }
         // The share also holds the current range and a reserve for new readers.
         let share = memory.share();
         let len = (share / (MAX_WINDOW + 2)).clamp(MIN_RANGE, MAX_RANGE);

@@ -83,6 +83,16 @@ impl Drop for Charge {
     }
 }
 
+/// Breaks the reference cycles through the lists when the shard stops.
+struct Sweeper(Rc<Memory>);
+
+impl Drop for Sweeper {
+    fn drop(&mut self) {
+        self.0.logs.take();
+        self.0.waiters.take();
+    }
+}
+
 impl Default for Memory {
     fn default() -> Self {
         Self {
@@ -106,7 +116,11 @@ impl Memory {
         self.loan.get_or_init(|| log.cache_loan());
         self.logs.borrow_mut().push(Rc::clone(remote));
         if self.logs.borrow().len() == 1 {
-            tasks::catch_up_detached(Rc::clone(self).sweep_until_idle());
+            let sweeper = Sweeper(Rc::clone(self));
+            tasks::catch_up_detached(async move {
+                sweeper.0.sweep_until_idle().await;
+                drop(sweeper);
+            });
         }
     }
 
@@ -177,6 +191,13 @@ impl Memory {
         self.catalog.borrow_mut().push_back((item, bytes));
         self.catalog_bytes.update(|it| it + bytes);
         self.update_loan();
+    }
+
+    /// Asks for more of the host's free memory if the limit for ranges is below `bytes`.
+    pub(super) fn request_limit(&self, bytes: usize) {
+        if let Some(loan) = self.loan.get().filter(|_| self.range_limit() < bytes) {
+            loan.request_growth();
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -257,7 +278,7 @@ impl Memory {
         }
     }
 
-    async fn sweep_until_idle(self: Rc<Self>) {
+    async fn sweep_until_idle(self: &Rc<Self>) {
         while !self.logs.borrow().is_empty() {
             if self.waiters.borrow().is_empty() {
                 or(self.has_waiters.notified(), sleep(LEASE)).await;
@@ -281,11 +302,13 @@ impl Memory {
         let mut is_needed = true;
         for log in self.logs() {
             is_needed = is_needed && (self.next_waiter().is_some() || !self.make_room(0));
-            let is_idle =
-                log.partition().is_err() || log.used.get().is_none_or(|it| elapsed(it) >= IDLE);
+            let unused = log.used.get().map_or(IDLE, elapsed);
+            let is_idle = log.partition().is_err() || unused >= IDLE;
+            // Read-ahead displaces only that of a partition whose readers have stopped.
+            let is_displaced = is_short && unused >= TURN;
             log.ranges
                 .borrow_mut()
-                .retain(|range| !is_idle && !is_expired(range, is_needed, is_short));
+                .retain(|range| !is_idle && !is_expired(range, is_needed, is_displaced));
             if is_needed {
                 self.admit();
             }
@@ -303,12 +326,12 @@ impl Memory {
     }
 }
 
-fn is_expired(range: &CachedRange, is_needed: bool, is_short: bool) -> bool {
+fn is_expired(range: &CachedRange, is_needed: bool, is_displaced: bool) -> bool {
     let Some(contents) = range.contents.get() else {
         return false;
     };
     let unused = elapsed(range.used.get());
     is_needed && (unused >= LEASE || elapsed(contents.loaded) >= TURN)
-        || (is_short || range.is_passed.get()) && unused >= TURN
+        || (is_displaced || range.is_passed.get()) && unused >= TURN
         || unused >= IDLE
 }

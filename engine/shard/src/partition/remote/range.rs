@@ -104,7 +104,7 @@ impl RemoteLog {
         self.ranges.borrow_mut().retain(|it| !Rc::ptr_eq(it, range));
     }
 
-    /// Plans a range of at most `max_bytes`, or one block, starting with the block of `from`.
+    /// Plans a range of about `max_bytes`, or one block, starting with the block of `from`.
     pub(super) async fn plan(&self, from: Offset, max_bytes: usize) -> Result<Plan, TierError> {
         let head = self.head(from.plus(1)).await?;
         let (entry, serial) = (self.object_at(&head, from).await?, head.serial);
@@ -124,7 +124,11 @@ impl RemoteLog {
         }
         let index = self.index(entry).await?;
         let span = index.span(Seek::Offset(from), max_bytes as u64);
-        let span = span.expect("an index covers the offsets of its entry");
+        let mut span = span.expect("an index covers the offsets of its entry");
+        // A short rest of the object is not worth a request of its own.
+        if entry.bytes - span.bytes.end <= max_bytes as u64 / 4 {
+            (span.bytes.end, span.offsets.end) = (entry.bytes, entry.end);
+        }
         Ok(Plan {
             entry,
             serial,
