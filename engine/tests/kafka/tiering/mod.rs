@@ -1,6 +1,7 @@
 //! Tests tiered storage with a directory as the store.
 
 mod cluster_restore;
+mod compaction;
 mod deleted_topics;
 mod read_only;
 mod reads;

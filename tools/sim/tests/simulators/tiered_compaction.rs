@@ -216,12 +216,19 @@ fn a_damaged_object_stops_compaction_but_not_uploads() {
 fn the_table_survives_failovers_on_a_faulty_bucket() {
     for seed in 0..std::env::var("MILLRACE_HISTORIES").map_or(2, |count| count.parse().unwrap()) {
         let (mut topic, mut rng) = (Topic::start(seed, &[]), Rng::with_seed(seed));
-        for (leader, follower) in [(2, 3), (3, 2), (2, 3)] {
+        for _ in 0..3 {
             topic.cluster.bucket().set_faults(Faults::hostile());
             for n in 0..80 {
                 topic.write(rng.u8(..40), (rng.u8(..3) > 0).then_some(n));
                 topic.cluster.pass(Duration::from_millis(rng.u64(..150)));
             }
+            let is_preferred = topic
+                .cluster
+                .metadata()
+                .state
+                .leader
+                .is_some_and(|it| it.0 == 2);
+            let (leader, follower) = if is_preferred { (2, 3) } else { (3, 2) };
             topic.fail_over(leader, follower);
             topic.cluster.bucket().set_faults(healthy());
             topic.check(follower);
