@@ -25,7 +25,7 @@ BROKER_SETTINGS = {
     # The free space of the host must not affect a test.
     "remote.storage.disk.limit.percent": 100,
 }
-TOPIC_SETTINGS = ("remote.storage.enable=true", "local.retention.bytes=0", "segment.bytes=65536")
+TOPIC_SETTINGS = ("remote.storage.enable=true", "local.retention.bytes=0")
 
 
 def bucket(cluster: Cluster) -> pathlib.Path:

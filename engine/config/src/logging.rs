@@ -31,7 +31,7 @@ const MODULES: &str = "\
 
 /// The libraries of the broker, which log under their own names.
 const LIBRARIES: &str = "\
-    console controller groups kafka latency model net replication runtime security storage \
+    bucket console controller groups kafka latency model net replication runtime security storage \
     transactions wire";
 
 struct Log {

@@ -17,6 +17,7 @@ from minio import SECRET_KEY, Minio
 
 PARTITIONS = range(3)
 DEADLINE = 120
+TOPIC_SETTINGS = (*storage.TOPIC_SETTINGS, "segment.bytes=65536")
 BROKER_SETTINGS = storage.BROKER_SETTINGS | {
     # A broker that waits for CPU must not be fenced.
     "broker.session.timeout.ms": 6000,
@@ -114,7 +115,7 @@ def test_records_survive_eviction_kills_and_a_restore(tmp_path):
         settings = minio.settings("nested/prefix")
         old, written = stack.enter_context(running(tmp_path / "old", settings)), {}
         for topic in ("plain", "transactions"):
-            old.create(topic, len(PARTITIONS), *storage.TOPIC_SETTINGS)
+            old.create(topic, len(PARTITIONS), *TOPIC_SETTINGS)
             written[topic] = write(old, topic, 9, transactional=topic == "transactions")
         with consumer(old) as reader:
             reader.commit(offsets=[TopicPartition("plain", 0, 123)], asynchronous=False)
@@ -152,7 +153,7 @@ def test_wrong_credentials_are_reported_and_can_be_corrected(tmp_path):
         correct = minio.credentials.read_text()
         minio.credentials.write_text(correct.replace(SECRET_KEY, wrong))
         with running(tmp_path / "cluster", minio.settings("prefix") | {"log.level": "debug"}) as cluster:
-            cluster.create("plain", len(PARTITIONS), *storage.TOPIC_SETTINGS)
+            cluster.create("plain", len(PARTITIONS), *TOPIC_SETTINGS)
             records = write(cluster, "plain", 4)
             assert_holds(cluster, "plain", records)
             wait(lambda: "SignatureDoesNotMatch" in cluster.ask(1, "cluster", "health").stdout, DEADLINE, "health does not name the cause")

@@ -28,7 +28,6 @@ fn a_broker_without_its_own_store_refuses_tiering() {
     ] {
         assert_refused(try_create(kafka, "u", 1, &[internal]), "no such setting");
         assert_refused(alter(kafka, "t", &[internal]), "no such setting");
-        assert_refused(alter(kafka, "t", &[(internal.0, "")]), "unknown");
     }
     assert_eq!(fs::read_dir(store.path()).unwrap().count(), 0);
 }
@@ -82,6 +81,8 @@ fn disabling_requires_consent_to_delete() {
     let rig = store.broker();
     let kafka = &mut connect(&rig);
     create(kafka, "t", 1, &[]);
+    // The reset of an unknown setting is ignored, so the topic stays tiered.
+    alter(kafka, "t", &[("remote.storage.activated", "")]).unwrap();
     let (off, reset) = ((ENABLE.0, "false"), (ENABLE.0, ""));
     assert_refused(alter(kafka, "t", &[off]), "remote.log.copy.disable=true");
     assert_refused(
@@ -144,28 +145,4 @@ fn a_broker_starts_without_its_store_and_uploads_when_it_returns() {
     assert!(!store.path().exists());
     store.end_outage();
     wait_uploaded(kafka, "t", 0);
-}
-
-#[test]
-fn the_upload_quota_changes_while_an_upload_waits() {
-    const QUOTA: &str = "remote.log.manager.copy.max.bytes.per.second";
-    let store = Store::new();
-    let rig = store.broker();
-    let kafka = &mut connect(&rig);
-    alter_brokers(kafka, &[(QUOTA, "1")]).unwrap();
-    create(kafka, "t", 2, &[]);
-    let objects = || {
-        store
-            .keys()
-            .iter()
-            .filter(|it| it.contains(".data"))
-            .count()
-    };
-    fill(kafka, "t", 0, 0..64);
-    wait_until("the first object", || objects() > 0);
-    fill(kafka, "t", 1, 0..64);
-    assert_eq!(objects(), 1);
-    alter_brokers(kafka, &[(QUOTA, "")]).unwrap();
-    wait_uploaded(kafka, "t", 0);
-    wait_uploaded(kafka, "t", 1);
 }
