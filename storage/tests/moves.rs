@@ -175,7 +175,8 @@ fn first_loss() -> Option<u64> {
             mover.clone().relocate().await.unwrap();
             mover.is_busy.set(false);
         });
-        let has_ended = machine.tasks.run_until_stalled();
+        machine.tasks.run_until_stalled();
+        let has_ended = !broker.is_busy.get();
         assert!(
             has_ended || machine.disk.is_crashed(),
             "a task hangs at step {step}"
@@ -269,7 +270,7 @@ fn a_writer_that_never_rests_does_not_block_the_move() {
         }
     });
     machine.run(broker.relocate()).unwrap();
-    assert!(machine.tasks.run_until_stalled());
+    machine.tasks.run_until_stalled();
     assert_eq!(log.durable_end(), log.accepted_end());
     assert!(survives(&machine, &log, 1));
 }

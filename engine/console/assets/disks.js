@@ -9,6 +9,7 @@ import { partly } from './session.js'
 /** Brokers list the files of every closed log for this page, so it refreshes rarely. */
 const EVERY_MS = 60_000
 const MAX_BACKLOGS = 10
+const MAX_MESSAGE = 600
 
 const used = directory => (directory.total_bytes ? 1 - directory.usable_bytes / directory.total_bytes : 0)
 const percent = directory => Math.round(100 * used(directory))
@@ -31,7 +32,7 @@ const directoryTable = (rows, broker) => table({
     { label: 'Free', num: true, cell: row => (row.total_bytes ? bytes(row.usable_bytes) : '–') },
     { label: 'Capacity', num: true, cell: row => (row.total_bytes ? bytes(row.total_bytes) : '–') },
     { label: 'Used', num: true, cell: row => (row.total_bytes ? `${percent(row)} %` : '–') },
-    { label: '', cell: row => bar(used(row)) },
+    { label: '', cell: row => !row.failure && bar(used(row)) },
   ],
 })
 
@@ -44,7 +45,7 @@ const moves = rows => rows.length > 0 && h('section', h('h2', 'Moves between dir
     { label: 'Copied', num: true, cell: row => bytes(row.copied_bytes) },
     { label: 'Remaining', num: true, cell: row => (row.remaining_bytes === null ? '–' : bytes(row.remaining_bytes)) },
   ],
-}), rows.map(row => row.failure && notice('warn', strange(`${row.topic}-${row.partition} on broker ${row.broker}: ${row.failure}`))))
+}), rows.map(row => row.failure && notice('warn', strange(`${row.topic}-${row.partition} on broker ${row.broker}: ${row.failure}`, MAX_MESSAGE))))
 
 function stores(disks) {
   const rows = ofAll(disks, 'stores')
@@ -59,6 +60,7 @@ function stores(disks) {
       ['Not uploaded', bytes(sum(each('backlog_bytes')))],
       ['Oldest record not uploaded', oldest > 0 ? lasting(oldest) : '–'],
     ]),
+    h('p.soft', 'Requests since each broker started:'),
     table({
       label: 'Stores', rows, key: row => `${row.broker}/${row.source ?? ''}`,
       columns: [
@@ -69,8 +71,7 @@ function stores(disks) {
         { label: 'Written', num: true, minor: true, cell: row => bytes(row.written_bytes) },
         { label: 'Read', num: true, minor: true, cell: row => bytes(row.read_bytes) },
       ],
-    }),
-    h('p.soft', 'Requests are counted since each broker started.'))
+    }))
 }
 
 const backlogs = rows => rows.length > 0 && h('section', h('h2', 'Oldest records not uploaded'), table({
@@ -109,7 +110,7 @@ export async function disks(page) {
     const find = broker => answer.disks.find(disk => String(disk.broker) === String(broker))
     const chosen = find(page.query.get('broker')) ?? find(directories.toSorted((a, b) => percent(b) - percent(a))[0].broker)
     page.show('Disks', clusterHead('disks'), missing(answer),
-      answer.disks.flatMap(disk => disk.problems.map(problem => notice('bad', strange(`Broker ${disk.broker}: ${problem}.`)))),
+      answer.disks.flatMap(disk => disk.problems.map(problem => notice('bad', strange(`Broker ${disk.broker}: ${problem}.`, MAX_MESSAGE)))),
       answer.disks.map(disk => disk.unreadable_replicas > 0 && notice('warn', `Broker ${disk.broker} cannot measure ${many(disk.unreadable_replicas, 'replica')}.`)),
       directoryTable(directories, answer.disks.length > 1 && chosen.broker),
       moves(ofAll(answer.disks, 'moves')),

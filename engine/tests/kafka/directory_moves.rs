@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use millrace_engine::config::{JournalUse, Paths};
+use millrace_engine::config::{ByteSize, JournalUse, Paths};
 use millrace_kafka::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -34,6 +34,8 @@ impl Broker {
         let paths = ["a", "b", "c"].map(|name| root.path().join(name)).to_vec();
         let rig = Rig::start_with(|config| {
             config.data_dirs = Paths(paths.clone());
+            // This keeps the journal files small.
+            config.shard_memory_bytes = ByteSize(8 << 20);
             config.journal = JournalUse::On;
         });
         let mut broker = Self {

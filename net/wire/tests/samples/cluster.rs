@@ -33,6 +33,13 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
             "cluster.elect_preferred",
             ClusterAsk::ElectPreferred { logs: vec![log()] },
         ),
+        (
+            "cluster.move_replica",
+            ClusterAsk::MoveReplica {
+                log: log(),
+                directory: "/data".to_owned(),
+            },
+        ),
         ("cluster.voters", ClusterAsk::Voters),
         ("cluster.add_voter", ClusterAsk::AddVoter { broker }),
         ("cluster.remove_voter", ClusterAsk::RemoveVoter { broker }),
