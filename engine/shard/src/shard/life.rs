@@ -200,6 +200,7 @@ impl Shard {
     /// Starts the maintenance tasks.
     pub fn maintain(self: &Rc<Self>) {
         self.announce_all_companions();
+        self.resume_leader_recoveries();
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
         let unopened = maintenance::keep_unopened_logs(Rc::clone(self));

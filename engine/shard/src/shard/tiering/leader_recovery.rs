@@ -54,6 +54,14 @@ pub(in crate::shard) fn check_recovered(
 }
 
 impl Shard {
+    /// Starts the recoveries that a restart interrupted. A standalone broker is registered before
+    /// its shards start, so no metadata change triggers them.
+    pub(in crate::shard) fn resume_leader_recoveries(self: &Rc<Self>) {
+        for topic in self.metadata.cluster().topics().filter(|it| it.is_tiered()) {
+            self.recover_leaders(topic.id);
+        }
+    }
+
     /// Starts the recoveries of a topic whose settings have changed. An untiered partition keeps its
     /// mark until a follower joins the ISR.
     pub(in crate::shard) fn recover_leaders(self: &Rc<Self>, topic: TopicId) {
