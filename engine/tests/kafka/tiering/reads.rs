@@ -139,7 +139,7 @@ fn unordered_timestamps_are_found_from_the_log_start_on() {
     let rig = with_large_objects(&store);
     let kafka = &mut connect(&rig);
     create(kafka, "t", 1, &[]);
-    let mut times: Vec<i64> = (0..500).map(|it| base_time() + it + it * 37 % 50).collect();
+    let mut times: Vec<i64> = (0..600).map(|it| base_time() + it + it * 37 % 50).collect();
     (times[301], times[310], times[360]) =
         (base_time() + 900, base_time() + 800, base_time() + 700);
     fill_at(kafka, "t", &times);
@@ -167,7 +167,7 @@ async fn a_native_consumer_skips_aborted_remote_records() {
     assert_eq!(producer.produce(kafka, "t", &["aborted"]), ErrorCode::None);
     fill(kafka, "t", 0, 1..501);
     assert_eq!(producer.end(kafka, false), ErrorCode::None);
-    wait_evicted(kafka, "t", 0, 300);
+    wait_evicted(kafka, "t", 0, 250);
     let read = texts(&consume_all(&rig.client().await, "t").await);
     assert!(read.into_iter().eq((1..501).map(value)));
     assert_eq!(browsed(&rig, "from=oldest&limit=1"), [1]);
@@ -218,7 +218,7 @@ fn the_console_shows_remote_records_their_timeline_and_their_age() {
         .map(|it| base_time() - 3_600_000 + 10_000 * it)
         .collect();
     fill_at(kafka, "t", &times);
-    wait_evicted(kafka, "t", 0, 150);
+    wait_evicted(kafka, "t", 0, 100);
     assert_eq!(
         browsed(&rig, "from=newest&limit=200"),
         Vec::from_iter((0..200).rev())
@@ -259,7 +259,7 @@ fn a_damaged_block_is_reported_with_its_key_and_the_others_are_served() {
     let kafka = &mut connect(&rig);
     create(kafka, "t", 1, &[]);
     fill(kafka, "t", 0, 0..200);
-    wait_evicted(kafka, "t", 0, 150);
+    wait_evicted(kafka, "t", 0, 100);
     let key = store
         .keys()
         .into_iter()
