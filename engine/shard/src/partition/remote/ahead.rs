@@ -55,7 +55,7 @@ impl RemoteLog {
             next = range.offsets().end;
         }
         for _ in 0..=INDEXES_AHEAD {
-            if next >= end || window < MAX_WINDOW / 2 {
+            if next >= end || window <= 1 {
                 break;
             }
             let entry = self
