@@ -70,6 +70,11 @@ fn switching_off_ends_the_wait_for_the_bucket() {
     assert_eq!(cluster.produce(10..15), 10);
     cluster.bucket().set_faults(healthy());
     cluster.until("the head is empty", || cluster.head().entries.is_empty());
+    cluster.configure(&[
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "100"),
+    ]);
+    cluster.until_evicted(3, 15);
     assert_eq!(cluster.read(3, 0..15), Vec::from_iter(0..15));
 }
 
@@ -114,7 +119,7 @@ fn an_unclean_leader_ends_uploaded_transactions_as_the_bucket_says() {
 }
 
 #[test]
-fn the_only_replica_recovers_from_a_lost_disk_despite_a_crash_at_any_step() {
+fn the_only_replica_recovers_from_a_lost_disk_despite_a_crash_during_recovery() {
     for points in 0.. {
         let cluster = with_unmarked_transactions(points, &[2]);
         cluster.restart(3);
@@ -124,7 +129,7 @@ fn the_only_replica_recovers_from_a_lost_disk_despite_a_crash_at_any_step() {
         let is_recovered = || cluster.metadata().state.recovery == LeaderRecovery::Recovered;
         cluster.until("the loss is noticed", || !is_recovered());
         cluster.pass(SECOND);
-        cluster.disk(2).crash_after(2 * points);
+        cluster.disk(2).crash_after(3 * points);
         cluster.bucket().set_faults(healthy());
         cluster.until("the recovery ends", || {
             is_recovered() || cluster.disk(2).is_crashed()

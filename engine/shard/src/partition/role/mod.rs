@@ -54,6 +54,8 @@ pub(super) struct RoleState {
     stream: Cell<StreamClass>,
     /// The latest leader epoch in the metadata.
     epoch: Cell<LeaderEpoch>,
+    /// The latest leader epoch in which the metadata has marked the partition as recovering.
+    unclean_epoch: Cell<Option<LeaderEpoch>>,
     /// Whether this is the only replica.
     alone: Cell<bool>,
     /// Whether the metadata lists this replica as in sync.
@@ -87,6 +89,7 @@ impl RoleState {
             in_bulk: Cell::new(false),
             stream: Cell::new(StreamClass::Live),
             epoch: Cell::default(),
+            unclean_epoch: Cell::new(None),
             alone: Cell::new(true),
             in_sync: Cell::new(false),
             complete: RefCell::default(),
@@ -154,6 +157,9 @@ impl Partition {
         }
         let epoch = self.role.epoch.get().max(assignment.leader_epoch);
         self.role.epoch.set(epoch);
+        if state.recovery == cluster::LeaderRecovery::Recovering {
+            self.role.unclean_epoch.set(Some(state.leader_epoch));
+        }
         let in_sync = assignment.in_sync.contains(&self.context.broker);
         let was_in_sync = self.role.in_sync.replace(in_sync);
         if !alone {

@@ -23,6 +23,11 @@ impl Partition {
         self.log.tier().serial > 0 || self.log.local_start() > self.log.log_start()
     }
 
+    /// Returns whether this broker leads after an unclean election.
+    pub(crate) fn is_unclean_leader(&self) -> bool {
+        self.is_leader() && self.role.unclean_epoch.get() == self.leads_in()
+    }
+
     pub(super) fn send_tier(&self, to: BrokerId, session: SessionId, stream: &FollowerStream) {
         let (tier, replica) = (self.log.tier(), self.role.replica.borrow());
         let leader = replica.as_ref().and_then(Replica::as_leader);

@@ -80,7 +80,13 @@ impl Partition {
                 }
             }
         }
-        millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
+        let action = match snapshot {
+            Some(Snapshot::Tiered(_)) => {
+                "restarted the log after records that are in remote storage"
+            }
+            Some(Snapshot::Deleted(_)) | None => "truncated the log",
+        };
+        millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();

@@ -57,7 +57,9 @@ impl Script {
         settings: &[(&str, &str)],
         of_broker: &str,
     ) -> Self {
-        let of_broker = broker_settings(&format!("shard.memory.bytes = \"8MiB\"\n{of_broker}"));
+        let of_broker = broker_settings(&format!(
+            "controller.quorum.voter.target = 1\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
+        ));
         let machine = |id| Machine::new(id, 1, 1, of_broker.clone(), seed);
         let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
         let script = Self {

@@ -204,6 +204,8 @@ fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
             Vec::new(),
         ),
         (LeaderSaid::OutOfRange(most), Vec::new()),
+        (LeaderSaid::Tier { len: 4 }, vec![9; 4]),
+        (LeaderSaid::TieredStart { len: 200 }, vec![9; 200]),
         (
             LeaderSaid::Snapshot {
                 len: 4,

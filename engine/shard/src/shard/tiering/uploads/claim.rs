@@ -55,14 +55,19 @@ impl Term {
             nonce: random(),
             may_create: known.serial == 0,
         };
-        let writer = Writer::claim(&**bucket, claim, clock::timestamp()).await?;
+        let mut writer = Writer::claim(&**bucket, claim, clock::timestamp()).await?;
         let head = Rc::clone(writer.head());
         if head.serial <= known.serial {
             let why = "the head in the store was replaced by an older version";
             return Err(BacklogCause::Stopped(why.to_owned()));
         }
         let is_expired = head.tiered_end <= log.log_start();
-        if !is_expired && !head.is_prefix_of(&log.leader_epochs(), log.accepted_end()) {
+        let differs = !is_expired && !head.is_prefix_of(&log.leader_epochs(), log.accepted_end());
+        if differs && !log.settings().tiers() && head.log_start <= log.log_start() {
+            // Switching off deletes these records, and replicas must not learn of them first.
+            writer.begin_anew(log.log_start());
+            writer.commit(&**bucket, clock::timestamp()).await?;
+        } else if differs {
             return Err(BacklogCause::Stopped(format!(
                 "the log does not match the records that the store has before offset {}",
                 head.tiered_end

@@ -99,6 +99,16 @@ impl Uploader {
         draft.unwrap_or_else(|| partition.log().tier())
     }
 
+    /// Returns whether the head has to follow the log, or be emptied after switching off. An unclean
+    /// leader may not know that the head has records.
+    pub(super) fn is_head_outdated(&self, partition: &Partition) -> bool {
+        let settings = partition.log().settings();
+        let is_off = !settings.tiers() && settings.remote_storage_source.is_none();
+        let is_unknown = self.term.is_none() && partition.is_unclean_leader();
+        is_off && is_unknown && self.shard.bucket().is_some()
+            || policy::is_outdated(partition.log(), &self.draft(partition))
+    }
+
     async fn step(&mut self, partition: &Rc<Partition>) -> Next {
         if self.epoch != partition.leads_in() {
             *self = Self::new(Rc::clone(&self.shard), Rc::clone(&self.progress));
@@ -161,7 +171,7 @@ impl Uploader {
         if self.progress.checks_retention.take() {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
-        if self.expires || policy::is_outdated(log, &draft) {
+        if self.expires || self.is_head_outdated(partition) {
             return Some(AT_ONCE);
         }
         let grace = self.shard.tier_settings().trash_grace;

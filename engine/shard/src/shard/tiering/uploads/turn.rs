@@ -107,7 +107,7 @@ impl Uploader {
     /// Returns whether the head may be emptied.
     async fn switch_off_locally(&self, partition: &Rc<Partition>) -> Result<bool, BacklogCause> {
         let log = partition.log();
-        if log.settings().tiers() || !policy::is_outdated(log, &self.draft(partition)) {
+        if log.settings().tiers() || !self.is_head_outdated(partition) {
             return Ok(false);
         }
         let start = self
