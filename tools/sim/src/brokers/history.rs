@@ -245,6 +245,7 @@ impl History {
             struck: Rc::default(),
             strikes_coordinators: climate.is_some_and(|it| it.strikes_coordinators),
             padding,
+            final_fetch_wait: Duration::from_millis(if is_tiered { 500 } else { 0 }),
             long_records: Rc::new(Cell::new(long_records)),
             // With transactions, the plain producers only provide background load.
             longest_pause_ms: match load {

@@ -21,7 +21,7 @@ pub(super) async fn sample(setting: ClientContext, partitions: i32) {
             let mut from = random() % end;
             if let Some(mut link) = Link::connect(broker, &setting.client.name).await {
                 for _ in 0..4 {
-                    match look(&setting, &mut link, partition, from).await {
+                    match look(&setting, &mut link, partition, from, Duration::ZERO).await {
                         Some(next) if next > from => from = next,
                         _ => break,
                     }
@@ -78,7 +78,7 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
             view: IsolationLevel::All,
             leader_epoch: -1,
             max_bytes: 1 << 20,
-            wait: Duration::ZERO,
+            wait: setting.final_fetch_wait,
         };
         let asked = async {
             let mut link = Link::connect(broker, &setting.client.name).await?;
@@ -118,7 +118,7 @@ async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
             link = Link::connect(broker, &setting.client.name).await;
         }
         let next = match &mut link {
-            Some(link) => look(setting, link, partition, from).await,
+            Some(link) => look(setting, link, partition, from, setting.final_fetch_wait).await,
             None => None,
         };
         match next {
@@ -129,7 +129,13 @@ async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
 }
 
 /// Fetches once and returns the next offset.
-async fn look(setting: &ClientContext, link: &mut Link, partition: i32, from: u64) -> Option<u64> {
+async fn look(
+    setting: &ClientContext,
+    link: &mut Link,
+    partition: i32,
+    from: u64,
+    wait: Duration,
+) -> Option<u64> {
     let question = FetchParams {
         topic: setting.topic,
         partition,
@@ -137,7 +143,7 @@ async fn look(setting: &ClientContext, link: &mut Link, partition: i32, from: u6
         view: IsolationLevel::Committed,
         leader_epoch: -1,
         max_bytes: i32::try_from(500 + random() % 50_000).unwrap_or(500),
-        wait: Duration::ZERO,
+        wait,
     };
     let data = partition_of(link.ask(FETCH, question.request()).await?)?;
     if data.error_code != 0 {

@@ -49,6 +49,9 @@ pub(super) struct ClientContext {
     pub(super) long_records: Rc<Cell<u64>>,
     /// The longest pause of a producer between two batches, in milliseconds.
     pub(super) longest_pause_ms: u64,
+    /// The maximum wait of a fetch in the final comparison of the replicas. Without one, a fetch
+    /// from the bucket returns before its records are loaded.
+    pub(super) final_fetch_wait: Duration,
 }
 
 impl ClientContext {
