@@ -33,7 +33,8 @@ pub enum IoKind {
 pub struct IoDelay {
     /// The age of the oldest transfer in flight.
     pub oldest: Duration,
-    /// The time for which transfers have been in flight and none has completed.
+    /// The time for which that transfer has been the oldest. Later ones are no sign of progress,
+    /// because the kernel completes some from its caches.
     pub stalled: Duration,
 }
 
@@ -51,6 +52,7 @@ struct Operations {
     /// Each has its start time.
     running: BTreeMap<u64, (Duration, Waker)>,
     waiting: BTreeMap<u64, Waker>,
+    /// When the oldest running operation last completed.
     completed_at: Duration,
 }
 
@@ -140,7 +142,9 @@ impl Drop for Ticket<'_> {
             return;
         }
         let now = self.state.now.get();
-        operations.completed_at = now;
+        if operations.running.range(..self.number).next().is_none() {
+            operations.completed_at = now;
+        }
         if let Some((next, waker)) = operations.waiting.pop_first() {
             operations.running.insert(next, (now, waker.clone()));
             drop(operations);

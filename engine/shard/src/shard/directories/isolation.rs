@@ -11,7 +11,7 @@ use super::TICK;
 use crate::partition::{Directory, Intake, Partition};
 use crate::shard::Shard;
 
-/// A disk that completes nothing for this long is stalled.
+/// A disk that makes no progress for this long is stalled.
 const STALL: Duration = Duration::from_millis(500);
 
 /// Checks the directories at every tick. Never returns, because shutdown also waits for disks.
