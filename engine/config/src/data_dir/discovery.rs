@@ -440,7 +440,10 @@ fn inspect(path: PathBuf, node: BrokerId) -> Result<Option<OnlineDirectory>, Dat
             "holds cluster metadata; list it first in log.dirs, or name it in metadata.log.dir",
         );
     };
-    let lock = Some(lock(&path)?);
+    let file = lock(&path)?;
+    // Reads may come from the kernel's caches, so only this detects a hung or failed disk.
+    file.sync_all().map_err(io_error("sync", &path))?;
+    let lock = Some(file);
     remove_unfinished_journals(&path);
     let logs = list_logs(&path)?;
     Ok(Some(OnlineDirectory {

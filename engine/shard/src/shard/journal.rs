@@ -310,6 +310,9 @@ impl Shard {
     /// Destages the whole journal during an orderly shutdown, so that the next start finds it
     /// empty.
     pub(super) async fn empty_journal(self: &Rc<Self>, directory: &Directory) {
+        if !directory.is_online() {
+            return directory.storage().leave_journal();
+        }
         let begun = millrace_runtime::now();
         for log in directory.storage().journal_logs() {
             if millrace_runtime::elapsed(begun) > self.config().shutdown_timeout.0 {

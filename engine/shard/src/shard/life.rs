@@ -278,7 +278,7 @@ impl Shard {
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }
-        for directory in self.online_directories() {
+        for directory in self.directories() {
             self.empty_journal(directory).await;
         }
         unwritten
