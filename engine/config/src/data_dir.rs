@@ -837,6 +837,8 @@ mod tests {
             cluster_id: "c0ffee".to_owned(),
             node_id: 3,
             epoch: 12,
+            id: None,
+            metadata_id: None,
         };
         assert_eq!(
             meta.to_text(),
