@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use millrace_engine::config::{Config, DirectoryIds, JournalUse, Paths};
 use millrace_kafka::MetadataResponsePartition;
 use millrace_testkit::delays::wait_until;
+use millrace_testkit::ports::free_port;
 
 use crate::client::{batch, from, only, produce_request, records};
 use crate::listeners::cluster::start_three;
@@ -178,6 +179,10 @@ fn the_replicas_of_a_failed_directory_are_copied_again_after_its_removal() {
 
     rigs[0].shut_down();
     use_directories(rigs[0].config_mut(), &["data", "c"]);
+    // A cluster member's port stays bound until the process exits.
+    let (config, port) = (rigs[0].config_mut(), free_port());
+    config.quic.set_port(port);
+    config.controller_quorum_voters.0[0].port = port;
     rigs[0].start_again();
     wait_until("the copies", || out_of_sync(&rigs[1]).is_empty());
     for partition in affected {
