@@ -326,6 +326,9 @@ impl History {
             None => self.trouble_three(&mut nemesis, random)?,
         };
         nemesis.end(&self.world);
+        if let Some(remote) = &self.remote {
+            remote.bucket.set_faults(tiering::healthy());
+        }
         self.setting.is_quiet.set(true);
         let heal = match self.load {
             Load::Records | Load::Transactions | Load::Stalls | Load::Queues | Load::Tiering => {
@@ -524,6 +527,10 @@ impl History {
 
     /// Reads and checks all committed records from every replica.
     fn compare_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
+        if self.remote.is_some() {
+            // Each random sample keeps a part of the small read cache for seconds.
+            (CLIENTS..=self.last_client()).for_each(|client| self.world.end(ProcessId(client)));
+        }
         let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
         while !compared.is_there() {
             // A broker may have been in sync just before it stopped.

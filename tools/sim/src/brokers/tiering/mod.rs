@@ -88,7 +88,6 @@ pub(super) async fn disturb(bucket: MemoryBucket, setting: ClientContext) {
         });
         sleep(Duration::from_millis(random() % 1_500)).await;
     }
-    bucket.set_faults(healthy());
 }
 
 /// A cluster's bucket, and the checks of the replicas against it.
