@@ -61,6 +61,13 @@ impl Deadlines {
         }
     }
 
+    /// Removes all deadlines.
+    pub(super) fn clear(&self) {
+        let mut looks = self.looks.borrow_mut();
+        looks.by_time.clear();
+        looks.by_log.clear();
+    }
+
     /// Resolves when a new deadline precedes all others.
     pub(super) fn nearer(&self) -> Notified<'_> {
         self.nearer.notified()

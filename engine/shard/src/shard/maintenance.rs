@@ -108,6 +108,8 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         match wait(&shard, next_round) {
             Some(wait) => or(sleep(wait), nearer).await,
             None => {
+                // The deadline of a closed log would suppress the wake-up for the next open one.
+                shard.maintenance.deadlines.clear();
                 nearer.await;
                 // The first log to be opened also gets a full interval.
                 next_round = next_round.max(millrace_runtime::now() + interval);
