@@ -37,6 +37,10 @@ impl Home {
         self.pool.run(job);
     }
 
+    pub(crate) fn scale_threads(&self, factor: usize) {
+        self.pool.set_limit(factor);
+    }
+
     pub(crate) fn is_idle_beside(&self) -> bool {
         self.pool.is_idle()
     }
