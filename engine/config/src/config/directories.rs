@@ -69,10 +69,12 @@ pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
         layer.winner("data.dirs").clone(),
     );
     let is_alias = one.name != "data.dir";
+    // Like a single entry, a list in `log.dirs` replaces the `data.dir` of an image or a package.
+    let is_replaced = several.name != "data.dirs" && several.overrides(&one);
     if let Some(first) = elements(&several.text).next() {
         if is_alias && one.overrides(&several) {
             layer.replace("data.dirs", one.with_text("none"));
-        } else if is_alias || layer.is_default("data.dir") {
+        } else if is_alias || is_replaced || layer.is_default("data.dir") {
             layer.replace("data.dir", several.with_text(first));
         }
     }
@@ -123,6 +125,15 @@ mod tests {
             ("log.dirs=/a\nmetadata.log.dir=/m", ["/m", "/a"]),
         ] {
             assert_eq!(directories(file), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_list_in_the_environment_replaces_the_directory_of_the_file() {
+        for (name, expected) in [("MILLRACE_LOG_DIRS", "/a"), ("MILLRACE_DATA_DIRS", "/m")] {
+            let layers = Layers::default().toml("data.dir = \"/m\"", Path::new("millrace.toml"));
+            let layers = layers.unwrap().environment([(name.into(), "/a,/b".into())]);
+            assert_eq!(layers.build().unwrap().config.data_dir.text(), expected);
         }
     }
 
