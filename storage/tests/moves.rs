@@ -274,3 +274,22 @@ fn a_writer_that_never_rests_does_not_block_the_move() {
     assert_eq!(log.durable_end(), log.accepted_end());
     assert!(survives(&machine, &log, 1));
 }
+
+#[test]
+fn a_log_that_returns_does_not_replay_what_was_truncated_elsewhere() {
+    let (machine, broker) = filled(1, small());
+    machine.run(async move {
+        append(&broker.log, 400);
+        assert!(broker.log.join_journal());
+        broker.storages[0].write_journal(now()).await;
+        assert_eq!(broker.log.durable_end(), Offset(410));
+        broker.clone().relocate().await.unwrap();
+        broker.log.truncate(Offset(400)).await.unwrap();
+        broker.relocate().await.unwrap();
+    });
+    let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(1));
+    machine.tasks.kill_all();
+    let machine = Machine::on(disk, 1, small(), 2);
+    let log = Broker::start(&machine).log;
+    assert_eq!((log.accepted_end(), log.is_latched()), (Offset(400), false));
+}

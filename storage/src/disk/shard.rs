@@ -32,6 +32,7 @@ mod either {
     pub struct Pace {
         slower_by: Rc<Cell<Duration>>,
         hangs: Rc<Cell<bool>>,
+        delays_reads: Rc<Cell<bool>>,
         totals: Rc<Cell<WriteTotals>>,
         /// Whether this clone belongs to an open journal file.
         is_journal: bool,
@@ -67,6 +68,11 @@ mod either {
         /// Sets whether the disk hangs. Writes block while it does.
         pub fn hang(&self, hangs: bool) {
             self.hangs.set(hangs);
+        }
+
+        /// Makes reads take as long as writes, and hang with them.
+        pub fn delay_reads(&self) {
+            self.delays_reads.set(true);
         }
 
         /// Limits the write rate.
@@ -237,7 +243,12 @@ mod either {
         async fn read_at(&self, pos: u64, len: usize) -> Result<Page, DiskError> {
             match self {
                 Self::File(file) => file.read_at(pos, len).await,
-                Self::Memory(file, _) => file.read_at(pos, len).await,
+                Self::Memory(file, pace) => {
+                    if pace.delays_reads.get() {
+                        Box::pin(pace.pass(0)).await?;
+                    }
+                    file.read_at(pos, len).await
+                }
             }
         }
 

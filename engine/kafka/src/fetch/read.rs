@@ -55,7 +55,7 @@ pub(super) struct PartitionResult {
     pub(super) unread: usize,
     /// The offset at which a read finds nothing until the partition reports a change.
     pub(super) idle_at: Option<i64>,
-    /// Whether the partition waits for the object store.
+    /// Whether the partition waits for the object store or a stalled disk.
     pub(super) is_loading: bool,
 }
 
@@ -248,7 +248,7 @@ pub(super) async fn read_all(
 }
 
 async fn read_one(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     wanted: &PartitionRead,
     terms: &ReadOptions,

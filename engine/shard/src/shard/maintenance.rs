@@ -100,7 +100,10 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         let mut stint = Stint::default();
         for partition in logs {
             let doing = Work::Retention.on(partition.id());
-            let looking = named(doing, look_after(&shard, &partition, is_round));
+            let looking = named(
+                doing,
+                look_after_unless_stalled(&shard, &partition, is_round),
+            );
             stint.awaiting(looking).await;
             stint.go_on().await;
         }
@@ -144,18 +147,26 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
     Some(until_nearest.min(until_round))
 }
 
+/// Like [`look_after`], but a stalled disk does not delay the logs on the others.
+async fn look_after_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
+    if !shard.has_several_directories() {
+        return look_after(shard, partition, is_round).await;
+    }
+    let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
+    let work = Box::pin(async move { look_after(&owner, &owned, is_round).await });
+    if partition.directory().is_stalled.get()
+        || shard.unless_stalled(partition, work).await.is_none()
+    {
+        let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
+        let deadlines = &shard.maintenance.deadlines;
+        deadlines.looked_at(partition.id(), Some(retry), retry);
+    }
+}
+
 /// Maintains a log if its deadline has passed or this is a retention round, and records its next
 /// deadline.
 async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
-    if partition.directory().is_stalled.get() {
-        // Waiting for this disk would delay the logs on the others.
-        let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
-        return shard
-            .maintenance
-            .deadlines
-            .looked_at(partition.id(), Some(retry), retry);
-    }
     let space = || partition.directory().state().space();
     shard.start_uploads(partition);
     let deadline = log.next_deadline();
@@ -235,7 +246,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
     let mut known: HashMap<LogId, Closed> = HashMap::default();
     loop {
         pass_interval(&shard).await;
-        let found = match shard.log_directories().await {
+        let found = match shard.logs_in(|it| !it.is_stalled.get()).await {
             Ok(found) => found,
             Err(error) => {
                 millrace_log::warn!(%error, "retention could not list the logs");

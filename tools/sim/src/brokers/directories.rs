@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::block_on;
-use millrace_kafka::Request;
+use millrace_kafka::{Request, Response};
 use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
@@ -16,6 +16,7 @@ use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
 
 use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, pause};
+use super::fetched::{FETCH, FetchParams, IsolationLevel};
 use super::machine::Machine;
 use super::passing::{PRODUCE, batch, create};
 use super::told::MetadataChecker;
@@ -160,6 +161,27 @@ pub fn throughput(directories: usize, rate: u32) -> u64 {
     })
 }
 
+/// Fetches uncached records of all partitions: twice while a directory hangs, and once after it has
+/// recovered. Returns the duration of each Fetch and its partitions without records.
+#[must_use]
+pub fn fetches_beside_a_hung_directory() -> Vec<(Duration, Vec<usize>)> {
+    simulate(1, 1, 4, "16MiB", async move |cluster| {
+        for partition in 0..PARTITIONS {
+            cluster.produce(partition, 64 << 10, Duration::from_millis(50), 16);
+        }
+        let (mut results, pace) = (Vec::new(), &cluster.disks[1].1);
+        sleep(Duration::from_secs(3)).await;
+        pace.delay_reads();
+        pace.hang(true);
+        results.push(cluster.fetch_all().await);
+        results.push(cluster.fetch_all().await);
+        pace.hang(false);
+        sleep(Duration::from_secs(1)).await;
+        results.push(cluster.fetch_all().await);
+        results
+    })
+}
+
 /// Starts the brokers, creates the topic and runs `test` in a client process.
 fn simulate<T: 'static>(
     seed: u64,
@@ -253,6 +275,37 @@ impl Cluster {
         };
         spawn(Class::Foreground, producing).detach();
         shared
+    }
+
+    async fn fetch_all(&self) -> (Duration, Vec<usize>) {
+        let request_for = |partition| {
+            let params = FetchParams {
+                topic: TOPIC,
+                partition,
+                from: 0,
+                view: IsolationLevel::Committed,
+                leader_epoch: -1,
+                max_bytes: 80 << 10,
+                wait: Duration::ZERO,
+            };
+            params.request()
+        };
+        let mut request = request_for(0);
+        request.max_bytes = i32::MAX;
+        let others = (1..PARTITIONS).flat_map(|it| request_for(it).topics.remove(0).partitions);
+        request.topics[0].partitions.extend(others);
+        let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
+        let begun = now();
+        let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, REQUEST_TIMEOUT).await
+        else {
+            panic!("the Fetch has no response");
+        };
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let empty = partitions.filter(|it| it.records.is_empty());
+        (
+            elapsed(begun),
+            empty.map(|it| it.partition_index as usize).collect(),
+        )
     }
 
     /// Reports on the time since the last call.

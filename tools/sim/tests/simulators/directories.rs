@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use millrace_sim::brokers::directories::{AFFECTED, DirectoryFault, Trial, throughput};
+use millrace_sim::brokers::directories::{
+    AFFECTED, DirectoryFault, Trial, fetches_beside_a_hung_directory, throughput,
+};
 
 #[test]
 fn two_directories_write_almost_twice_as_much_as_one() {
@@ -89,4 +91,12 @@ fn a_hung_directory_does_not_keep_the_memory_of_its_shard() {
             false,
         );
     }
+}
+
+#[test]
+fn a_fetch_does_not_wait_for_a_hung_directory() {
+    let (times, empty): (Vec<_>, Vec<_>) = fetches_beside_a_hung_directory().into_iter().unzip();
+    assert_eq!(empty, [&AFFECTED[..], &AFFECTED, &[]], "{times:?}");
+    assert!(times[0] < Duration::from_secs(1), "{times:?}");
+    assert!(times[1] < Duration::from_millis(100), "{times:?}");
 }

@@ -52,7 +52,7 @@ pub struct Fetched {
 pub enum Portion {
     /// There are no new records, or they do not fit.
     Nothing,
-    /// The records are being loaded from the object store.
+    /// The records are being loaded from the object store or from a stalled disk.
     Loading,
     /// A read-only partition waits for its first head, so its offsets are unknown.
     OffsetsUnknown,
@@ -92,7 +92,7 @@ pub fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
 /// The leader epoch does not match, the partition is gone, the offset is out of range, or the log
 /// cannot be read there.
 pub async fn fetch(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     wanted: Fetch<'_>,
 ) -> Result<Fetched, ErrorCode> {
@@ -122,7 +122,7 @@ pub async fn fetch(
 }
 
 async fn portion(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     wanted: Fetch<'_>,
     end: Offset,
@@ -167,7 +167,18 @@ async fn portion(
     if partition.tells_loss(offset, wanted.reader) {
         return Err(ErrorCode::CorruptMessage);
     }
-    frames(shard, partition, offset, wanted).await
+    if !shard.has_several_directories() || partition.log().is_in_tail(offset) {
+        return frames(shard, partition, offset, wanted).await;
+    }
+    // The request may also have partitions on healthy disks.
+    let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
+    let wanted = Fetch {
+        location: None,
+        ..wanted
+    };
+    let reading = Box::pin(async move { frames(&owner, &owned, offset, wanted).await });
+    let read = shard.unless_stalled(partition, reading).await;
+    read.unwrap_or(Ok(Portion::Loading))
 }
 
 /// Reads the next frames that have records. Frames emptied by compaction are skipped, unless

@@ -8,6 +8,7 @@
 mod isolation;
 mod probes;
 mod reports;
+mod stalls;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -41,6 +42,8 @@ pub(super) struct Directories {
     saving: MemoryBudget,
     /// Partitions whose entries may be obsolete.
     unassigned: RefCell<BTreeSet<LogId>>,
+    /// Logs whose work [`Shard::unless_stalled`] has left running.
+    detached: RefCell<BTreeSet<LogId>>,
     ticked: Notice,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
@@ -68,6 +71,7 @@ impl Directories {
             set,
             saving: MemoryBudget::new(1, usize::MAX),
             unassigned: RefCell::default(),
+            detached: RefCell::default(),
             ticked: Notice::default(),
             allows_evictions: Cell::new(false),
         }
@@ -92,11 +96,22 @@ impl Shard {
         self.directories.all[0].storage()
     }
 
-    /// Lists the logs in the directories that respond.
+    /// Lists the logs in all online directories. Waits until a hung one responds or fails.
     pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
+        self.logs_in(|_| true).await
+    }
+
+    /// Lists the logs in the selected online directories.
+    pub(super) async fn logs_in(
+        &self,
+        selects: fn(&Directory) -> bool,
+    ) -> Result<Vec<LogId>, DiskError> {
         let mut logs = Vec::new();
-        for directory in self.online_directories().filter(|it| !it.is_stalled.get()) {
-            logs.extend(directory.storage().directories().await?);
+        for directory in self.online_directories().filter(|it| selects(it)) {
+            let found = directory.storage().directories().await;
+            if directory.is_online() {
+                logs.extend(found?);
+            }
         }
         Ok(logs)
     }

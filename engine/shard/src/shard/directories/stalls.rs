@@ -1,0 +1,47 @@
+//! Lets a task that serves several directories stop waiting for a stalled one.
+
+use std::rc::Rc;
+
+use futures_lite::future::or;
+
+use crate::partition::Partition;
+use crate::shard::Shard;
+
+impl Shard {
+    /// Returns whether the broker has more than one data directory.
+    pub fn has_several_directories(&self) -> bool {
+        self.directories.all.len() > 1
+    }
+
+    /// Awaits `work`, or returns `None` if it has to wait while the partition's directory is stalled.
+    ///
+    /// The work then continues in its own task, because a cancelled operation would no longer be
+    /// limited or timed. No further work of the partition starts until that task or the stall ends.
+    pub async fn unless_stalled<T>(
+        self: &Rc<Self>,
+        partition: &Partition,
+        mut work: impl Future<Output = T> + Unpin + 'static,
+    ) -> Option<T> {
+        let is_stalled = || partition.directory().is_stalled.get();
+        let detached = &self.directories.detached;
+        if is_stalled() && detached.borrow().contains(&partition.id()) {
+            return None;
+        }
+        let stalled = async {
+            while !is_stalled() {
+                self.directories.ticked.notified().await;
+            }
+            None
+        };
+        let result = or(async { Some((&mut work).await) }, stalled).await;
+        if result.is_none() {
+            detached.borrow_mut().insert(partition.id());
+            let (shard, log) = (Rc::clone(self), partition.id());
+            self.spawn_catch_up_detached(async move {
+                work.await;
+                shard.directories.detached.borrow_mut().remove(&log);
+            });
+        }
+        result
+    }
+}
