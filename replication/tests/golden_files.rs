@@ -836,3 +836,28 @@ fn a_damaged_command_or_snapshot_is_refused() {
         }
     }
 }
+
+#[test]
+fn replica_reports_keep_their_encoding() {
+    use millrace_replication::cluster::ReplicaReport::{Degraded, Healthy, Lost, Offline, Removed};
+    let reports = [
+        ("healthy", Healthy),
+        ("degraded", Degraded),
+        ("offline", Offline),
+        ("removed", Removed),
+        ("lost", Lost),
+    ];
+    let found = reports.map(|(name, report)| {
+        let command = Command::ReportReplicas {
+            report,
+            broker: BrokerId(1),
+            epoch: BrokerEpoch(2),
+            partitions: vec![LogId {
+                topic: TopicId([5; 16]),
+                partition: PartitionId(3),
+            }],
+        };
+        (name, command.to_bytes_at(TIERED_STORAGE))
+    });
+    check("replica_reports.txt", &found);
+}
