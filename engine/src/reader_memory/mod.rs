@@ -103,11 +103,12 @@ impl Drop for ReaderMemory {
 /// Returns a message that makes a shard report when it lacks reader memory.
 fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
     Message::Work(Box::new(move |owner: &Rc<Shard>| {
-        let metrics = owner.metrics().clone();
+        let (metrics, weak) = (owner.metrics().clone(), Rc::downgrade(owner));
         owner.storage().on_lack(Rc::new(move || {
+            let remote_misses = weak.upgrade().map_or(0, |it| it.remote_read_stats().misses);
             let lack = Event::Lack {
                 shard,
-                misses: metrics.counter(Counter::CacheMisses),
+                misses: metrics.counter(Counter::CacheMisses) + remote_misses,
                 lacks_chunks: device_memory::lacks_chunks(),
             };
             // The receiver is gone during shutdown.

@@ -3,7 +3,7 @@
 use millrace_model::{LogId, PartitionId, TopicId};
 use millrace_shard::clock;
 use millrace_shard::shard::tiering::document::StoreError;
-use millrace_tier::{Authority, Bucket, Head, Owner, Priority, load_head};
+use millrace_tier::{Authority, Bucket, Head, Owner, Priority, TierError, keys, load_head};
 use serde::{Deserialize, Serialize};
 
 /// The part of a head that a restore needs.
@@ -26,10 +26,26 @@ impl From<Head> for HeadSummary {
     }
 }
 
-/// Reads a head. A partition without one is empty.
+/// Reads a head. A partition without any object is empty.
 pub(super) async fn read(bucket: &dyn Bucket, log: LogId) -> Result<HeadSummary, StoreError> {
+    if let Some(head) = load_head(bucket, log, Priority::Upload).await? {
+        return Ok(head.into());
+    }
+    if bucket
+        .list(&keys::partition_directory(log))
+        .await?
+        .objects
+        .is_empty()
+    {
+        return Ok(HeadSummary::default());
+    }
+    // A head precedes all other objects, so it has either just been created or been lost.
     let head = load_head(bucket, log, Priority::Upload).await?;
-    Ok(head.map(HeadSummary::from).unwrap_or_default())
+    Ok(head
+        .ok_or_else(|| TierError::Missing {
+            key: keys::head(log),
+        })?
+        .into())
 }
 
 /// Fences the leaders of earlier owners.
@@ -38,6 +54,8 @@ pub(super) async fn take_over(
     log: LogId,
     owner: Owner,
 ) -> Result<HeadSummary, StoreError> {
+    // An empty head in place of a lost one would let the sweep delete the partition's records.
+    read(bucket, log).await?;
     Ok(millrace_tier::take_over(bucket, authority(log, owner))
         .await?
         .into())

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptors::{self, Descriptors, parse_id};
 use super::heads::{self, HeadSummary};
 use super::{invalid, try_all};
-use crate::operations::{Intent, as_text};
+use crate::operations::{Intent, as_text, topics};
 
 /// The distance from the leader epochs in the store to those of a restored topic. Clients may have
 /// seen later epochs than the store, and ignore metadata with earlier ones.
@@ -145,10 +145,9 @@ pub(super) fn check(shard: &Shard, target: &TopicTarget) -> Result<(), Refusal> 
     descriptors::bucket(shard, target.source.as_deref())?;
     TopicName::parse(&target.topic)
         .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
-    shard
-        .metadata()
-        .cluster()
-        .check_new_name(target.new_name.as_ref().unwrap_or(&target.topic))
+    let name = target.new_name.as_ref().unwrap_or(&target.topic);
+    topics::refuse_metadata(name)?;
+    shard.metadata().cluster().check_new_name(name)
 }
 
 pub(super) async fn restore(

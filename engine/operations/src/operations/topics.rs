@@ -150,7 +150,7 @@ pub fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
     named.err().unwrap_or(refusal)
 }
 
-fn refuse_metadata(name: &str) -> Result<(), Refusal> {
+pub(crate) fn refuse_metadata(name: &str) -> Result<(), Refusal> {
     if name != KAFKAS_METADATA {
         return Ok(());
     }

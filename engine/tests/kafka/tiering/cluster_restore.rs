@@ -20,7 +20,7 @@ fn abandoned_store() -> Store {
     groups(&rig).commit("g", "t", &[(0, 45)]);
     wait_stored(&store, "/offsets/", "\"offset\":45");
     drop(rig);
-    store
+    store.moved()
 }
 
 #[test]
@@ -170,6 +170,7 @@ fn topics_newer_than_the_snapshot_are_found_and_omitted_ones_are_restored_later(
         stored_topic(&old, &deleted)["purge_at_ms"].is_number()
     });
     drop(old);
+    let store = store.moved();
     fs::write(store.path().join(format!("topics/{damaged}/0/head")), "x").unwrap();
     let new = store.broker();
     let report = restore(&new, "cluster", &json!({"topics": ["t", "damaged"]})).unwrap();
@@ -187,6 +188,20 @@ fn topics_newer_than_the_snapshot_are_found_and_omitted_ones_are_restored_later(
         restore(&new, "topic", &json!({"topic": name})).unwrap();
         assert_filled(&mut connect(&new), name, 0, 0..4);
     }
+}
+
+#[test]
+fn a_topic_is_not_restored_until_its_missing_head_is_back() {
+    let store = abandoned_store();
+    let (key, head) = objects(&store, "/head").remove(0);
+    fs::remove_file(store.path().join(&key)).unwrap();
+    let rig = store.broker();
+    let report = restore(&rig, "cluster", &json!({})).unwrap();
+    assert!(report["warnings"].to_string().contains(&key), "{report}");
+    assert_refused(&rig, "topic", &json!({"topic": "t"}), &key);
+    fs::write(store.path().join(&key), head).unwrap();
+    restore(&rig, "topic", &json!({"topic": "t"})).unwrap();
+    assert_filled(&mut connect(&rig), "t", 0, 0..40);
 }
 
 #[test]

@@ -89,6 +89,12 @@ fn topics_with_the_same_name_are_restored_by_id() {
     assert_refused(
         &rig,
         "topic",
+        &json!({"topic": "t", "new_name": "__cluster_metadata"}),
+        "reserved",
+    );
+    assert_refused(
+        &rig,
+        "topic",
         &json!({"topic": "t", "id": "x"}),
         "hexadecimal",
     );

@@ -91,6 +91,13 @@ impl Store {
         })
     }
 
+    /// Moves the objects to a new store, because a stopped broker does not wait for its last writes.
+    fn moved(self) -> Self {
+        let moved = Self(tempfile::tempdir().unwrap());
+        fs::rename(self.path(), moved.path()).unwrap();
+        moved
+    }
+
     fn begin_outage(&self) {
         fs::rename(self.path(), self.0.path().join("away")).unwrap();
     }

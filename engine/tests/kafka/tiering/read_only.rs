@@ -50,6 +50,12 @@ async fn all_readers_follow_the_owner_and_write_nothing() {
     );
 
     owner.shut_down();
+    // Makes the writes fail that the owner has not waited for.
+    fs::rename(
+        store.path().join(".staging"),
+        store.path().join(".cancelled"),
+    )
+    .unwrap();
     let objects = || {
         Vec::from_iter(
             store

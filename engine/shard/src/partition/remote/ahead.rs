@@ -32,13 +32,14 @@ impl RemoteLog {
         window: usize,
     ) -> Result<(), TierError> {
         let (memory, end) = (&self.shard.memory, self.partition()?.local_start());
-        if window == MAX_WINDOW {
-            memory.request_limit((MAX_WINDOW + 2) * MAX_RANGE);
-        }
         // The share also holds the current range and a reserve for new readers.
         let share = memory.share();
         let len = (share / (MAX_WINDOW + 2)).clamp(MIN_RANGE, MAX_RANGE);
-        let window = window.min((share / len).saturating_sub(1));
+        let fitting = (share / len).saturating_sub(1);
+        if window == MAX_WINDOW || window > fitting {
+            memory.request_limit((MAX_WINDOW + 2) * MAX_RANGE);
+        }
+        let window = window.min(fitting);
         for _ in 0..window {
             if next >= end {
                 return Ok(());
