@@ -168,6 +168,7 @@ async fn take_over(
         cluster_id: shard.cluster_id().to_owned(),
         generation: store.generation.saturating_add(1),
         restoring: Some(source),
+        id: store.id,
     };
     replace_store(shard, &store, next).await
 }

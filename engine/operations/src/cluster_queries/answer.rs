@@ -17,7 +17,7 @@ use super::question::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
-use super::{parse, redrive};
+use super::{parse, redrive, shared_store};
 use crate::coordinator::groups::{backup, share};
 use crate::observe;
 use crate::operations::readers::Isolation;
@@ -40,6 +40,9 @@ const LISTENER: &str = "HTTP";
 
 /// Handles a query from another broker. Returns `None` if `path` is not such a query.
 pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
+    if path == shared_store::PATH {
+        return Some(shared_store::answer(shard).await);
+    }
     let Some(asked) = path.strip_prefix(PATH) else {
         return share::answer(shard, path).await;
     };

@@ -13,6 +13,7 @@ use millrace_shard::shard::tiering::document::StoreError;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
 use super::{Intent, change};
+use crate::cluster_queries::shared_store;
 
 /// Checks a request that sets `names` and results in the settings `after`. Returns the internal
 /// override to add if the request enables tiered storage.
@@ -35,11 +36,17 @@ pub(super) fn check<'a>(
         .map(|it| topic_settings_of(shard, it));
     let before = before.unwrap_or_default();
     if before.tiers() && !after.tiers() && !after.remote_log_delete_on_disable {
-        return Err(invalid(
+        let warning = match before.cleanup_policy.compacts() {
+            true => {
+                ", which also deletes the current value of every key that is only in the store, including all compacted records"
+            }
+            false => "",
+        };
+        return Err(invalid(format!(
             "remote.storage.enable=false: to keep the remote records and stop uploading, set \
              remote.storage.enable=true,remote.log.copy.disable=true; to delete them, set \
-             remote.storage.enable=false,remote.log.delete.on.disable=true",
-        ));
+             remote.storage.enable=false,remote.log.delete.on.disable=true{warning}"
+        )));
     }
     let activates = requests
         && match obstacle(shard, topic, after) {
@@ -71,14 +78,15 @@ pub(super) async fn raise_level(
     shard.require_feature_level(TIERED_STORAGE).await
 }
 
-/// Rejects a store of another cluster. An unavailable store is accepted, and checked before uploads.
+/// Rejects a store that another cluster owns, or that not all brokers use. An unavailable store is
+/// accepted, and its owner is checked before uploads.
 async fn refuse_foreign_store(shard: &Shard) -> Result<(), Refusal> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let late = async {
         sleep(TIMEOUT).await;
         Ok(())
     };
-    match or(async { shard.store_owner().await.map(drop) }, late).await {
+    match or(Box::pin(shared_store::check(shard)), late).await {
         Err(StoreError::Refused(why)) => Err(invalid(format!("{TIERING_ENABLE}=true: {why}"))),
         _ => Ok(()),
     }

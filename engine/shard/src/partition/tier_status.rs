@@ -96,6 +96,7 @@ pub(crate) struct UploadProgress {
 pub(super) struct UploadLink {
     progress: OnceCell<Rc<UploadProgress>>,
     pub(super) refuses_appends: Cell<bool>,
+    holds_evictions: Cell<bool>,
 }
 
 impl Drop for UploadLink {
@@ -113,6 +114,19 @@ impl Partition {
         self.announce_tier();
         self.note_deadline();
         self.settle();
+    }
+
+    /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
+    pub(crate) fn hold_evictions(&self, is_held: bool) {
+        self.log.hold_evictions(is_held);
+        if self.upload.holds_evictions.replace(is_held) != is_held {
+            self.announce_tier();
+        }
+    }
+
+    /// Returns whether the store may no longer have what the known head lists.
+    pub(crate) fn holds_evictions(&self) -> bool {
+        self.upload.holds_evictions.get()
     }
 
     /// Returns the first offset that is not uploaded and has not expired.

@@ -155,7 +155,7 @@ fn a_disk_that_fills_up_during_an_outage_recovers_by_eviction() {
 
 #[test]
 fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
-    let cluster = Script::start(1, &[2], &[("local.retention.ms", "5000")]);
+    let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "5000")]);
     cluster.produce(0..10);
     until_uploaded(&cluster, 10);
     cluster.pass(SECOND);
@@ -165,8 +165,14 @@ fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
     cluster.produce(10..20);
     cluster.pass(10 * SECOND);
     assert_eq!(bucket.object(&key), None);
-    assert_eq!(cluster.tiers(2).local_start.0, 0);
+    assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
+    cluster.crash(2);
+    cluster.until_in_sync(&[3]);
+    cluster.restart(2);
+    cluster.pass(10 * SECOND);
+    assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
     bucket.set_object(&key, head);
+    cluster.until_evicted(3, 20);
     cluster.until_evicted(2, 20);
     assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
 }
@@ -227,6 +233,29 @@ fn copying_and_tiering_can_be_switched_off_and_on() {
         assert_eq!(cluster.tiers(broker).log_start.0, 10);
     }
     assert_eq!(cluster.read(2, 10..30), Vec::from_iter(10..30));
+}
+
+#[test]
+fn switching_off_and_on_during_an_outage_keeps_the_local_records() {
+    let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "-2")]);
+    cluster.produce(0..10);
+    until_uploaded(&cluster, 10);
+    cluster.pass(SECOND);
+    cluster.bucket().set_faults(outage());
+    cluster.configure(&SWITCH_OFF);
+    cluster.pass(3 * SECOND);
+    cluster.configure(&[
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "100"),
+    ]);
+    cluster.pass(3 * SECOND);
+    cluster.bucket().set_faults(healthy());
+    cluster.pass(5 * SECOND);
+    for broker in [2, 3] {
+        cluster.until_evicted(broker, 10);
+        assert_eq!(cluster.tiers(broker).log_start.0, 0);
+        assert_eq!(cluster.read(broker, 0..10), Vec::from_iter(0..10));
+    }
 }
 
 #[test]

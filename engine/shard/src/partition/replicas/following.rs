@@ -237,6 +237,7 @@ impl<I: Incoming> Reader<'_, I> {
             .first_chunk()
             .ok_or("the leader sent an invalid tier state")?;
         if let Some((partition, _)) = self.puller.in_session(log, session) {
+            partition.hold_evictions(bytes.get(TierState::LEN) == Some(&1));
             partition.learn_tier(TierState::decode(tier));
         }
         Ok(())

@@ -46,10 +46,15 @@ impl TierMessages {
 }
 
 impl FollowerStream {
-    /// Queues the tier state for a follower whose log has been verified in `session`.
-    pub(crate) fn send_tier(&self, log: LogId, session: SessionId, tier: TierState) {
-        let len = TierState::LEN as u32;
-        let run = Bytes::copy_from_slice(&tier.encode());
+    /// Queues the tier state for a follower whose log has been verified in `session`. The byte after
+    /// the state is 1 if the follower must not evict.
+    pub(crate) fn send_tier(&self, log: LogId, session: SessionId, tier: TierState, is_held: bool) {
+        let run: Bytes = tier
+            .encode()
+            .into_iter()
+            .chain([u8::from(is_held)])
+            .collect();
+        let len = run.len() as u32;
         self.queue(log, session, (LeaderSaid::Tier { len }, Some(run)));
     }
 

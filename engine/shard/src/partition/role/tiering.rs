@@ -32,7 +32,7 @@ impl Partition {
         let (tier, replica) = (self.log.tier(), self.role.replica.borrow());
         let leader = replica.as_ref().and_then(Replica::as_leader);
         if tier.serial > 0 && leader.is_some_and(|it| it.has_verified(to, session)) {
-            stream.send_tier(self.id, session, tier);
+            stream.send_tier(self.id, session, tier, self.holds_evictions());
         }
     }
 

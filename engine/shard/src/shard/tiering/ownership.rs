@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use millrace_model::TopicId;
 use millrace_replication::cluster::Founding;
-use millrace_runtime::{elapsed, now};
+use millrace_runtime::{elapsed, now, random};
 use millrace_tier::{Bucket, Owner, keys};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,9 @@ pub struct StoreRecord {
     pub generation: u64,
     /// The generation whose snapshots an unfinished restore loads.
     pub restoring: Option<u64>,
+    /// A random number that distinguishes stores with the same owner.
+    #[serde(default)]
+    pub id: u32,
 }
 
 impl Document for StoreRecord {}
@@ -65,13 +68,12 @@ impl Shard {
 
     /// Returns the identity under which this cluster owns its store, from a recent check.
     pub async fn store_owner(&self) -> Result<Owner, StoreError> {
-        let is_recent = |_: &StoreRecord, age| age < OWNER_LIFETIME;
-        let store = self
-            .ownership
-            .store
-            .run(is_recent, self.verify_store())
-            .await?;
-        self.owner_in(&store)
+        self.owner_in(&self.recent_store().await?)
+    }
+
+    /// Returns the [ID](StoreRecord::id) of this broker's store, from a recent check.
+    pub async fn store_id(&self) -> Result<u32, StoreError> {
+        Ok(self.recent_store().await?.id)
     }
 
     /// Returns this cluster's identity in a store that it owns.
@@ -109,6 +111,14 @@ impl Shard {
         self.ownership.backup_failure.replace(failure);
     }
 
+    async fn recent_store(&self) -> Result<StoreRecord, StoreError> {
+        let is_recent = |_: &StoreRecord, age| age < OWNER_LIFETIME;
+        self.ownership
+            .store
+            .run(is_recent, self.verify_store())
+            .await
+    }
+
     async fn read_own_store(&self) -> Result<StoreRecord, StoreError> {
         let (bucket, founding) = (self.require_bucket()?, self.founding()?.to_string());
         let mut stored = document::read(&*bucket, keys::STORE).await?;
@@ -124,6 +134,7 @@ impl Shard {
                     cluster_id: self.cluster_id().to_owned(),
                     generation: 1,
                     restoring: None,
+                    id: random() as u32,
                 }))
             };
             stored = document::update(&*bucket, keys::STORE, create).await?;

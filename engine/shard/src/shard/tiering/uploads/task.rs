@@ -114,13 +114,21 @@ impl Uploader {
             *self = Self::new(Rc::clone(&self.shard), Rc::clone(&self.progress));
             self.epoch = partition.leads_in();
             self.progress.oldest.set(None);
-            self.report(partition, Ok(()));
+            self.progress.failure.take();
         }
         let refuses = self.shard.guard_disk(partition, &self.progress);
         let Some(epoch) = self.epoch else {
             follow_switching_off(partition);
             return Next::Wait(None);
         };
+        if partition.log().tier().has_records()
+            && partition.log().settings().tiers()
+            && !partition.holds_evictions()
+            && let Some(why) = self.shard.store_refusal()
+        {
+            // An idle partition makes no request of its own that could fail.
+            return self.report(partition, Err(BacklogCause::Stopped(why)));
+        }
         let due = self.due(partition).await;
         if due.is_none() && !partition.log().settings().tiers() {
             // Switching off has made the failed work unnecessary.
@@ -133,7 +141,11 @@ impl Uploader {
             return Next::Wait(wait.into_iter().chain(recheck).min());
         }
         let result = self.guarded_turn(partition, epoch).await;
-        self.report(partition, result)
+        match partition.leads_in() == Some(epoch) {
+            true => self.report(partition, result),
+            // The next leader decides whether this replica evicts.
+            false => Next::Continue,
+        }
     }
 
     /// Takes a turn. The disk is checked meanwhile, because a turn can wait long for the store.
@@ -171,7 +183,9 @@ impl Uploader {
         if self.progress.checks_retention.take() {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
-        if self.expires || self.is_head_outdated(partition) {
+        // A hold outlasts a change of leader, and ends with a successful turn.
+        let is_held = partition.holds_evictions() && log.settings().tiers();
+        if is_held || self.expires || self.is_head_outdated(partition) {
             return Some(AT_ONCE);
         }
         let grace = self.shard.tier_settings().trash_grace;
@@ -192,12 +206,12 @@ impl Uploader {
         self.progress.failure.replace(result.clone().err());
         let Err(cause) = result else {
             self.backoff = Duration::ZERO;
-            partition.log().hold_evictions(false);
+            partition.hold_evictions(false);
             return Next::Continue;
         };
         if matches!(cause, BacklogCause::Stopped(_)) {
             // The bucket may no longer have what the last known head names.
-            partition.log().hold_evictions(true);
+            partition.hold_evictions(true);
             self.term = None;
         }
         self.shard.uploads().warn(partition, &cause);

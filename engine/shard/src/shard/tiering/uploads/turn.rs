@@ -32,6 +32,8 @@ impl Uploader {
         };
         if is_off && !partition.log().settings().tiers() && !term.writer.draft().entries.is_empty()
         {
+            // If tiering is switched on before the commit, the known head must permit no eviction.
+            partition.hold_evictions(true);
             term.writer.begin_anew(partition.log_start());
         }
         let result = self.work(partition, &*bucket, &mut term).await;
@@ -63,8 +65,9 @@ impl Uploader {
         };
         self.expires = expired.is_err();
         term.writer.trim(bucket, partition.log_start()).await?;
-        if !self.backoff.is_zero() {
-            // The head is small, so it tests the store before the log is read again.
+        if !self.backoff.is_zero() || partition.holds_evictions() {
+            // The head is small, so it tests the store before the log is read again. A hold ends
+            // with this turn, so an emptied head cannot wait for the commit interval.
             self.commit(partition, bucket, term).await?;
         }
         let uploaded = self.upload(partition, bucket, term).await;
