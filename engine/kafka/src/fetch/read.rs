@@ -279,7 +279,10 @@ async fn read_one(
     }
     // A redirection depends on the followers' progress, which watchers are not told.
     let may_redirect = location.is_some_and(|it| it.may_be_redirected(shard, partition));
+    // Remote records keep their memory until the partition is read at a later offset.
+    let is_remote = offset.is_some_and(|it| partition.is_remote(it));
     if next == Some(end)
+        && !is_remote
         && !one.is_loading
         && !one.is_urgent()
         && !partition.is_damaged()

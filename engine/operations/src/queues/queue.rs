@@ -206,10 +206,9 @@ impl Queue {
             }
             state.next_available(Offset::ZERO..end, &context.settings)
         });
-        // The end of a load notifies the watcher.
-        let is_available = next
-            .flatten()
-            .is_some_and(|it| !self.partition.is_loading(it));
+        // The end of a load notifies the watcher. Asking at the end releases the last remote records.
+        let is_loading = self.partition.is_loading(next.flatten().unwrap_or(end));
+        let is_available = next.flatten().is_some() && !is_loading;
         let mut consumers = group.consumers.borrow_mut();
         if is_available {
             consumers.wake_one(self.partition.id());
