@@ -1,6 +1,6 @@
 //! Metadata for native clients: brokers, topics and leaders.
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, GROUP_OFFSETS_TOPIC};
 use millrace_operations::operations::Caller;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
@@ -27,11 +27,16 @@ pub(super) async fn whole(
     names: Option<&[String]>,
 ) -> Result<Metadata, Refusal> {
     let cluster = shard.metadata().cluster().clone();
+    // Clients find group coordinators by requesting the leaders of the offsets topic by name.
+    let is_visible = |name: &str| {
+        can_describe(caller, name)
+            || (names.is_some() && name == GROUP_OFFSETS_TOPIC && caller.can_find_coordinators())
+    };
     let (topics, len) = match names {
-        None => gather(shard, caller, cluster.topics(), MAX_MESSAGE_LEN).await,
+        None => gather(shard, is_visible, cluster.topics(), MAX_MESSAGE_LEN).await,
         Some(names) => {
             let named = names.iter().filter_map(|name| cluster.topic_named(name));
-            gather(shard, caller, named, MAX_MESSAGE_LEN).await
+            gather(shard, is_visible, named, MAX_MESSAGE_LEN).await
         }
     };
     if len > MAX_MESSAGE_LEN {
@@ -46,21 +51,26 @@ pub(super) async fn whole(
 /// Returns the next page of topics whose names sort after `after`. An empty page is the last.
 pub(super) async fn page(shard: &Shard, caller: &Caller<'_>, after: &str) -> Metadata {
     let cluster = shard.metadata().cluster().clone();
-    let (topics, _) = gather(shard, caller, cluster.topics_after(after), PAGE_LEN).await;
+    let is_visible = |name: &str| can_describe(caller, name);
+    let (topics, _) = gather(shard, is_visible, cluster.topics_after(after), PAGE_LEN).await;
     with_topics(shard, caller, &cluster, topics)
 }
 
-/// Collects the topics that the caller may describe, until they exceed `max_len` bytes. Also
-/// returns their approximate size.
+fn can_describe(caller: &Caller<'_>, topic: &str) -> bool {
+    caller.can(Operation::Describe, Resource::topic(topic))
+}
+
+/// Collects the visible topics, until they exceed `max_len` bytes. Also returns their approximate
+/// size.
 async fn gather(
     shard: &Shard,
-    caller: &Caller<'_>,
+    is_visible: impl Fn(&str) -> bool,
     topics: impl Iterator<Item = &ClusterTopic>,
     max_len: usize,
 ) -> (Vec<Topic>, usize) {
     let (mut gathered, mut len, mut pace) = (Vec::new(), 0, shard.pace());
     for topic in topics {
-        if caller.can(Operation::Describe, Resource::topic(&topic.name)) {
+        if is_visible(&topic.name) {
             len += TOPIC_LEN + topic.name.len() + PARTITION_LEN * topic.partitions.len();
             gathered.push(Topic {
                 name: topic.name.to_string(),

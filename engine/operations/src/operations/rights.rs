@@ -95,6 +95,13 @@ impl Caller<'_> {
         rights.is_none_or(|rights| rights.rules.allows_any(self.subject(), operation, kind))
     }
 
+    /// Returns whether the caller may use some group, and must therefore find coordinators.
+    pub fn can_find_coordinators(&self) -> bool {
+        [Operation::Read, Operation::Describe, Operation::Delete]
+            .into_iter()
+            .any(|operation| self.can_with_any(operation, ResourceType::Group))
+    }
+
     /// Returns the allowed operations on a resource, one bit per operation code. Returns 0 if the
     /// caller may not describe it.
     pub fn operations(&self, with: Resource<'_>) -> i32 {

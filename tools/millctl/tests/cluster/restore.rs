@@ -55,14 +55,6 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
     )
     .unwrap();
     run(&old, &admin, "acl add alice read topic:t group:*", "").unwrap();
-    // The native client finds coordinators in the metadata of this topic.
-    run(
-        &old,
-        &admin,
-        "acl add alice describe topic:__consumer_offsets",
-        "",
-    )
-    .unwrap();
     run(
         &old,
         &admin,

@@ -234,8 +234,8 @@ fn said(partition: &TroubledPartition) -> String {
     let way_out = match partition.trouble {
         Trouble::Leaderless => {
             "; no running replica is known to have all records: start the brokers of these \
-             replicas, or accept data loss by setting `unclean.leader.election.enable=true` on \
-             the topic"
+             replicas and repair their disks, or accept data loss by setting \
+             `unclean.leader.election.enable=true` on the topic"
         }
         Trouble::UnderMinInSync | Trouble::UnderReplicated => "",
     };
