@@ -103,10 +103,11 @@ class Cluster:
             (self.place(broker) / "millrace.toml").write_text(text, encoding="utf-8")
 
     def settings(self, settings: Mapping[str, int | str]) -> None:
-        """Adds settings for every broker that is started from now on."""
+        """Adds or replaces settings for every broker that is started from now on."""
         for broker in self.listen:
-            with open(self.place(broker) / "millrace.toml", "a", encoding="utf-8") as file:
-                file.writelines(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+            file = self.place(broker) / "millrace.toml"
+            kept = [line for line in file.read_text(encoding="utf-8").splitlines(keepends=True) if line.partition(" = ")[0] not in settings]
+            file.write_text("".join(kept + [f"{key} = {json.dumps(value)}\n" for key, value in settings.items()]), encoding="utf-8")
 
     def place(self, broker):
         return self.directory / f"broker-{broker}"
