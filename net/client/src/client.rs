@@ -543,7 +543,7 @@ impl Client {
 /// Returns the total number of attempts for a leader request that fails with `code`.
 fn attempts_after(code: ErrorCode) -> u32 {
     match code {
-        ErrorCode::NotLeaderOrFollower => LEADER_ATTEMPTS,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable => LEADER_ATTEMPTS,
         ErrorCode::UnknownTopicId => TOPIC_ATTEMPTS,
         _ => 1,
     }

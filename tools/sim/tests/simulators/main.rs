@@ -16,8 +16,8 @@ mod planted_broker_faults;
 #[cfg(debug_assertions)]
 mod planted_faults;
 mod produce_timeouts;
-mod tiered_reads;
 mod tiered_compaction;
+mod tiered_reads;
 mod tiered_recovery;
 mod tiered_replicas;
 mod tiered_uploads;
