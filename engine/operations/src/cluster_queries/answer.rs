@@ -17,10 +17,11 @@ use super::question::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
-use super::{parse, redrive, shared_store};
+use super::{parse, redrive};
 use crate::coordinator::groups::{backup, share};
 use crate::observe;
 use crate::operations::readers::Isolation;
+use crate::operations::shared_store;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
     open_transactions, produce, progress, records, storage_status, stored_records, timeline,

@@ -12,7 +12,6 @@
 //! | `lag` | the history of consumer lag |
 //! | `dead_letters`, `redrive` | the dead letters of share groups |
 //! | `delays` | the counts of delayed records |
-//! | `shared_store` | the check that all brokers use one object store |
 //!
 //! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
 //! if the user had connected directly. Queries about dead letters, delays and restores are instead
@@ -30,7 +29,6 @@ mod pages;
 mod question;
 mod records;
 mod redrive;
-pub(crate) mod shared_store;
 
 use std::cell::RefCell;
 use std::rc::Rc;

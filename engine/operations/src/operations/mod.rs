@@ -77,6 +77,7 @@ pub mod settings;
 pub mod share_groups;
 pub mod share_sessions;
 mod share_settings;
+pub(crate) mod shared_store;
 pub mod storage_status;
 pub mod stored_records;
 mod tiering_settings;

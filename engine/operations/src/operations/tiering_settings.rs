@@ -12,8 +12,7 @@ use millrace_runtime::sleep;
 use millrace_shard::shard::tiering::document::StoreError;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
-use super::{Intent, change};
-use crate::cluster_queries::shared_store;
+use super::{Intent, change, shared_store};
 
 /// Checks a request that sets `names` and results in the settings `after`. Returns the internal
 /// override to add if the request enables tiered storage.

@@ -1,6 +1,8 @@
 //! Checks that all brokers use the same object store. Their URLs do not show it: a directory may be
 //! local to each machine, and one bucket may have several addresses.
 
+use std::time::Duration;
+
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, ShardId};
 use millrace_replication::Refusal;
@@ -10,10 +12,12 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::document::StoreError;
 use millrace_wire::{Request, Response};
 
-use super::{AT_A_TIME, QUICK};
+/// Maximum concurrent queries, and the timeout of each.
+const AT_A_TIME: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The `Observe` path of the query.
-pub(super) const PATH: &str = "/store-id";
+pub(crate) const PATH: &str = "/store-id";
 
 /// Fails if this broker's store is refused, or an active broker has another one or none. Brokers
 /// that do not respond in time are skipped.
@@ -38,7 +42,7 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
             matches!(response, Ok(Response::Text(id)) if id != *own).then_some(broker)
         };
         or(differs, async {
-            sleep(QUICK).await;
+            sleep(TIMEOUT).await;
             None
         })
     });
@@ -58,7 +62,7 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
 }
 
 /// Returns the ID of this broker's store, or an empty text if it has no usable one.
-pub(super) async fn answer(shard: &Shard) -> Result<String, Refusal> {
+pub(crate) async fn answer(shard: &Shard) -> Result<String, Refusal> {
     match shard.store_id().await {
         Ok(id) => Ok(id.to_string()),
         Err(StoreError::Refused(_)) => Ok(String::new()),
