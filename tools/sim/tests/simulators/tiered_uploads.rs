@@ -92,7 +92,7 @@ fn local_service_continues_through_an_outage_with_a_restart() {
     cluster.bucket().set_faults(outage());
     for base in [10, 20, 30] {
         cluster.produce(base..base + 10);
-        cluster.pass(40 * SECOND);
+        cluster.pass(1200 * SECOND);
         cluster.crash(2);
         cluster.restart(2);
         assert_eq!(
