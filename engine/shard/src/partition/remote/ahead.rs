@@ -12,7 +12,10 @@ use crate::tasks;
 /// Larger requests would not make a store faster.
 const MAX_RANGE: usize = 4 << 20;
 
-/// The window doubles with each range that is read, up to this many ranges.
+/// The window grows by this factor with each range that is read. Each step takes a round trip.
+const GROWTH: usize = 4;
+
+/// The largest window, in ranges.
 const MAX_WINDOW: usize = 8;
 
 /// The number of objects after the window whose indexes are requested, so that the window does not
@@ -50,7 +53,9 @@ impl RemoteLog {
             let Some(range) = self.range_at(next) else {
                 return Ok(());
             };
-            range.window.update(|it| it.max(2 * window).min(MAX_WINDOW));
+            range
+                .window
+                .update(|it| it.max(GROWTH * window).min(MAX_WINDOW));
             range.has_consumer.set(true);
             range.used.set(millrace_runtime::now());
             next = range.offsets().end;
