@@ -51,6 +51,10 @@ impl Partition {
         if !self.reports.has_trouble() && !self.log.is_in_trouble() {
             return;
         }
+        // A write can fail after the partition was closed, and nothing would withdraw that report.
+        if self.ended_with().is_some() {
+            return;
+        }
         let trouble = self.log.trouble();
         if !self.reports.note_trouble(trouble.as_ref()) {
             return;
