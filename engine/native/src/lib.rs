@@ -23,6 +23,7 @@ mod peers;
 mod produce;
 mod queues;
 mod quotas;
+mod replication;
 mod share_session;
 mod stream;
 mod transactions;
@@ -40,11 +41,10 @@ use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_security::requirements::NativeApi;
 use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::partition::replicas::serve_replica_stream;
 use millrace_shard::shard::Shard;
 use millrace_wire::{
-    ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QueueOpen, QuorumOpen, ReplicaOpen, Request,
-    StreamKind, TransactionalProduceOpen,
+    ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QueueOpen, QuorumOpen, ReplicaOpen,
+    ReplicaRoute, Request, StreamKind, TransactionalProduceOpen,
 };
 
 use allowance::StreamLimit;
@@ -210,21 +210,15 @@ async fn serve_stream(
                 Err(refusal) => peers::turn_away(&mut incoming, &mut send, refusal).await,
             }
         }
+        Opened::ReplicaRoute((route, rest)) => {
+            let serving = replication::serve_routed(shard, known, route, incoming, send, rest);
+            named(Work::Peers, Box::pin(serving)).await;
+        }
         Opened::Replicate((open, rest)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
-                    let from = open.broker;
-                    let host = Rc::clone(shard.replicas());
-                    let recv = incoming.stream;
-                    let serving =
-                        serve_replica_stream(host, Rc::clone(&shard), from, open, recv, send, rest);
-                    // The result is irrelevant: the follower sees the end of the stream.
-                    let serving = async {
-                        serving.await;
-                        Ok::<(), stream::AbortReason>(())
-                    };
-                    let serving = stream::until_drain(&shard, serving);
-                    let _ended = named(Work::Peers, Box::pin(serving)).await;
+                    let serving = replication::serve(shard, open, incoming.stream, send, rest);
+                    named(Work::Peers, Box::pin(serving)).await;
                 }
                 Err(refusal) => peers::turn_away(&mut incoming, &mut send, refusal).await,
             }
@@ -265,6 +259,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
         }
         StreamKind::Queue => Opened::Queue(opening.message(incoming).await?),
         StreamKind::Quorum => Opened::Quorum(opening.message(incoming).await?),
+        StreamKind::ReplicaRoute => Opened::ReplicaRoute(opening.message(incoming).await?),
         StreamKind::Replicate => Opened::Replicate(opening.message(incoming).await?),
     })
 }
@@ -276,6 +271,7 @@ enum Opened {
     Consume((ConsumeOpen, ChunkQueue), StreamKind),
     Queue((QueueOpen, ChunkQueue)),
     Quorum((QuorumOpen, ChunkQueue)),
+    ReplicaRoute((ReplicaRoute, ChunkQueue)),
     Replicate((ReplicaOpen, ChunkQueue)),
 }
 
@@ -285,7 +281,11 @@ impl Opened {
         match self {
             Self::Produce((wanted, _)) => Some(wanted.need()),
             Self::Consume((open, _), _) => Some(consume::need(open)),
-            Self::Control(_) | Self::Queue(_) | Self::Quorum(_) | Self::Replicate(_) => None,
+            Self::Control(_)
+            | Self::Queue(_)
+            | Self::Quorum(_)
+            | Self::ReplicaRoute(_)
+            | Self::Replicate(_) => None,
         }
     }
 
@@ -313,7 +313,7 @@ impl Opened {
                 _ => true,
             },
             Self::Produce(_) | Self::Consume(..) | Self::Queue(_) => true,
-            Self::Quorum(_) | Self::Replicate(_) => false,
+            Self::Quorum(_) | Self::ReplicaRoute(_) | Self::Replicate(_) => false,
         }
     }
 }

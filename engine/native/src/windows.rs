@@ -33,6 +33,14 @@ pub(super) fn widen_for_peer(connection: &Connection) {
     connection.set_send_window(TransportLimits::LEADER_SEND_WINDOW.into());
 }
 
+/// Gives a peer's connection the windows of one connection per shard, so that the streams of one
+/// shard cannot block those of another.
+pub(super) fn widen_for_forwarding(shard: &Shard, connection: &Connection) {
+    let shards = u32::from(shard.shards().get());
+    connection.set_send_window((shards * TransportLimits::LEADER_SEND_WINDOW).into());
+    connection.set_receive_window((shards * TransportLimits::broker().connection_window).into());
+}
+
 /// Reserves memory for the window of a stream that may have to wait, if any is left.
 pub(super) fn room_to_wait(shard: &Shard) -> Option<Permit> {
     let window = transport_limits(shard).stream_window as usize;

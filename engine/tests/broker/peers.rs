@@ -6,8 +6,8 @@ use millrace_engine::config::{Config, OptionalPath, Voter, Voters};
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ShardId};
 use millrace_net::{PeerFiles, PeerIdentity};
 use millrace_wire::{
-    MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, ReplicaOpen, Request, Response, StreamKind,
-    encode, put_quorum_message, reset_code,
+    MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, ReplicaOpen, ReplicaRoute, Request, Response,
+    StreamKind, encode, put_quorum_message, reset_code,
 };
 
 use crate::certificates::{Authority, Files};
@@ -90,6 +90,11 @@ async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
     assert_eq!(refusal(raw, StreamKind::Quorum, &open).await, REFUSED);
     let open = replica_open(broker, cluster);
     assert_eq!(refusal(raw, StreamKind::Replicate, &open).await, REFUSED);
+    let route = ReplicaRoute { shard: ShardId(1) };
+    assert_eq!(
+        refusal(raw, StreamKind::ReplicaRoute, &route).await,
+        REFUSED
+    );
     assert_eq!(request(raw, &Request::Peer(vec![1])).await, REFUSED);
     assert_eq!(
         request(raw, &Request::Metrics).await,
@@ -150,6 +155,11 @@ async fn a_peer_that_talks_nonsense_harms_nobody() {
         stopped.into_inner(),
         u64::from(reset_code(ErrorCode::InvalidRequest))
     );
+    let route = ReplicaRoute {
+        shard: ShardId(200),
+    };
+    let code = refusal(&two, StreamKind::ReplicaRoute, &route).await;
+    assert_eq!(code, ErrorCode::InvalidRequest);
     for nonsense in [vec![], vec![1], vec![0xff; 300]] {
         assert_ne!(
             request(&two, &Request::Peer(nonsense)).await,

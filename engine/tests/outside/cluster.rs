@@ -3,6 +3,7 @@
 
 mod delays;
 mod share_failover;
+mod unequal_cores;
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -44,18 +45,21 @@ fn voters(nodes: &[Node; 3]) -> String {
 
 /// Starts a broker from a file that names one client listener.
 fn start_from_properties(node: &Node, voters: &str, more: &str) -> Process {
+    Process::start(node.directory.path(), &properties(node, voters, more), &[])
+}
+
+fn properties(node: &Node, voters: &str, more: &str) -> String {
     let Node {
         id,
         outside,
         controller,
         ..
     } = node;
-    let properties = format!(
+    format!(
         "{COMMON}node.id={id}\nprocess.roles=broker,controller\ncluster.id={CLUSTER_ID}\n\
          listeners=PLAINTEXT://:{outside},CONTROLLER://:{controller}\ncontroller.listener.names=CONTROLLER\n\
          controller.quorum.voters={voters}\n{more}"
-    );
-    Process::start(node.directory.path(), &properties, &[])
+    )
 }
 
 /// Starts a broker from the variables of Apache's image, with an inside and an outside listener.

@@ -18,13 +18,23 @@ pub(crate) struct Process {
 impl Process {
     /// Starts a broker with `server.properties` and its data in `directory`.
     pub(crate) fn start(directory: &Path, properties: &str, variables: &[(&str, String)]) -> Self {
+        Self::start_on(1, directory, properties, variables)
+    }
+
+    /// Like [`Self::start`], with this number of shards.
+    pub(crate) fn start_on(
+        cores: u8,
+        directory: &Path,
+        properties: &str,
+        variables: &[(&str, String)],
+    ) -> Self {
         let file = directory.join("server.properties");
         fs::write(&file, properties).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_millrace"))
             .args([
                 "serve",
                 "--cores",
-                "1",
+                &cores.to_string(),
                 "--http",
                 "127.0.0.1:0",
                 "--data-dir",

@@ -195,6 +195,13 @@ impl Connection {
         }
     }
 
+    /// Sets the maximum number of unread bytes across all streams.
+    pub fn set_receive_window(&self, bytes: VarInt) {
+        if let Self::Quic(quic) = self {
+            quic.set_receive_window(bytes);
+        }
+    }
+
     /// Sets the maximum number of concurrent streams that the peer may open.
     pub fn set_max_concurrent_bi_streams(&self, count: VarInt) {
         if let Self::Quic(quic) = self {

@@ -13,7 +13,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::{
     ConsumeOpen, ConsumeOpened, MAX_MESSAGE_LEN, PREFACE_LEN, Preface, PrefaceError, ProduceOpen,
     ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, ReplicaOpen, ReplicaOpened,
-    Request, Response, StreamKind, TransactionalProduceOpen,
+    ReplicaRoute, Request, Response, StreamKind, TransactionalProduceOpen,
 };
 
 /// A message that follows a [`Preface`].
@@ -61,6 +61,7 @@ messages!(
     QueueEvent,
     ReplicaOpen,
     ReplicaOpened,
+    ReplicaRoute,
     TransactionalProduceOpen
 );
 

@@ -7,8 +7,8 @@ use crate::{
     ACK_LEN, AckReader, ChunkQueue, ConsumeOpen, ConsumeOpened, FollowerRecord, FrameReader,
     LeaderRecord, Message, MessageReader, PREFACE_LEN, Preface, ProduceOpen, ProduceOpened,
     QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record, RecordReader,
-    ReplicaOpen, ReplicaOpened, Request, Response, StreamKind, TransactionalProduceOpen, decode,
-    encode, put_quorum_message,
+    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
+    TransactionalProduceOpen, decode, encode, put_quorum_message,
 };
 
 /// A frame limit small enough for the fuzzer to exceed.
@@ -28,6 +28,7 @@ pub fn messages(data: &[u8]) {
     message::<QueueEvent>(data);
     message::<ConsumeOpen>(data);
     message::<ConsumeOpened>(data);
+    message::<ReplicaRoute>(data);
     message::<ReplicaOpen>(data);
     message::<ReplicaOpened>(data);
     message::<TransactionalProduceOpen>(data);

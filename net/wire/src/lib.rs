@@ -15,8 +15,9 @@
 //! | [`StreamKind::ProduceInTransaction`] | preface, [`TransactionalProduceOpen`], then frames | same as [`StreamKind::Produce`] |
 //! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | same as `Consume` and `ConsumeReplica` | the same, including frames of open and aborted transactions |
 //! | [`StreamKind::Queue`] | preface, [`QueueOpen`], then [`QueueCommand`]s | [`QueueEvent`]s with record batches |
+//! | [`StreamKind::ReplicaRoute`] | preface, [`ReplicaRoute`], then a `Replicate` stream | the same |
 //!
-//! `Replicate` and `Quorum` streams are accepted only from brokers of the cluster, authenticated by
+//! `Replicate`, `ReplicaRoute` and `Quorum` streams are accepted only from brokers of the cluster, authenticated by
 //! certificate ([`PeerName`]).
 //!
 //! To reject a produce or consume stream, the broker sends a [`StreamKind::Control`] preface and
@@ -89,7 +90,7 @@ pub use quorum::{FOUNDING_LEN, QuorumOpen, QuorumReader, put_quorum_message};
 pub use record::{Record, RecordReader};
 pub use replica::{
     FollowerRecord, FollowerSaid, LeaderRecord, LeaderSaid, MAX_RUN_LEN, ReplicaMark, ReplicaOpen,
-    ReplicaOpened, ReplicaPosition, Subscription,
+    ReplicaOpened, ReplicaPosition, ReplicaRoute, Subscription,
 };
 pub use transactions::*;
 

@@ -29,6 +29,8 @@ pub enum StreamKind {
     ConsumeReplicaUncommitted = 9,
     /// A share session: records are acquired and acknowledged.
     Queue = 10,
+    /// Selects a shard of the leader, and then continues as [`Self::Replicate`].
+    ReplicaRoute = 11,
 }
 
 /// The header that opens each stream in each direction. The layout is little-endian:
@@ -104,6 +106,7 @@ impl Preface {
             8 => StreamKind::ConsumeUncommitted,
             9 => StreamKind::ConsumeReplicaUncommitted,
             10 => StreamKind::Queue,
+            11 => StreamKind::ReplicaRoute,
             other => return Err(PrefaceError::Kind(other)),
         };
         if message_len as usize > crate::MAX_MESSAGE_LEN {

@@ -19,6 +19,14 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// a run contains only whole frames.
 pub const MAX_RUN_LEN: usize = MAX_FRAME_LEN;
 
+/// Precedes [`ReplicaOpen`] on a connection to another shard of the leader, which confirms it with
+/// the same message and forwards the stream. Earlier releases reject it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct ReplicaRoute {
+    /// The leader's shard that must serve the stream.
+    pub shard: ShardId,
+}
+
 /// Opens a replica stream.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ReplicaOpen {

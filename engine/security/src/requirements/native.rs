@@ -123,7 +123,9 @@ impl NativeApi {
             | StreamKind::ConsumeUncommitted
             | StreamKind::ConsumeReplicaUncommitted => Some(Self::Consume),
             StreamKind::Queue => Some(Self::ConsumeQueue),
-            StreamKind::Replicate | StreamKind::Quorum => Some(Self::BetweenBrokers),
+            StreamKind::Replicate | StreamKind::ReplicaRoute | StreamKind::Quorum => {
+                Some(Self::BetweenBrokers)
+            }
         }
     }
 

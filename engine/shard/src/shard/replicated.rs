@@ -4,7 +4,6 @@
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_config::config::Period;
 use millrace_model::{BrokerId, ClusterId, ErrorCode, LogId, ShardCount, ShardId, TopicId};
 use millrace_net::task_watch::{Work, named};
@@ -14,11 +13,9 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
-use crate::partition::replicas::{
-    Incoming, Link, Outgoing, ProducerLoad, ReplicaContext, ReplicaContextParts, StreamEnded, image,
-};
+use crate::partition::replicas::{Link, ProducerLoad, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
-use crate::peers::{PeerConnection, Peers};
+use crate::peers::{PeerStream, Peers, StreamEnds};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
@@ -222,6 +219,19 @@ struct PeerLink {
     shard: Weak<Shard>,
 }
 
+impl PeerLink {
+    fn ends(&self, broker: BrokerId, leader: ShardId) -> Option<StreamEnds> {
+        let shard = self.shard.upgrade()?;
+        let cluster = shard.metadata.cluster();
+        Some(StreamEnds {
+            follower: shard.id(),
+            follower_shards: shard.shards(),
+            leader,
+            leader_shards: ShardCount::new(cluster.broker(broker)?.shards)?,
+        })
+    }
+}
+
 impl Link for PeerLink {
     type Incoming = PeerStream<RecvStream>;
     type Outgoing = PeerStream<SendStream>;
@@ -238,44 +248,7 @@ impl Link for PeerLink {
         broker: BrokerId,
         shard: ShardId,
     ) -> Result<(Self::Outgoing, Self::Incoming), String> {
-        let connection = self.peers.connection(broker, shard).await;
-        let connection = connection.map_err(|error| error.to_string())?;
-        let (send, recv) = connection
-            .open_bi()
-            .await
-            .map_err(|error| error.to_string())?;
-        let connection = Rc::new(connection);
-        Ok((
-            PeerStream {
-                stream: send,
-                _connection: Rc::clone(&connection),
-            },
-            PeerStream {
-                stream: recv,
-                _connection: connection,
-            },
-        ))
-    }
-}
-
-/// One half of a stream to a peer. It keeps the connection alive.
-struct PeerStream<S> {
-    stream: S,
-    _connection: Rc<PeerConnection>,
-}
-
-impl Incoming for PeerStream<RecvStream> {
-    async fn chunk(&mut self) -> Result<Bytes, StreamEnded> {
-        self.stream.chunk().await
-    }
-}
-
-impl Outgoing for PeerStream<SendStream> {
-    async fn write(&mut self, chunks: &mut [Bytes]) -> Result<(), StreamEnded> {
-        Outgoing::write(&mut self.stream, chunks).await
-    }
-
-    fn finish(&mut self) {
-        Outgoing::finish(&mut self.stream);
+        let ends = self.ends(broker, shard).ok_or("the broker is unknown")?;
+        self.peers.replica_stream(broker, ends).await
     }
 }

@@ -254,6 +254,7 @@ impl Serving {
             }
             StreamKind::Replicate
             | StreamKind::Quorum
+            | StreamKind::ReplicaRoute
             | StreamKind::Queue
             | StreamKind::ConsumeReplica
             | StreamKind::ConsumeUncommitted

@@ -4,7 +4,8 @@ use bytes::{Bytes, BytesMut};
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, LeaderEpoch, Offset, ShardId};
 use millrace_wire::{
     FOUNDING_LEN, FollowerRecord, FollowerSaid, LeaderRecord, LeaderSaid, QuorumOpen, Record,
-    ReplicaMark, ReplicaOpen, ReplicaOpened, ReplicaPosition, StreamKind, Subscription, encode,
+    ReplicaMark, ReplicaOpen, ReplicaOpened, ReplicaPosition, ReplicaRoute, StreamKind,
+    Subscription, encode,
 };
 
 use super::log;
@@ -44,7 +45,12 @@ pub(super) fn opens() -> Vec<(String, Bytes)> {
         shard: ShardId(3),
     };
     let kind = StreamKind::Replicate;
+    let route = encode(
+        StreamKind::ReplicaRoute,
+        &ReplicaRoute { shard: ShardId(3) },
+    );
     vec![
+        ("replica_route".into(), route.unwrap()),
         ("replica_open".into(), encode(kind, &open).unwrap()),
         ("replica_opened".into(), encode(kind, &opened).unwrap()),
     ]

@@ -199,6 +199,11 @@ impl History {
         };
         // In every other thousand seeds, brokers have enough shards to share journals.
         let shards = random.u8(1..=2) + 2 * u8::from(seed / 1_000 % 2 == 1);
+        // In half of those, the counts differ, so that replica streams are forwarded.
+        let shards = |id: u32| match seed % 2_000 >= 1_500 {
+            true => 2 + (shards + id as u8) % 3,
+            false => shards,
+        };
         let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
         let of_three = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
@@ -223,7 +228,15 @@ impl History {
         };
         // An odd seed disables a machine's journal, which would postpone the failure of one log.
         let odd = u64::from(load == Load::Queues && queues::fails_a_companion(seed));
-        let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..) | odd);
+        let machine = |id| {
+            Machine::new(
+                id,
+                shards(id),
+                voters,
+                settings.clone(),
+                random.u64(..) | odd,
+            )
+        };
         let machines: Vec<_> = (1..=machines).map(machine).collect();
         let age = Rc::new(Cell::default());
         let setting = ClientContext {

@@ -86,7 +86,7 @@ impl Outgoing for SendStream {
 }
 
 /// Receives the next chunk of a partly received message, with a timeout.
-pub(super) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
+pub(crate) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
     let mut chunk = std::pin::pin!(incoming.chunk());
     if let Some(chunk) = poll_once(chunk.as_mut()).await {
         return chunk;
