@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Wake, Waker};
 
-use crate::home::{signal, waking};
+use crate::home::{application_bell, signal};
 use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
@@ -124,19 +124,19 @@ pub(crate) fn event(flags: libc::c_int) -> io::Result<File> {
 }
 
 /// Awaits a future that another thread completes, such as a message or a reply, so that its wake-up
-/// also interrupts a nap on the shard's ring. It has no effect on epoll or in a simulation.
+/// also interrupts a nap on the ring of an application's glommio executor. It has no effect on a
+/// shard, where every task's waker does that.
 pub async fn across<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut loud: Option<(Waker, Waker)> = None;
     poll_fn(|cx| {
         if !matches!(&loud, Some((of, _)) if of.will_wake(cx.waker())) {
-            let Some((bell, waking)) = waking() else {
+            let Some(bell) = application_bell() else {
                 return future.as_mut().poll(cx);
             };
             let of = cx.waker().clone();
             let waker = Arc::new(RingingWaker {
                 bell,
-                waking,
                 home: this_thread(),
                 of: of.clone(),
             });
@@ -148,34 +148,29 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// How another thread wakes a task on io_uring.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Waking {
-    /// The shard's driver calls the task's waker.
-    ByDriver,
-    /// The other thread calls it too, because the executor is not ours and may have no driver.
-    AlsoDirectly,
+/// Makes the shard of `bell` call `waker` on its own thread.
+pub(crate) fn post(bell: Arc<Bell>, waker: Waker) {
+    bell.posted().push(waker);
+    if bell.mark_rung() {
+        signal(bell);
+    }
 }
 
-/// A waker that, when called from another thread, posts itself to its shard and rings the bell.
+/// A waker that, when called from another thread, also posts itself to its executor's bell.
 struct RingingWaker {
     bell: Weak<Bell>,
-    waking: Waking,
     home: usize,
     of: Waker,
 }
 
 impl Wake for RingingWaker {
     fn wake(self: Arc<Self>) {
-        let is_home = this_thread() == self.home;
-        if is_home || self.waking == Waking::AlsoDirectly {
-            self.of.wake_by_ref();
-        }
-        if !is_home && let Some(bell) = self.bell.upgrade() {
-            bell.posted().push(Waker::from(self));
-            if bell.mark_rung() {
-                signal(bell);
-            }
+        // An application's executor may have no driver.
+        self.of.wake_by_ref();
+        if this_thread() != self.home
+            && let Some(bell) = self.bell.upgrade()
+        {
+            post(bell, Waker::from(self));
         }
     }
 }

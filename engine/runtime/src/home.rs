@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Instant;
 
-use crate::bell::{Bell, Waking};
+use crate::bell::Bell;
 use crate::operation::{Operations, Request};
 use crate::pool::{BLOCKING_THREADS, Job, Pool};
 use crate::portable::Epoll;
@@ -86,13 +86,13 @@ pub(crate) fn existing() -> Option<Rc<Home>> {
     existing.ok().flatten()
 }
 
-/// Returns how other threads must wake this thread's tasks, or `None` if their wakers suffice.
-pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
-    let (home, waking) = match uring::is_own_executor() {
-        true => (current(), Waking::ByDriver),
-        false => (existing()?, Waking::AlsoDirectly),
-    };
-    matches!(home.backend, Backend::Uring(_)).then(|| (Arc::downgrade(&home.bell), waking))
+/// Returns the bell of this thread if it runs an application's glommio executor.
+pub(crate) fn application_bell() -> Option<Weak<Bell>> {
+    if uring::is_own_executor() {
+        return None;
+    }
+    let home = existing()?;
+    matches!(home.backend, Backend::Uring(_)).then(|| Arc::downgrade(&home.bell))
 }
 
 /// Signals another shard's bell, at the end of [`crate::wake_together`] if that is running.
@@ -125,7 +125,7 @@ pub(crate) fn exchange(current: Option<Current>) -> Option<Current> {
 }
 
 impl Home {
-    pub(crate) fn new(backend: impl FnOnce(&Bell) -> io::Result<Backend>) -> io::Result<Self> {
+    pub(crate) fn new(backend: impl FnOnce(&Arc<Bell>) -> io::Result<Backend>) -> io::Result<Self> {
         let bell = Arc::new(Bell::new()?);
         Ok(Self {
             backend: backend(&bell)?,

@@ -69,6 +69,8 @@ impl Pool {
         let mut state = self.shared.lock();
         state.jobs.push_back(job);
         if state.jobs.len() <= state.idle {
+            // The woken thread would otherwise block on the lock.
+            drop(state);
             self.shared.wanted.notify_one();
             return;
         }

@@ -89,7 +89,7 @@ pub fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 'static) 
 
 fn spawn_boxed<T: 'static>(class: Class, task: Pin<Box<dyn Future<Output = T>>>) -> Task<T> {
     Task(match &current().backend {
-        Backend::Uring(_) => Kind::Uring(uring::spawn(class, task)),
+        Backend::Uring(ring) => Kind::Uring(uring::spawn(ring, class, task)),
         Backend::Portable(_) => Kind::Portable(portable::spawn(class, task)),
         #[cfg(feature = "simulated")]
         Backend::Simulated(tasks) => Kind::Simulated(tasks.spawn(task)),

@@ -54,7 +54,7 @@ fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
                 // Moves the drop across the instructions of the send.
                 (0..round % 64).for_each(|_| spin_loop());
                 drop(answer);
-                // Lets the driver release the posted wakers, of which glommio allows 32,767.
+                // Lets the driver release the posted wakers.
                 if round % 1024 == 0 {
                     yield_to_all().await;
                 }

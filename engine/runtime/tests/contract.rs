@@ -195,6 +195,40 @@ fn other_threads_are_heard() {
 }
 
 #[test]
+fn another_thread_can_wake_any_task_of_a_sleeping_shard() {
+    async fn exchange() {
+        for pause in [0, 1, 100] {
+            let (send, message) = flume::bounded(1);
+            let (confirm, confirmation) = flume::bounded(1);
+            let other = std::thread::spawn(move || {
+                std::thread::sleep(pause * MILLI);
+                send.send(()).unwrap();
+                // Shorter than the interval at which glommio's own wake-ups are checked.
+                confirmation.recv_timeout(Duration::from_secs(40)).unwrap();
+            });
+            message.recv_async().await.unwrap();
+            confirm.send(()).unwrap();
+            other.join().unwrap();
+        }
+    }
+    run(|| async {
+        exchange().await;
+        spawn(Class::Foreground, exchange()).await;
+        spawn(Class::Background, exchange()).await;
+    });
+}
+
+#[test]
+fn another_thread_can_wake_a_parked_shard() {
+    run(|| async {
+        for pause in [0, 1, 30] {
+            let work = blocking(move || std::thread::sleep(pause * MILLI));
+            millrace_runtime::uring::elsewhere(work).await;
+        }
+    });
+}
+
+#[test]
 fn shards_that_are_woken_together_all_run() {
     run(|| async {
         let (answer, answers) = flume::unbounded();
@@ -212,7 +246,7 @@ fn shards_that_are_woken_together_all_run() {
             };
             (ask, millrace_runtime::start(&how, echo).unwrap())
         });
-        // After the long pauses the shards are parked, so a lost wake-up would hang the test.
+        // After the long pauses the shards are asleep.
         for (pause, count) in [(0, 4), (1, 4), (150, 4), (150, 1), (150, 2)] {
             sleep(pause * MILLI).await;
             wake_together(|| {

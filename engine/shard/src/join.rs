@@ -4,12 +4,6 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-use millrace_runtime::across;
-
-/// glommio aborts if a task has more than 32,767 wakers. Larger groups than this therefore run
-/// inside [`across`], whose wakers share one of glommio's.
-const MAX_DIRECT_WAITERS: usize = 256;
-
 /// Polls futures in order until all have completed. The first poll polls every future.
 pub struct Together<'a> {
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
@@ -19,13 +13,7 @@ impl<'a> Together<'a> {
     pub fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
         let boxed = |future| Some(Box::pin(future) as Pin<Box<dyn Future<Output = ()> + 'a>>);
         let futures = futures.into_iter().map(boxed).collect();
-        let group = Self { futures };
-        if group.futures.len() <= MAX_DIRECT_WAITERS {
-            return group;
-        }
-        Self {
-            futures: vec![Some(Box::pin(across(group)))],
-        }
+        Self { futures }
     }
 }
 

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use loom::sync::atomic::AtomicBool;
 
-use crate::bell::{Bell, Waking};
+use crate::bell::Bell;
 use crate::pool::{Job, Pool};
 use crate::sync::wait_readable;
+use crate::task_waker::ReadyTasks;
 
 pub(crate) struct Home {
-    pub(crate) bell: Arc<Bell>,
     pool: Pool,
 }
 
@@ -24,8 +24,8 @@ pub(crate) fn current() -> Rc<Home> {
     CURRENT.with(|current| current.borrow().clone()).unwrap()
 }
 
-pub(crate) fn waking() -> Option<(Weak<Bell>, Waking)> {
-    Some((Arc::downgrade(&current().bell), Waking::ByDriver))
+pub(crate) fn application_bell() -> Option<Weak<Bell>> {
+    None
 }
 
 pub(crate) fn signal(bell: Arc<Bell>) {
@@ -68,20 +68,19 @@ impl Wake for IsWoken {
 /// Runs `future` as the only task of a shard.
 pub(crate) fn run<F: Future>(future: F) -> F::Output {
     let bell = Arc::new(Bell::new().unwrap());
-    let home = Home {
-        bell: Arc::clone(&bell),
-        pool: Pool::new(1),
-    };
+    let home = Home { pool: Pool::new(1) };
     CURRENT.with(|current| current.replace(Some(Rc::new(home))));
     let is_woken = Arc::new(IsWoken(AtomicBool::new(false), crate::place()));
     let waker = Waker::from(Arc::clone(&is_woken));
-    let mut future = pin!(future);
+    let (ready, future) = (ReadyTasks::new(&bell), pin!(future));
+    let mut future = pin!(ready.track(future));
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             drop(CURRENT.with(RefCell::take));
             return output;
         }
         while !is_woken.0.swap(false, Ordering::Acquire) {
+            assert!(ready.is_empty(), "a ready task is scheduled");
             await_ring(&bell);
             bell.wake_posted(&mut Vec::new());
         }

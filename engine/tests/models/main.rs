@@ -56,6 +56,9 @@ mod mesh;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../runtime/src/pool.rs"]
 mod pool;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../runtime/src/uring/task_waker.rs"]
+mod task_waker;
 
 mod channels;
 mod home;

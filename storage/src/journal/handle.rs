@@ -62,6 +62,8 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) has_followers: Cell<bool>,
     /// This shard's runs that are not known to be durable, oldest first.
     pub(super) submitted: RefCell<VecDeque<SubmittedRun<D>>>,
+    /// A copy of the runs last submitted, at most one write long.
+    pub(super) staging: RefCell<Vec<u8>>,
     pub(super) settled: Rc<Watch>,
     /// Held by the task that submits this shard's runs.
     pub(super) gate: Rc<Gate>,
@@ -143,6 +145,7 @@ impl<D: Disk> Journal<D> {
             has_refused: Cell::default(),
             has_followers: Cell::default(),
             submitted: RefCell::default(),
+            staging: RefCell::default(),
             settled: Rc::default(),
             gate: Rc::default(),
             done: RefCell::default(),

@@ -55,10 +55,15 @@ impl<D: Disk> Journal<D> {
             let filled = self.core.queue().with_room(least).map(|write| {
                 let start = write.bytes.len();
                 let runs = self.fill(write);
-                (runs > 0).then(|| (runs, disk.copy(&write.bytes[start..]), start))
+                write.bytes[start..].clone_into(&mut self.staging.borrow_mut());
+                (runs > 0).then_some((runs, start))
             });
             match filled {
-                Ok(Some((runs, page, start))) => self.show(runs, disk, &page, start),
+                Ok(Some((runs, start))) => {
+                    // A new page can take a system call and page faults, so the queue is unlocked.
+                    let page = disk.copy(&self.staging.borrow());
+                    self.show(runs, disk, &page, start);
+                }
                 Ok(None) | Err(NoRoom::Full) => self.refuse_waiting(),
                 Err(NoRoom::NotYet) => return,
             }

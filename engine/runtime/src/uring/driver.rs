@@ -13,19 +13,19 @@ use glommio::{Latency, Shares};
 use super::{Ring, is_own_executor};
 use crate::home::{Backend, Home};
 use crate::spin::Spinning;
-use crate::task::Class;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
 /// A shard does not depend on them, and each check costs several system calls.
-const LOOK: Duration = Duration::from_millis(500);
+const LOOK: Duration = Duration::from_secs(60);
 
 /// Replaces [`LOOK`] in an application's executor, which may depend on them, and after a shard's
 /// main task has ended.
 pub(crate) const SHORT_LOOK: Duration = Duration::from_millis(5);
 
-/// How long the executor keeps napping after its last event before it parks. It is much longer than
-/// the gaps in a steady load.
-const BUSY: Duration = Duration::from_millis(50);
+/// How long the executor keeps napping after its last event before it parks, which costs about 17
+/// system calls. A nap needs a limit because glommio counts it as run time, and its accounting
+/// overflows after 73 minutes.
+const BUSY: Duration = Duration::from_secs(60);
 
 /// Replaces [`BUSY`] where [`SHORT_LOOK`] applies.
 const SHORT_BUSY: Duration = Duration::from_millis(10);
@@ -33,10 +33,6 @@ const SHORT_BUSY: Duration = Duration::from_millis(10);
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
 /// expires during that iteration. See [`round`].
 const ROUND: Duration = Duration::from_nanos(500);
-
-/// The shares of the lowest task class. The driver's queue has one.
-const LEAST_SHARES: u32 = 50;
-const _: () = assert!(LEAST_SHARES as usize == Class::Background.shares());
 
 /// Starts the driver of a ring on the current executor.
 pub(crate) fn start(home: &Rc<Home>) {
@@ -63,9 +59,6 @@ struct Driver {
     looked: Instant,
     /// The time of the last event.
     busy: Instant,
-    /// Until this time, glommio ranks every other queue before the driver's. Afterwards, a queue
-    /// that glommio has preempted may still have ready tasks when the driver runs.
-    last_in_rank_until: Instant,
     spinning: Spinning,
     /// A reusable buffer for the wakers that other threads post.
     posted: Vec<Waker>,
@@ -79,17 +72,11 @@ async fn drive(home: Rc<Home>) {
     let mut driver = Driver {
         looked: now,
         busy: now,
-        last_in_rank_until: now,
         spinning: Spinning::default(),
         posted: Vec::new(),
     };
     loop {
-        let begun = Instant::now();
-        let (next, now) = driver.step(&home, ring, begun);
-        driver.last_in_rank_until = match next {
-            Next::Yield => now + (now - begun) * LEAST_SHARES,
-            Next::Look | Next::Park => now,
-        };
+        let (next, now) = driver.step(&home, ring, Instant::now());
         ring.submit();
         ring.backstop.set(now);
         match next {
@@ -146,10 +133,6 @@ impl Driver {
             true => (self.looked + LOOK, self.busy + BUSY),
             false => (self.looked + SHORT_LOOK, self.busy + SHORT_BUSY),
         };
-        let give_way = match now < self.last_in_rank_until {
-            true => look,
-            false => look.min(now + SHORT_LOOK),
-        };
         ring.defers_writes.set(false);
         if home.is_turn_awaited() {
             // No nap will submit the entries, and their events must precede the task that yielded.
@@ -167,13 +150,13 @@ impl Driver {
             if now >= look {
                 return (Next::Look, now);
             }
-            if woke || now >= give_way {
+            if woke || !ring.ready.is_empty() {
                 return (Next::Yield, now);
             }
-            if ring.is_awaited_elsewhere() || now >= park {
+            if ring.is_awaited_elsewhere() || now >= park || !ring.can_nap {
                 return (Next::Park, now);
             }
-            let until = give_way.min(park);
+            let until = look.min(park);
             let until = home.timers().next().map_or(until, |next| next.min(until));
             match home.awake_until(now) {
                 Some(awake) if self.spinning.may_begin(now) => {

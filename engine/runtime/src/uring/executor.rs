@@ -9,7 +9,7 @@ use glommio::{
 };
 
 use super::PREEMPTION_TIMER;
-use super::task::keep_main_task;
+use super::task::main_task;
 use crate::task::Class;
 
 /// Memory that an executor registers with its ring. This is the minimum, because file I/O uses the
@@ -49,7 +49,7 @@ impl Queues {
     fn create() -> Self {
         let executor = glommio::executor();
         let queues = Class::ALL.map(|class| {
-            // With `Latency::Matters`, a message from another thread ends the running queue's turn.
+            // With `Latency::Matters`, a task whose last waker another thread drops is freed promptly.
             // The duration is that of the preemption timer.
             let latency = match class {
                 Class::Foreground => Latency::Matters(PREEMPTION_TIMER),
@@ -80,9 +80,8 @@ where
     F::Output: Send + 'static,
 {
     let started = builder(core).name(name).spawn(move || async move {
-        keep_main_task().await;
         let _queues = Queues::create();
-        shard().await
+        main_task(Box::pin(shard())).await
     });
     started.map_err(|error| refused(&error))
 }
@@ -90,10 +89,10 @@ where
 /// Runs `future` on this thread.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let executor = builder(None).make().map_err(|error| refused(&error))?;
+    let future = Box::pin(future);
     Ok(executor.run(async move {
-        keep_main_task().await;
         let _queues = Queues::create();
-        future.await
+        main_task(future).await
     }))
 }
 

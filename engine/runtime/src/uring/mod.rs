@@ -10,19 +10,21 @@
 //! task is ready. It collects completions and wakes their tasks. When none are left it *naps*: one
 //! system call submits pending entries and sleeps until a completion or the next timer.
 //!
-//! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `LOOK`. That is
-//! too slow for messages from other threads, which use [`crate::across`], and for glommio's own
-//! files and channels, which use [`elsewhere`]. After a period without events the driver *parks*:
-//! it lets glommio sleep and watch the ring for completions. An idle executor therefore sleeps
-//! without a timer.
+//! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `LOOK`. A shard
+//! depends on neither, because the wakers of its tasks ring its bell. An application's own tasks use
+//! [`crate::across`] for messages from other threads, and [`elsewhere`] for glommio's files and
+//! channels. After a period without events the driver *parks*: it lets glommio sleep and watch the
+//! ring for completions. An idle executor therefore sleeps without a timer.
 //!
-//! **Invariant:** the driver never naps while a task is ready. Its queue has the smallest possible
-//! share and naps count as its run time, so any other queue with work runs first.
+//! **Invariant:** the driver never naps while a shard's task is ready, because it counts such tasks.
+//! Its queue has the smallest possible share and naps count as its run time, so an application's
+//! queues normally run first too.
 
 mod backstop;
 mod driver;
 mod executor;
 mod task;
+mod task_waker;
 mod wake_ups;
 
 use std::cell::{Cell, RefCell};
@@ -43,6 +45,7 @@ use crate::bell::Bell;
 use crate::home::{Backend, Home, current};
 use crate::operation::{Operations, Request};
 use backstop::Backstop;
+use task_waker::ReadyTasks;
 use wake_ups::WakeUps;
 
 pub(crate) use driver::start as start_driver;
@@ -92,6 +95,7 @@ const WAKE_UP: u64 = IGNORED - 3;
 /// The shard's own ring.
 pub(crate) struct Ring {
     executor: usize,
+    ready: Arc<ReadyTasks>,
     /// `None` once the executor's thread has ended.
     uring: RefCell<Option<IoUring>>,
     /// A reusable buffer of completions, empty outside of `collect`.
@@ -109,13 +113,18 @@ pub(crate) struct Ring {
     defers_writes: Cell<bool>,
     /// Whether one poll can report every ring of the bell, which requires Linux 5.13.
     has_multishot: Cell<bool>,
+    /// Whether a wait can have a timeout, which requires Linux 5.11. Otherwise the driver parks.
+    can_nap: bool,
 }
 
 impl Ring {
-    pub(crate) fn new(bell: &Bell) -> io::Result<Self> {
+    pub(crate) fn new(bell: &Arc<Bell>) -> io::Result<Self> {
+        let uring = set_up()?;
         let ring = Self {
+            can_nap: uring.params().is_feature_ext_arg(),
             executor: glommio::executor().id(),
-            uring: RefCell::new(Some(set_up()?)),
+            ready: ReadyTasks::new(bell),
+            uring: RefCell::new(Some(uring)),
             done: RefCell::default(),
             elsewhere: Cell::default(),
             parked: RefCell::default(),

@@ -6,13 +6,12 @@
 //!
 //! **Invariant:** from a task's first poll until its glommio handle is gone, the shard holds one of its wakers.
 
-use std::cell::OnceCell;
-use std::future::poll_fn;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use super::Ring;
 use super::executor::queue;
+use crate::home::{Backend, current};
 use crate::task::Class;
 
 /// Cancels its task when it is dropped.
@@ -20,23 +19,19 @@ use crate::task::Class;
 pub(crate) struct Task<T> {
     /// `None` once detached. Fields are dropped in order, and this one must go first.
     handle: Option<glommio::Task<T>>,
-    waker: Rc<OnceCell<Waker>>,
+    /// Holds one of glommio's wakers from the first poll on.
+    waker: Waker,
 }
 
 /// Spawns a task. An executor not created by this crate has no class queues, so the task joins the
 /// caller's queue.
 pub(crate) fn spawn<T: 'static>(
+    ring: &Ring,
     class: Class,
-    mut task: Pin<Box<dyn Future<Output = T>>>,
+    task: Pin<Box<dyn Future<Output = T>>>,
 ) -> Task<T> {
-    let waker = Rc::<OnceCell<Waker>>::default();
-    let mut slot = Some(Rc::clone(&waker));
-    let task = poll_fn(move |cx| {
-        if let Some(slot) = slot.take() {
-            slot.get_or_init(|| cx.waker().clone());
-        }
-        task.as_mut().poll(cx)
-    });
+    let task = ring.ready.track(task);
+    let waker = task.waker();
     let handle = Some(match queue(class) {
         Some(queue) => glommio::spawn_local_into(task, queue)
             .expect("the queues live as long as their executor"),
@@ -45,13 +40,16 @@ pub(crate) fn spawn<T: 'static>(
     Task { handle, waker }
 }
 
-/// Keeps the invariant for an executor's main task, whose handle glommio holds, by leaking one waker.
-pub(super) async fn keep_main_task() {
-    poll_fn(|cx| {
-        std::mem::forget(cx.waker().clone());
-        Poll::Ready(())
-    })
-    .await;
+/// Prepares an executor's main task. glommio holds its handle, so one waker is leaked to keep the
+/// invariant.
+pub(super) fn main_task<F: Future + Unpin>(future: F) -> impl Future<Output = F::Output> {
+    let home = current();
+    let Backend::Uring(ring) = &home.backend else {
+        unreachable!("a glommio executor has a ring");
+    };
+    let task = ring.ready.track(future);
+    std::mem::forget(task.waker());
+    task
 }
 
 impl<T: 'static> Task<T> {
@@ -71,9 +69,45 @@ impl<T> Future for Task<T> {
 
 impl<T> Drop for Task<T> {
     fn drop(&mut self) {
-        if let (Some(_), Some(waker)) = (&self.handle, self.waker.get()) {
+        if self.handle.is_some() {
             // Schedules the task, so that cancelling it takes no reference. It is not polled again.
-            waker.wake_by_ref();
+            self.waker.wake_by_ref();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, poll_fn};
+
+    use super::*;
+    use crate::yield_to_all;
+
+    /// A count that stayed above zero would keep the driver from sleeping.
+    #[test]
+    fn a_task_that_has_ended_does_not_count_as_ready() {
+        let test = async {
+            let home = current();
+            let Backend::Uring(ring) = &home.backend else {
+                unreachable!("the test runs on io_uring");
+            };
+            let cancelled = crate::spawn(Class::Foreground, pending::<()>());
+            assert!(!ring.ready.is_empty());
+            drop(crate::spawn(Class::Foreground, pending::<()>()));
+            let wakes_itself = poll_fn(|cx| {
+                cx.waker().wake_by_ref();
+                Poll::Ready(cx.waker().clone())
+            });
+            crate::spawn(Class::Foreground, wakes_itself).await.wake();
+            drop(cancelled);
+            for _ in 0..1_000_000 {
+                if ring.ready.is_empty() {
+                    return;
+                }
+                yield_to_all().await;
+            }
+            panic!("a task still counts as ready");
+        };
+        super::super::run(test).expect("an executor");
     }
 }
