@@ -14,8 +14,6 @@ mod rope;
 mod simulated;
 mod socket;
 mod tls;
-#[cfg(test)]
-mod tls_tests;
 
 pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};

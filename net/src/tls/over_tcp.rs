@@ -88,6 +88,8 @@ impl TcpIdentity {
         // shared by all shards.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
+        // `TlsLayer` encrypts records itself after the handshake.
+        config.enable_secret_extraction = true;
         Ok(Self {
             config: Arc::new(config),
             shown,

@@ -64,6 +64,16 @@ pub(crate) fn load(options: &TlsOptions) -> Result<TcpIdentity, TlsError> {
     TcpIdentity::load(options, &own)
 }
 
+/// Loads a listener that offers only `suite`.
+pub(crate) fn load_with_suite(suite: CipherSuite) -> TcpIdentity {
+    let name = format!("{suite:?}").replace("TLS13_", "TLS_");
+    let mut options = with_suites(&[&name]);
+    if name.contains("ECDSA") {
+        options.key = Some(store("p256.jks", Some(STORE_PASSWORD), None));
+    }
+    load(&options).unwrap()
+}
+
 fn key_of(source: &KeySource) -> Arc<CertifiedKey> {
     Credentials::load(source).unwrap().key
 }

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod protocol;
+
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
@@ -10,14 +12,15 @@ use std::os::unix::net::UnixStream;
 
 use bytes::{Bytes, BytesMut};
 use millrace_testkit::allocator::{Counting, allocated_bytes, live_bytes};
+use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConnection, SupportedProtocolVersion};
 use socket2::SockRef;
 
-use super::socket::SENDS;
-use super::{Room, Rope, TcpSocket, TlsLayer};
-use crate::tls::TlsOptions;
-use crate::tls::tests::handshakes::{client, load};
+use crate::tcp::socket::SENDS;
+use crate::tcp::{Room, Rope, TcpSocket, TlsLayer};
+use crate::tls::tests::handshakes::{client, load, load_with_suite};
+use crate::tls::{TcpIdentity, TlsOptions};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -35,26 +38,49 @@ struct Pair {
 
 impl Pair {
     fn new(version: &'static SupportedProtocolVersion, send_buffer: usize) -> Self {
+        let identity = load(&TlsOptions::default()).unwrap();
+        Self::start(&identity, version, send_buffer).establish()
+    }
+
+    /// Returns one pair for each cipher suite, before the handshake.
+    fn for_each_suite(send_buffer: usize) -> impl Iterator<Item = Self> {
+        ALL_CIPHER_SUITES.iter().map(move |suite| {
+            Self::start(
+                &load_with_suite(suite.suite()),
+                suite.version(),
+                send_buffer,
+            )
+        })
+    }
+
+    fn start(
+        identity: &TcpIdentity,
+        version: &'static SupportedProtocolVersion,
+        send_buffer: usize,
+    ) -> Self {
         let (wire, socket) = UnixStream::pair().unwrap();
         wire.set_nonblocking(true).unwrap();
         SockRef::from(&socket)
             .set_send_buffer_size(send_buffer)
             .unwrap();
-        let identity = load(&TlsOptions::default()).unwrap();
         let mut pair = Self {
             client: client(version, None).unwrap(),
             wire,
-            server: TlsLayer::begin(&identity, BytesMut::new()).unwrap(),
+            server: TlsLayer::begin(identity, BytesMut::new()).unwrap(),
             socket: TcpStream::from(OwnedFd::from(socket)).into(),
             allocated: 0,
         };
         pair.client.set_buffer_limit(None);
-        for _ in 0..2 {
-            pair.request(&[]);
-            pair.client_reads(&mut Vec::new());
-        }
-        assert!(!pair.client.is_handshaking());
         pair
+    }
+
+    fn establish(mut self) -> Self {
+        for _ in 0..2 {
+            self.request(&[]);
+            self.client_reads(&mut Vec::new());
+        }
+        assert!(!self.client.is_handshaking());
+        self
     }
 
     fn encrypt(&mut self, plain: &[u8]) -> Vec<u8> {
@@ -94,7 +120,11 @@ impl Pair {
 
     fn respond(&mut self, plain: &Bytes) {
         let (mut rope, mut read, mut written) = (Rope::default(), Vec::new(), 0);
-        rope.push(plain.clone());
+        let (mut rng, mut rest) = (fastrand::Rng::with_seed(plain.len() as u64), plain.clone());
+        while !rest.is_empty() {
+            let most = if rng.bool() { 100 } else { 40_000 };
+            rope.push(rest.split_to(rng.usize(1..most).min(rest.len())));
+        }
         while !rope.is_empty() {
             let before = allocated_bytes();
             let progress = self.server.write(&self.socket, &mut rope).unwrap();
@@ -114,13 +144,14 @@ impl Pair {
         }
     }
 
-    /// Returns the server's allocated KiB and its sends for 1 MiB in messages of `len` bytes.
+    /// Returns the server's allocated bytes and its sends for 1 MiB in messages of `len` bytes.
     fn cost(&mut self, len: usize, exchange: impl Fn(&mut Self, &Bytes)) -> (usize, usize) {
         let message = random(0, len);
-        exchange(self, &message);
+        // The buffers of the thread reach their full size.
+        (0..2).for_each(|_| exchange(self, &message));
         let before = (self.allocated, SENDS.get());
         (0..MIB / len).for_each(|_| exchange(self, &message));
-        ((self.allocated - before.0) >> 10, SENDS.get() - before.1)
+        (self.allocated - before.0, SENDS.get() - before.1)
     }
 }
 
@@ -131,14 +162,16 @@ fn random(seed: u64, len: usize) -> Bytes {
 }
 
 #[test]
-fn only_rustls_allocates_and_a_mebibyte_takes_four_sends() {
-    let mut pair = Pair::new(&TLS13, MIB);
-    let costs = [
-        pair.cost(1 << 10, |pair, message| pair.request(message)),
-        pair.cost(64 << 10, |pair, message| pair.request(message)),
-        pair.cost(256 << 10, Pair::respond),
-    ];
-    assert_eq!(costs, [(1024, 0), (1024, 0), (1025, 4)]);
+fn a_mebibyte_takes_no_allocation_and_four_sends() {
+    for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
+        let costs = [
+            pair.cost(1 << 10, |pair, message| pair.request(message)),
+            pair.cost(64 << 10, |pair, message| pair.request(message)),
+            pair.cost(1 << 10, Pair::respond),
+            pair.cost(256 << 10, Pair::respond),
+        ];
+        assert_eq!(costs, [(0, 0), (0, 0), (0, 1024), (0, 4)]);
+    }
 }
 
 #[test]
