@@ -330,16 +330,26 @@ def _spread(partitions, warm_up=None, replicas=1):
     return spread
 
 
-def _keyed(partitions: int, producers: int, rate: int, linger: str) -> "Load":
+def _keyed(partitions: int, producers: int, rate: int, linger: str, *more: object, is_new: bool = False) -> Callable[..., Figures]:
     def keyed(broker: Any, options: Any, sizes: Sizes) -> Figures:
         """Records with random keys from idempotent producers, read by one group of two."""
-        is_cold = broker.config in (KAFKA, FLUSH) and not options.quick
+        is_kafka = broker.config in (KAFKA, FLUSH)
+        warm_up = "0s" if is_new else JVM_SPREAD_WARM_UP if is_kafka and not options.quick else "5s"
         shape = ("--keys", "uniform", "--partitions", partitions, "--producers", producers, "--consumers", 2)
-        times = ("--linger", linger, "--duration", sizes.seconds, "--warm-up", JVM_SPREAD_WARM_UP if is_cold else "8s")
-        report = _bench(broker, options, "e2e", *shape, *times, "--rate", rate, "--record-size", SIZE)
+        times = ("--linger", linger, "--duration", sizes.seconds, "--warm-up", warm_up)
+        report = _bench(broker, options, "e2e", *shape, *times, *more, "--rate", rate, "--record-size", SIZE)
         return _of_bench(report) | {"report": report}
 
-    return Load(keyed, (KAFKA, FLUSH, EARLIER, MILLRACE))
+    return keyed
+
+
+def keyed_highest(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """The highest rate of keyed records with a p99 under 50 ms."""
+    shape = ("--keys", "uniform", "--partitions", 100, "--producers", 10, "--consumers", 2, "--linger", "5ms", "--record-size", SIZE)
+    if broker.config == KAFKA and not options.quick:
+        _bench(broker, options, "e2e", *shape, "--rate", 20_000, "--duration", JVM_SPREAD_WARM_UP)
+    report = _bench(broker, options, "e2e", *shape, "--ramp", "p99=50ms", "--rate", 40_000, "--duration", sizes.seconds)
+    return _of_bench(report) | {"highest_records_s": report["ramp"]["highest"]}
 
 
 def consume(broker, options, sizes):
@@ -584,10 +594,15 @@ LOADS = {
     "spread-1": Load(_spread(1), (KAFKA, EARLIER, MILLRACE)),
     "spread-100": Load(_spread(100, "4s"), (KAFKA, EARLIER, MILLRACE)),
     "spread-1000": Load(_spread(1000, "8s"), (KAFKA, EARLIER, MILLRACE)),
-    "keyed-6": _keyed(6, 2, 1000, "1ms"),
-    "keyed-100": _keyed(100, 10, 5000, "1ms"),
-    "keyed-fast": _keyed(100, 10, 20_000, "5ms"),
-    "keyed-1000": _keyed(1000, 10, 5000, "1ms"),
+    "keyed-6": Load(_keyed(6, 2, 1000, "1ms"), (KAFKA, FLUSH, *OURS)),
+    "keyed-100": Load(_keyed(100, 10, 5000, "1ms"), (KAFKA, FLUSH, *OURS)),
+    "keyed-fast": Load(_keyed(100, 10, 20_000, "5ms"), (KAFKA, FLUSH, *OURS)),
+    "keyed-1000": Load(_keyed(1000, 10, 5000, "1ms"), (KAFKA, FLUSH, *OURS)),
+    "keyed-caching": Load(_keyed(100, 10, 5000, "1ms", "--write-caching"), OURS),
+    "keyed-highest": Load(keyed_highest),
+    "keyed-new": Load(_keyed(1000, 10, 5000, "1ms", is_new=True), OURS, writes=VOLUME_WRITES),
+    "keyed-alone": Load(_keyed(100, 10, 2000, "1ms"), (MILLRACE,)),
+    "keyed-replicated": Load(_keyed(100, 10, 2000, "1ms", "--replicas", 3), OURS, is_replicated=True),
     "volume-1": Load(_spread(1), writes=VOLUME_WRITES),
     "volume-100": Load(_spread(100, "4s"), writes=VOLUME_WRITES),
     "volume-1000": Load(_spread(1000, VOLUME_WARM_UP), writes=VOLUME_WRITES),
@@ -635,6 +650,6 @@ SETS = {
         "produce-4",
         "single",
     ],
-    "keyed": ["keyed-6", "keyed-100", "keyed-fast", "keyed-1000"],
+    "keyed": ["keyed-6", "keyed-100", "keyed-fast", "keyed-1000", "keyed-caching"],
     "release": ["produce-4", "produce-1", "single", "consume-bench", "native-4", "native-single", "native-tail", "replicated"],
 }

@@ -24,6 +24,8 @@ class Row:
     against: str | None = None
     # The load of that figure, where it is another one of the same pair.
     against_load: str | None = None
+    # The broker of that figure.
+    against_config: str = MILLRACE
 
 
 MOST, LEAST, WITHIN, UP_TO = "at most", "at least", "within", "up to"
@@ -48,7 +50,12 @@ TITLES = {
     "keyed-100": "Keyed records: 100 partitions, 10 producers, 5,000 a second",
     "keyed-fast": "Keyed records: 100 partitions, 10 producers, 20,000 a second, linger 5 ms",
     "keyed-1000": "Keyed records: 1,000 partitions, 10 producers, 5,000 a second",
-    "volume-1": "The same on a volume of 3,000 writes a second: 1 partition",
+    "keyed-caching": "Keyed records with write.caching: 100 partitions, 10 producers, 5,000 a second",
+    "keyed-highest": "Keyed records: 100 partitions, 10 producers, linger 5 ms, at increasing rates",
+    "keyed-new": "Keyed records: the first seconds of a new topic of 1,000 partitions, on a volume of 3,000 writes a second",
+    "keyed-alone": "Keyed records: 100 partitions, 10 producers, 2,000 a second",
+    "keyed-replicated": "Keyed records on three brokers: 100 partitions with three replicas, 10 producers, 2,000 a second",
+    "volume-1": "5,000 records a second from 50 producers, on a volume of 3,000 writes a second: 1 partition",
     "volume-100": "On that volume, 100 partitions",
     "volume-1000": "On that volume, 1,000 partitions",
     "volume-replicated": "Three brokers with such a volume each, 1,000 partitions with three replicas",
@@ -127,9 +134,22 @@ ROWS = [
             ("ack p50", "ack_p50_us", "us", None),
             ("ack p99", "ack_p99_us", "us", (MOST, 1)),
             ("end to end p50", "e2e_p50_us", "us", None),
+            ("end to end p99", "e2e_p99_us", "us", (MOST, 1)),
             ("taken by the host", "stolen_cores", "cores", None),
         )
     ),
+    *(
+        Row(f"{title} {share}", "keyed-caching", figure, "us", (MOST, 0.8), against=figure, against_load="keyed-100", against_config=KAFKA)
+        for share in ("p50", "p99")
+        for title, figure in (("ack", f"ack_{share}_us"), ("end to end", f"e2e_{share}_us"))
+    ),
+    Row("broker CPU", "keyed-caching", "cpu_s_per_gb", "CPU-s/GB"),
+    Row("highest rate with a p99 under 50 ms", "keyed-highest", "highest_records_s", "a second", (LEAST, 2)),
+    Row("ack p99", "keyed-new", "ack_p99_us", "us", (UP_TO, 100_000)),
+    Row("ack p50", "keyed-alone", "ack_p50_us", "us"),
+    Row("broker CPU", "keyed-replicated", "cpu_s_per_gb", "CPU-s/GB"),
+    Row("ack p50", "keyed-replicated", "ack_p50_us", "us"),
+    Row("ack p50; in Kafka's place one broker", "keyed-replicated", "ack_p50_us", "us", (MOST, 2), against="ack_p50_us", against_load="keyed-alone"),
     Row("throughput", "wide", "many_mb_s", "MB/s", (LEAST, 0.8), against="few_mb_s"),
     Row("broker CPU", "wide", "many_cpu_s_per_gb", "CPU-s/GB", against="few_cpu_s_per_gb"),
     *(Row("throughput", load, "mb_s", "MB/s") for load in ("replicated", "native-4", "native-tail")),
@@ -230,7 +250,7 @@ def figure_of(sample, name):
 def others(row: Row, samples: list[dict]) -> Iterator[tuple[int, float]]:
     """The figure that a row holds Millrace against, in each pair that has it."""
     for sample in samples:
-        if row.against and (sample["load"], sample["config"]) == (row.against_load or row.load, MILLRACE):
+        if row.against and (sample["load"], sample["config"]) == (row.against_load or row.load, row.against_config):
             value = figure_of(sample["figures"], row.against)
             if value is not None:
                 yield sample["pair"], value
