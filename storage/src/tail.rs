@@ -88,6 +88,11 @@ impl<D: Disk> Tail<D> {
 
     /// The page that holds `offset`, and its frames.
     pub(crate) fn find(&self, offset: Offset) -> Option<(&D::Page, &Run)> {
+        // Most readers are at the end, and each step of a search is a cache miss.
+        let last = self.pages.back()?;
+        if last.frames.base <= offset {
+            return (offset < last.frames.next).then_some((&last.page, &last.frames));
+        }
         let at = self.pages.partition_point(|p| p.frames.next <= offset);
         let found = self.pages.get(at).filter(|p| p.frames.base <= offset)?;
         Some((&found.page, &found.frames))

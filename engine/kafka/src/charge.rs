@@ -148,7 +148,7 @@ fn whole(rate: f64) -> usize {
 }
 
 /// A future whose polling time is charged to the request time quota.
-pub(super) struct Timed<F> {
+pub(super) struct Timed<F: ?Sized> {
     charge: Option<Rc<Charge>>,
     work: Pin<Box<F>>,
 }
@@ -162,7 +162,17 @@ impl<F> Timed<F> {
     }
 }
 
-impl<F: Future> Future for Timed<F> {
+impl<F: Future + 'static> Timed<F> {
+    /// Erases the type of the future.
+    pub(super) fn into_dyn(self) -> Timed<dyn Future<Output = F::Output>> {
+        Timed {
+            charge: self.charge,
+            work: self.work,
+        }
+    }
+}
+
+impl<F: Future + ?Sized> Future for Timed<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {

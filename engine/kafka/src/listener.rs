@@ -55,10 +55,6 @@ pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
         shard.spawn(accept(Rc::clone(shard), listener, acceptor));
     }
     shard.spawn(close_idle(Rc::clone(shard), connections));
-    if shards > 1 {
-        let forwarder = Rc::clone(shard.service::<KafkaShard>().forwarder());
-        shard.spawn(named(Work::Inbox, forwarder.run(Rc::clone(shard))));
-    }
     if shard.id().0 == 0 {
         shard.spawn(openness::tell(Rc::clone(shard)));
         shard.spawn(issuer::keep_keys(Rc::clone(shard)));

@@ -11,6 +11,7 @@ use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::refused_sequences::RefusedSequences;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::exchange::Exchange;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 
 use super::appends::Appends;
@@ -60,6 +61,7 @@ impl KafkaShard {
         usages: &[Arc<ListenerUsage>],
         share_sessions: Arc<ShareSessions>,
         mailboxes: ProduceMailboxes,
+        exchange: Rc<Exchange>,
     ) -> Self {
         let listeners = config.kafka_listeners().into_iter().enumerate();
         let served = |(index, settings): (usize, _)| {
@@ -71,7 +73,7 @@ impl KafkaShard {
             connections: Rc::default(),
             overdraft: MemoryBudget::new(1, MAX_OVERDRAFT_WAITERS),
             appends: Appends::default(),
-            forwarder: Forwarder::new(mailboxes),
+            forwarder: Forwarder::new(mailboxes, exchange),
             listings: Listings::default(),
             fetch_sessions: Sessions::default(),
             share_sessions,
@@ -104,12 +106,12 @@ impl Service for KafkaShard {
         self.connections.end_used();
     }
 
-    fn send_outbox(&self, shard: &Shard) {
-        self.forwarder.send(shard);
+    fn send_outbox(&self) {
+        self.forwarder.send();
     }
 
     fn receive_mailbox(&self, shard: &Rc<Shard>) {
-        self.forwarder.receive(shard, None);
+        self.forwarder.receive(shard);
     }
 
     fn mailbox_len(&self, shard: &Shard) -> usize {

@@ -34,7 +34,7 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::callers::Need;
 use super::delivery::Delivery;
-use super::forward::{self, ForwardedRun};
+use super::forward;
 use super::quotas::QuotaMeter;
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 
@@ -193,11 +193,11 @@ async fn relay(
             Err(AbortReason::Gone)
         };
         let next = async {
+            let run = link.run().await;
             spending.paid().await;
-            Ok(link.run().await)
+            run.map_err(AbortReason::Reset)
         };
-        let run: ForwardedRun = or(next, gone).await?;
-        let (run, _receipt) = run.map_err(AbortReason::Reset)?;
+        let run = or(next, gone).await?;
         spending.spend(run.len());
         send.write_chunk(run).await?;
     }

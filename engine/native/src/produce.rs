@@ -419,12 +419,12 @@ impl Reader<'_> {
                     acks: self.acks,
                 };
                 append(partition, produced, &self.stream.lane);
-                // Many frames may be ready, so yield to other tasks.
-                self.stint.go_on().await;
-                Ok(())
             }
             Destination::Elsewhere(link) => link.send(frame, &self.stream.lane).await,
         }
+        // Many frames may be ready, so yield to other tasks.
+        self.stint.go_on().await;
+        Ok(())
     }
 
     fn refuse(&mut self, header: &FrameHeader, code: ErrorCode) {

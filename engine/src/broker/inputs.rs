@@ -14,6 +14,7 @@ use millrace_shard::partition::Journals;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
+use millrace_shard::shard::exchange::Mailboxes;
 use millrace_shard::shard::mesh::{self, Message};
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::{Switchboard, bound};
@@ -76,6 +77,7 @@ impl SharedShardInputs {
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
+        let mailboxes = Mailboxes::new(self.shards);
         let produce_mailboxes = ProduceMailboxes::new(self.shards);
         let share_sessions = Arc::default();
         let share_session_count = ShareSessionCount::default();
@@ -93,6 +95,7 @@ impl SharedShardInputs {
                 identity: self.identity.server().clone(),
                 certificates: self.certificates.clone(),
                 usages: usages.clone(),
+                mailboxes: mailboxes.clone(),
                 produce_mailboxes: produce_mailboxes.clone(),
                 share_sessions: Arc::clone(&share_sessions),
                 share_session_count: share_session_count.clone(),

@@ -39,6 +39,7 @@ use millrace_shard::partition::{DirectoryParts, JournalGroup};
 use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
+use millrace_shard::shard::exchange::{Exchange, Mailboxes};
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
@@ -76,6 +77,7 @@ pub(crate) struct ShardInputs {
     pub(crate) certificates: LoadedCertificates,
     /// The connections of each Kafka listener, shared by all shards.
     pub(crate) usages: Vec<Arc<ListenerUsage>>,
+    pub(crate) mailboxes: Mailboxes,
     pub(crate) produce_mailboxes: ProduceMailboxes,
     pub(crate) share_sessions: Arc<ShareSessions>,
     pub(crate) share_session_count: ShareSessionCount,
@@ -216,11 +218,13 @@ fn compose(
 ) -> (Rc<Shard>, ShardListeners) {
     let entrance = inputs.entrance;
     let [groups, transactions] = coordinator::services();
+    let exchange = Exchange::new(inputs.id, inputs.mailboxes);
     let kafka = KafkaShard::new(
         &inputs.config,
         &inputs.usages,
         Arc::clone(&inputs.share_sessions),
         inputs.produce_mailboxes,
+        Rc::clone(&exchange),
     );
     let shard = Shard::begin(ShardParts {
         id: inputs.id,
@@ -229,6 +233,7 @@ fn compose(
         cluster_id: inputs.cluster_id,
         config: inputs.config,
         mesh_endpoint: inputs.mesh_endpoint,
+        exchange,
         certificates: inputs.certificates,
         peer: inputs.peer,
         throttle: inputs.throttle,

@@ -63,6 +63,33 @@ async fn frames_cross_to_the_owner_and_back_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unread_stream_delays_no_other_and_resumes_in_order() {
+    let (rig, log) = rig_with_topic().await;
+    let (raw, from) = (wrong(&rig, log).await, OffsetSpec::Earliest);
+    let (unread, _) = raw.consume(ConsumeOpen { log, from }).await;
+    let (read, _) = raw.consume(ConsumeOpen { log, from }).await;
+    let (mut produce, _) = raw.produce(log, Acks::All).await;
+    // The sizes are on both sides of the flow control thresholds.
+    let frames =
+        [10, 40 << 10, 100 << 10, 300 << 10].map(|len| frame(log, &[&"y".repeat(len)], None));
+    let all = || frames.iter().cycle().zip((0..48).map(Offset));
+    for (frame, _) in all() {
+        produce.send.write_all(frame).await.unwrap();
+    }
+    for (_, offset) in all() {
+        assert_eq!(produce.ack().await.unwrap().base_offset, offset);
+    }
+    for mut stream in [read, unread] {
+        for (frame, offset) in all() {
+            let mut bytes = vec![0; frame.len()];
+            stream.read(&mut bytes).await.unwrap();
+            let stored = Frame::check_stored(&bytes, log.checksum_seed()).unwrap();
+            assert_eq!(stored.header().base_offset, offset);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_cross_too() {
     let (rig, log) = rig_with_topic().await;
     let raw = wrong(&rig, log).await;

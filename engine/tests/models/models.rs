@@ -42,13 +42,14 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     mesh_answers_after_a_cancelled_question,
     mesh_reports_a_shard_that_ends,
     mailbox_keeps_order_and_loses_no_wake_up,
+    mailbox_announces_the_items_of_another,
     countdown_ends_once_and_returns_each_result_once,
     change_list_loses_no_change_to_a_cancelled_wait,
     lent_page_is_dropped_at_home_after_the_last_read,
     lent_page_is_never_dropped_abroad_when_its_shard_ends,
 ];
 
-/// Polls a future once and drops it, as a Fetch does with all but the first response.
+/// Polls a future once and drops it.
 async fn cancel(future: impl Future) {
     let mut future = pin!(future);
     let _ = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
@@ -219,6 +220,48 @@ fn mailbox_keeps_order_and_loses_no_wake_up() {
     assert_eq!((seen, mailboxes[0].queued()), (vec![1, 2, 3], 0));
 }
 
+/// Waits until the mailbox has items, and takes them.
+async fn receive<T>(mailbox: &Mailbox<T>) -> Vec<T> {
+    across(poll_fn(|cx| {
+        let mut items = Vec::new();
+        mailbox.take(&mut items, Some(cx.waker()));
+        match items.is_empty() {
+            true => Poll::Pending,
+            false => Poll::Ready(items),
+        }
+    }))
+    .await
+}
+
+/// The mailbox for batches has no waker, and is emptied only after an announcement in the exchange.
+fn mailbox_announces_the_items_of_another() {
+    let mailboxes = Arc::new(([Mailbox::<u8>::default()], [Mailbox::<()>::default()]));
+    let sender = Arc::clone(&mailboxes);
+    spawn(move || {
+        let (mut batches, mut exchange) = (Outbox::new(1), Outbox::new(1));
+        for round in [1..3, 3..4] {
+            for batch in round {
+                if !batches.has_items(ShardId(0)) {
+                    exchange.push(ShardId(0), ());
+                }
+                batches.push(ShardId(0), batch);
+            }
+            batches.send(&sender.0);
+            exchange.send(&sender.1);
+        }
+    });
+    let ([batches], [exchange]) = &*mailboxes;
+    let (mut seen, mut buffer) = (Vec::new(), Vec::new());
+    run(async {
+        while seen.len() < 3 {
+            receive(exchange).await;
+            batches.take(&mut buffer, None);
+            seen.append(&mut buffer);
+        }
+    });
+    assert_eq!(seen, [1, 2, 3]);
+}
+
 /// The request times out while two shards add their results.
 fn countdown_ends_once_and_returns_each_result_once() {
     let countdown = Arc::new(Countdown::new(2));
@@ -235,27 +278,35 @@ fn countdown_ends_once_and_returns_each_result_once() {
 
 /// One partition changes twice. The consumer learns of each change once, from an answer or the list.
 fn change_list_loses_no_change_to_a_cancelled_wait() {
-    let list = Arc::new(ChangeList::<u8, (), (Inspected, usize)>::new());
-    let owner = Arc::clone(&list);
+    // A waiter is the generation of the consumer's port.
+    let list = Arc::new(ChangeList::<u8, u8>::new());
+    let answers = Arc::new([Mailbox::<(u8, Inspected, usize)>::default()]);
+    let (owner, mailboxes) = (Arc::clone(&list), Arc::clone(&answers));
     spawn(move || {
         for _ in 0..2 {
-            if let Some(waiter) = owner.add(7) {
-                let ((), mut count) = (waiter.request, 0);
+            if let Some(generation) = owner.add(7) {
+                let (mut outbox, mut count) = (Outbox::new(1), 0);
                 let inspected = owner.inspect(|_| count += 1);
-                let _ = waiter.reply.send((inspected, count));
+                outbox.push(ShardId(0), (generation, inspected, count));
+                outbox.send(&*mailboxes);
             }
         }
     });
     run(async {
-        cancel(list.wait(())).await;
+        list.begin_wait(0);
+        list.cancel_wait();
         let mut seen = 0;
         while seen < 2 {
-            match list.wait(()).await {
-                Some((inspected, count)) => {
+            if !list.begin_wait(1) {
+                list.drain(|_| seen += 1);
+                continue;
+            }
+            loop {
+                if let Some((1, inspected, count)) = receive(&answers[0]).await.pop() {
                     list.remove_answered(inspected, |_| true);
                     seen += count;
+                    break;
                 }
-                None => list.drain(|_| seen += 1),
             }
         }
         list.drain(|_| seen += 1);

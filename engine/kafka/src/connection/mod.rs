@@ -4,7 +4,7 @@
 //! Two halves run concurrently in one task. The *reader* splits frames, decodes them and starts
 //! each request; a request that does not complete at once continues in its own task. The *writer*
 //! takes responses from the lane between the two and sends all ready ones in one write.
-//! Produce requests wait in a table instead, which the same task serves: see `producing`.
+//! Produce and Fetch requests wait in the connection's task instead: see `producing` and `fetching`.
 //!
 //! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are in flight. At most one Fetch has an unwritten
 //! response, because the response holds log pages; on a second Fetch the reader waits, as Kafka
@@ -20,6 +20,7 @@
 mod account;
 mod arrivals;
 mod backlog;
+mod fetching;
 mod frames;
 mod home;
 mod login;
@@ -61,6 +62,7 @@ use crate::KafkaShard;
 pub(crate) use account::connected;
 use arrivals::Arrivals;
 pub(crate) use arrivals::LaterRequests;
+use fetching::FetchSlot;
 pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
 pub(crate) use home::{Handoff, MovingConnection};
@@ -192,11 +194,15 @@ impl Connection {
         let ended = async {
             self.ended.wait().await;
         };
+        let fetch = FetchSlot::default();
         or(
             ended,
             or(
-                self.read(),
-                or(self.complete_produces(), writer::run(&self)),
+                self.read(&fetch),
+                or(
+                    or(self.complete_produces(), fetch.serve()),
+                    writer::run(&self),
+                ),
             ),
         )
         .await;
@@ -235,7 +241,7 @@ impl Connection {
     }
 
     /// Reads and starts requests. Returns when the connection is to be closed.
-    async fn read(self: &Rc<Self>) {
+    async fn read(self: &Rc<Self>, fetch: &FetchSlot) {
         let unserved = std::mem::take(&mut self.handoff.borrow_mut().unserved);
         let mut frames = Frames::new(&self.shard, &self.socket, &self.listener, unserved);
         let reading = async {
@@ -246,7 +252,7 @@ impl Connection {
                     Err(end) => Err(end),
                 };
                 match frame {
-                    Ok(Some(frame)) => match self.begin(frame).await {
+                    Ok(Some(frame)) => match self.begin(frame, fetch).await {
                         ControlFlow::Continue(()) => {}
                         ControlFlow::Break(StopReason::Close) => return AfterReading::Close,
                         ControlFlow::Break(StopReason::Leave) => {
@@ -361,7 +367,7 @@ impl Connection {
     }
 
     /// Starts a request. Breaks if the connection is to be closed or moved.
-    async fn begin(self: &Rc<Self>, frame: Frame) -> ControlFlow<StopReason> {
+    async fn begin(self: &Rc<Self>, frame: Frame, slot: &FetchSlot) -> ControlFlow<StopReason> {
         let Frame {
             bytes,
             memory,
@@ -501,7 +507,10 @@ impl Connection {
         });
         // Poll once here, so that the work before the first await runs in request order.
         if poll_once(&mut serving).await.is_none() {
-            self.spawn_request(serving);
+            match api {
+                ApiKey::Fetch => slot.put(serving.into_dyn()),
+                _ => self.spawn_request(serving),
+            }
         }
         ControlFlow::Continue(())
     }

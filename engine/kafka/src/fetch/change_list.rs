@@ -6,31 +6,22 @@
 
 use std::sync::PoisonError;
 
-use futures_channel::oneshot;
-use millrace_runtime::across;
-
 // The models in `engine/tests/models` compile this file with loom's lock.
 use super::{Mutex, MutexGuard};
 
-/// Changed keys `K`, and a waiter whose request `Q` is answered with an `A`.
-pub(super) struct ChangeList<K, Q, A>(Mutex<State<K, Q, A>>);
+/// Changed keys `K`, and a waiter `W` for the first change.
+pub(super) struct ChangeList<K, W>(Mutex<State<K, W>>);
 
-struct State<K, Q, A> {
+struct State<K, W> {
     changed: Vec<K>,
-    waiter: Option<Waiter<Q, A>>,
-}
-
-/// A wait for the first change. Dropping it ends the wait without an answer.
-pub(super) struct Waiter<Q, A> {
-    pub(super) request: Q,
-    pub(super) reply: oneshot::Sender<A>,
+    waiter: Option<W>,
 }
 
 /// The length of the list when it was inspected.
 #[derive(Clone, Copy)]
 pub(super) struct Inspected(usize);
 
-impl<K, Q, A> Default for State<K, Q, A> {
+impl<K, W> Default for State<K, W> {
     fn default() -> Self {
         Self {
             changed: Vec::new(),
@@ -39,30 +30,28 @@ impl<K, Q, A> Default for State<K, Q, A> {
     }
 }
 
-impl<K: Copy, Q, A> ChangeList<K, Q, A> {
+impl<K: Copy, W> ChangeList<K, W> {
     pub(super) fn new() -> Self {
         Self(Mutex::default())
     }
 
     /// Adds a change. Returns the waiter if this is the change that it waits for.
-    pub(super) fn add(&self, key: K) -> Option<Waiter<Q, A>> {
+    pub(super) fn add(&self, key: K) -> Option<W> {
         let mut state = self.state();
         state.changed.push(key);
         state.waiter.take()
     }
 
-    /// Waits until the list is not empty. Returns the answer to `request`, if one is given.
-    pub(super) async fn wait(&self, request: Q) -> Option<A> {
-        let answer = {
-            let mut state = self.state();
-            if !state.changed.is_empty() {
-                return None;
-            }
-            let (reply, answer) = oneshot::channel();
-            state.waiter = Some(Waiter { request, reply });
-            answer
-        };
-        across(answer).await.ok()
+    /// Leaves a waiter, unless there are changes already. Returns whether it did.
+    pub(super) fn begin_wait(&self, waiter: W) -> bool {
+        let mut state = self.state();
+        state.waiter = state.changed.is_empty().then_some(waiter);
+        state.waiter.is_some()
+    }
+
+    /// Removes the waiter, unless a change has taken it.
+    pub(super) fn cancel_wait(&self) {
+        self.state().waiter = None;
     }
 
     /// Visits all changes without removing them.
@@ -86,7 +75,7 @@ impl<K: Copy, Q, A> ChangeList<K, Q, A> {
         self.state().changed.drain(..).for_each(visit);
     }
 
-    fn state(&self) -> MutexGuard<'_, State<K, Q, A>> {
+    fn state(&self) -> MutexGuard<'_, State<K, W>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,23 +1,25 @@
 //! Collects the records of one Fetch from the shards that own its partitions, within the request's
 //! limits and the shard's memory.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::{or, zip};
+use futures_lite::future::{or, yield_now};
 use millrace_kafka::FetchRequest;
 use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_operations::operations::names::{self, Operation, ResolvedTopic};
 use millrace_runtime::{Sleep, sleep};
 use millrace_shard::budget::Permit;
 use millrace_shard::faults;
-use millrace_shard::join::Together;
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::port::Port;
 
-use super::read::{ConsumerView, Delivery, PartitionRead, PartitionResult, ReadOptions, read_all};
+use super::read::{
+    Answer, ConsumerView, Delivery, PartitionRead, PartitionResult, ReadOptions, Waiter, read_all,
+    read_on,
+};
 use super::subscription::{Slot, Subscription, TopicKey};
 use super::{names_all, records};
 use crate::context::RequestContext;
@@ -53,6 +55,8 @@ pub(super) struct FetchState<'a> {
     shard: &'a Rc<Shard>,
     context: &'a RequestContext,
     subscription: &'a mut Subscription,
+    /// Reset after a cancelled read or wait, so that its answer is not taken for a later one.
+    answers: &'a Port<Answer>,
     /// The slots to read next.
     due: Vec<usize>,
     found: Vec<PartitionResult>,
@@ -98,6 +102,7 @@ impl<'a> FetchState<'a> {
                 0
             },
             subscription,
+            answers: context.last_fetch.answers(shard),
             due: Vec::new(),
             found: Vec::new(),
             held: 0,
@@ -121,7 +126,9 @@ impl<'a> FetchState<'a> {
             Box::pin(self.small_read()).await;
             None
         };
-        match or(reserved, small).await {
+        let reserved = or(reserved, small).await;
+        self.answers.reset();
+        match reserved {
             Some(Some(memory)) => self.collect(memory).await,
             // Only the offsets and errors are returned, so the client has to fetch again.
             Some(None) => Box::pin(self.read_unreserved(0)).await,
@@ -139,21 +146,35 @@ impl<'a> FetchState<'a> {
         while !self.is_enough() {
             self.due.clear();
             memory.resize(self.held);
-            let terms = self.terms(true);
-            let changes = &self.subscription.interest().changes;
-            // Other shards do not know which records the request already has.
-            let request = terms.at_least_one.then(|| terms.clone());
-            let changed = async { Some(changes.wait(request).await) };
-            let ended = async {
-                self.wait_ended().await;
-                None
-            };
-            match or(ended, changed).await {
-                Some(Some(delivery)) => self.take_delivery(delivery),
-                Some(None) => self.read_due(terms).await,
+            match self.next_change().await {
+                Some(Answer::Changed) => self.read_due(self.terms(true)).await,
+                Some(answer) => self.take_answer(answer),
                 None => break,
             }
         }
+    }
+
+    /// Waits for a change. Returns `None` if the request must be answered first.
+    async fn next_change(&self) -> Option<Answer> {
+        let changes = &self.subscription.interest().changes;
+        let waiter = Waiter {
+            reply: self.answers.address(),
+            // Other shards do not know which records the request already has.
+            terms: (self.held == 0).then(|| self.terms(true)),
+        };
+        let ended = async {
+            self.wait_ended().await;
+            None
+        };
+        if !changes.begin_wait(waiter) {
+            return or(ended, async { Some(Answer::Changed) }).await;
+        }
+        let answer = or(async { Some(self.answers.receive().await) }, ended).await;
+        if answer.is_none() {
+            changes.cancel_wait();
+            self.answers.reset();
+        }
+        answer
     }
 
     /// Resolves when the request must be answered with what it has.
@@ -240,22 +261,31 @@ impl<'a> FetchState<'a> {
     async fn read_due(&mut self, terms: ReadOptions) {
         self.subscription.take_due(&mut self.due);
         let (own, mut foreign) = self.locate_due();
-        if own.is_empty() && foreign.is_empty() {
-            return;
-        }
         foreign.sort_by_key(|(owner, _)| *owner);
-        let news = RefCell::new(Vec::new());
-        let asked = foreign.chunk_by(|a, b| a.0 == b.0).map(async |reads| {
-            let found = self.ask(reads, terms.clone()).await;
-            news.borrow_mut().push(found);
-        });
-        let own = read_all(self.shard, self.subscription.interest(), &own, &terms);
-        let ((), own) = zip(Together::new(asked), own).await;
-        for found in own
-            .into_iter()
-            .chain(news.into_inner().into_iter().flatten())
-        {
-            self.take(found);
+        let (interest, reply) = (self.subscription.interest(), self.answers.address());
+        let mut asked = 0;
+        for reads in foreign.chunk_by(|a, b| a.0 == b.0) {
+            let wanted = reads.iter().map(|(_, read)| *read).collect();
+            read_on(
+                self.shard,
+                Arc::clone(interest),
+                wanted,
+                terms.clone(),
+                reply,
+            );
+            asked += 1;
+        }
+        if !own.is_empty() {
+            if asked > 0 {
+                // End the round first, so that the other shards read at the same time.
+                yield_now().await;
+            }
+            let results = read_all(self.shard, interest, &own, &terms).await;
+            self.take_answer(Answer::Read(results));
+        }
+        for _ in 0..asked {
+            let answer = self.answers.receive().await;
+            self.take_answer(answer);
         }
     }
 
@@ -314,25 +344,12 @@ impl<'a> FetchState<'a> {
         }
     }
 
-    /// Reads partitions of one other shard.
-    async fn ask(
-        &self,
-        reads: &[(ShardId, PartitionRead)],
-        terms: ReadOptions,
-    ) -> Vec<PartitionResult> {
-        let wanted: Vec<PartitionRead> = reads.iter().map(|(_, read)| *read).collect();
-        let interest = Arc::clone(self.subscription.interest());
-        let reading =
-            async move |owner: Rc<Shard>| read_all(&owner, &interest, &wanted, &terms).await;
-        self.shard
-            .on(reads[0].0, reading)
-            .await
-            .unwrap_or_else(|refusal| {
-                let places = reads.iter().map(|(_, read)| read.at);
-                places
-                    .map(|at| PartitionResult::refused(at, refusal.code))
-                    .collect()
-            })
+    fn take_answer(&mut self, answer: Answer) {
+        match answer {
+            Answer::Changed => {}
+            Answer::Delivery(delivery) => self.take_delivery(delivery),
+            Answer::Read(results) => results.into_iter().for_each(|found| self.take(found)),
+        }
     }
 
     fn take_delivery(

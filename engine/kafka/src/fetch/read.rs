@@ -11,8 +11,10 @@ use millrace_operations::operations::fetch::{
 };
 use millrace_operations::operations::readers::{Isolation, ReadSource};
 use millrace_runtime::collections::HashMap;
+use millrace_shard::pages::lent::Lender;
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::port::Address;
 use millrace_storage::AbortedTransaction;
 
 use super::change_list::{ChangeList, Inspected};
@@ -60,7 +62,7 @@ pub(super) struct PartitionResult {
 }
 
 impl PartitionResult {
-    fn of(at: usize, fetched: Fetched) -> Self {
+    fn of(at: usize, fetched: Fetched, lender: Option<&Lender>) -> Self {
         let mut found = Self {
             high_watermark: signed(fetched.high_watermark),
             last_stable_offset: signed(fetched.last_stable_offset),
@@ -77,7 +79,7 @@ impl PartitionResult {
                 }
             }
             Portion::Frames { runs, aborted } => {
-                found.records = records::of(runs);
+                found.records = records::of(&runs, lender);
                 found.aborted = aborted;
             }
             Portion::Diverging(epoch, end) => {
@@ -142,8 +144,23 @@ pub(super) struct Interest {
     home: ShardId,
     /// The next read of each partition that the consumer may read. Lock it before `changes`.
     reads: Mutex<HashMap<LogId, PartitionRead>>,
-    /// A waiting Fetch leaves its options here if another shard may read on its behalf.
-    pub(super) changes: ChangeList<LogId, Option<ReadOptions>, Delivery>,
+    pub(super) changes: ChangeList<LogId, Waiter>,
+}
+
+/// A Fetch that waits for the first change.
+pub(super) struct Waiter {
+    pub(super) reply: Address<Answer>,
+    /// Its options, if another shard may read on its behalf.
+    pub(super) terms: Option<ReadOptions>,
+}
+
+/// What the owner of partitions sends to a Fetch, once for each read request or wait.
+pub(super) enum Answer {
+    /// The change list is no longer empty.
+    Changed,
+    Delivery(Delivery),
+    /// The results of [`read_on`].
+    Read(Vec<PartitionResult>),
 }
 
 /// The changed partitions of one shard, which it has read for a waiting Fetch.
@@ -179,20 +196,43 @@ impl Watcher for Reporter {
     }
 
     fn changed(&self, log: LogId) {
-        // Reading here saves the waiting Fetch a round trip to this shard.
         if let Some(interest) = self.interest.upgrade()
-            && let Some(waiter) = interest.changes.add(log)
-            && let Some(terms) = waiter.request
-            && let Some(shard) = self.shard.upgrade().filter(|it| it.id() != interest.home)
-            && !waiter.reply.is_canceled()
+            && let Some(Waiter { reply, terms }) = interest.changes.add(log)
+            && let Some(shard) = self.shard.upgrade()
         {
-            let owner = Rc::clone(&shard);
-            shard.spawn(async move {
-                // If the Fetch has ended, the changes are still listed for the next one.
-                let _ = waiter.reply.send(deliver(&owner, &interest, &terms).await);
+            let Some(terms) = terms.filter(|_| shard.id() != interest.home) else {
+                return reply.send(shard.exchange(), Answer::Changed);
+            };
+            // Reading here saves the waiting Fetch a round trip to this shard.
+            shard.exchange().post(shard.id(), move |shard| {
+                let owner = Rc::clone(shard);
+                shard.run_or_spawn(async move {
+                    let delivery = deliver(&owner, &interest, &terms).await;
+                    // If the Fetch has ended, the changes are still listed for the next one.
+                    reply.send(owner.exchange(), Answer::Delivery(delivery));
+                });
             });
         }
     }
+}
+
+/// Asks another shard to read these partitions, all of which it owns.
+pub(super) fn read_on(
+    shard: &Shard,
+    interest: Arc<Interest>,
+    wanted: Vec<PartitionRead>,
+    terms: ReadOptions,
+    reply: Address<Answer>,
+) {
+    shard
+        .exchange()
+        .post(shard.owner(wanted[0].log), move |shard| {
+            let owner = Rc::clone(shard);
+            shard.run_or_spawn(async move {
+                let results = read_all(&owner, &interest, &wanted, &terms).await;
+                reply.send(owner.exchange(), Answer::Read(results));
+            });
+        });
 }
 
 async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOptions) -> Delivery {
@@ -223,6 +263,7 @@ pub(super) async fn read_all(
         shard: Rc::downgrade(shard),
         interest: Arc::downgrade(interest),
     });
+    let lender = (shard.id() != interest.home).then(|| shard.lender());
     let (mut found, mut left) = (Vec::with_capacity(wanted.len()), terms.clone());
     for wanted in wanted {
         left.max_bytes += wanted.held;
@@ -230,18 +271,14 @@ pub(super) async fn read_all(
         let one = match terms.view.reads.replica(shard, wanted.log).await {
             Ok(partition) => {
                 partition.watch(&reporter);
-                read_one(shard, &partition, wanted, &left).await
+                read_one(shard, &partition, wanted, &left, lender).await
             }
             Err(refusal) => Err(refusal.code),
         };
-        let mut one = one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code));
+        let one = one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code));
         left.max_bytes = left.max_bytes.saturating_sub(one.records.len());
         left.min_bytes = left.min_bytes.saturating_sub(one.records.len());
         left.at_least_one &= one.records.is_empty();
-        if shard.id() != interest.home {
-            let lent = shard.lender().lend(one.records.into_chunks());
-            one.records = lent.into_iter().collect();
-        }
         found.push(one);
     }
     found
@@ -252,6 +289,7 @@ async fn read_one(
     partition: &Rc<Partition>,
     wanted: &PartitionRead,
     terms: &ReadOptions,
+    lender: Option<&Lender>,
 ) -> Result<PartitionResult, ErrorCode> {
     let view = &terms.view;
     // Leadership may have moved while the partition was being opened.
@@ -273,7 +311,7 @@ async fn read_one(
     };
     let fetched = fetch(shard, partition, one).await?;
     let (next, end) = (fetched.portion.end().or(offset), fetched.end);
-    let mut one = PartitionResult::of(wanted.at, fetched);
+    let mut one = PartitionResult::of(wanted.at, fetched, lender);
     if let Some(next) = next.filter(|_| !one.is_loading && one.records.len() < terms.min_bytes) {
         one.unread = unread_len(partition, next..end);
     }

@@ -6,54 +6,81 @@
 //! Batches that compaction has emptied are omitted. Clients skip offset gaps, but may misread a
 //! response without records: kafkajs treats it as the end of the log.
 
-use bytes::{Bytes, BytesMut};
+use std::ops::Range;
+
+use bytes::Bytes;
 use millrace_kafka::RecordSet;
 use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::lent::Lender;
 use millrace_shard::pages::{Frames, Run, records_in};
 
 /// The batches of a run are copied if their average size is below this, roughly where a copy costs
 /// as much as a slice.
 const COPY_BELOW: usize = 2 << 10;
 
+/// A buffer of this size takes no further run, so that a response that is cut frees the excess.
+const BUFFER_LEN: usize = 32 << 10;
+
 /// The position of the length field in a batch.
 const LENGTH_AT: usize = 8;
 
 /// Returns the non-empty batches of these runs. If all are empty, returns the last one, so that the
-/// client advances to the end.
-pub(super) fn of(runs: Vec<Run>) -> RecordSet {
-    let (mut records, last) = (RecordSet::default(), runs.last().cloned());
-    for run in runs {
-        add(&mut records, run);
+/// client advances to the end. With a `lender`, any shard may drop the result.
+pub(super) fn of(runs: &[Run], lender: Option<&Lender>) -> RecordSet {
+    let (mut records, mut has_pages) = (RecordSet::default(), false);
+    let mut rest = runs;
+    while !rest.is_empty() {
+        let small = copied_together(rest);
+        if small > 0 {
+            records.push(copy(&rest[..small]));
+            rest = &rest[small..];
+        } else if let Some(run) = rest.split_off_first() {
+            let page = share(Frames(run.clone()));
+            batches(run).for_each(|batch| records.push(page.slice(batch)));
+            has_pages = true;
+        }
     }
-    if let Some(last) = last.filter(|_| records.is_empty()) {
-        records.push(last_batch(last));
+    if let Some(last) = runs.last().filter(|_| records.is_empty()) {
+        records.push(last_batch(last.clone()));
+        has_pages = true;
     }
-    records
+    match lender.filter(|_| has_pages) {
+        Some(lender) => lender.lend(records.into_chunks()).into_iter().collect(),
+        None => records,
+    }
 }
 
-/// Adds the non-empty batches of a run.
-fn add(records: &mut RecordSet, run: Run) {
+/// Returns the positions of the non-empty batches of a run.
+fn batches(run: &Run) -> impl Iterator<Item = Range<usize>> {
     let bytes = run.as_bytes();
-    let batches = || {
-        run.batches()
-            .filter(|batch| records_in(&bytes[batch.clone()]) > 0)
+    run.batches()
+        .filter(move |batch| records_in(&bytes[batch.clone()]) > 0)
+}
+
+/// Returns the number of leading runs that are copied into one buffer.
+fn copied_together(runs: &[Run]) -> usize {
+    let mut len = 0;
+    let fits = |run: &&Run| {
+        let has_room = len < BUFFER_LEN;
+        len += run.as_bytes().len();
+        has_room && is_copied(run)
     };
-    let count = batches().count();
-    if count == 0 {
-        return;
+    runs.iter().take_while(fits).count()
+}
+
+fn is_copied(run: &Run) -> bool {
+    let len = run.as_bytes().len();
+    len < COPY_BELOW || len < batches(run).count() * COPY_BELOW
+}
+
+/// Copies the non-empty batches of these runs into one buffer.
+fn copy(runs: &[Run]) -> Bytes {
+    let len = runs.iter().flat_map(batches).map(|it| it.len()).sum();
+    let mut copied = Vec::with_capacity(len);
+    for run in runs {
+        batches(run).for_each(|batch| copied.extend_from_slice(&run.as_bytes()[batch]));
     }
-    if bytes.len() < count * COPY_BELOW {
-        let mut copied = BytesMut::with_capacity(batches().map(|it| it.len()).sum());
-        for batch in batches() {
-            copied.extend_from_slice(&bytes[batch]);
-        }
-        records.push(copied.freeze());
-    } else {
-        let page = share(Frames(run.clone()));
-        for batch in batches() {
-            records.push(page.slice(batch));
-        }
-    }
+    copied.into()
 }
 
 /// Returns the last batch of a run, even if it is empty.

@@ -6,13 +6,16 @@
 //! without a session, the connection keeps the partitions of its last request.
 
 use millrace_runtime::collections::HashMap;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::time::{Duration, Instant};
 
 use millrace_kafka::FetchRequest;
 use millrace_model::{ErrorCode, ShardId};
 use millrace_shard::budget::{MemoryBudget, Permit};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::port::Port;
 
+use super::read::Answer;
 use super::subscription::Subscription;
 
 /// Maximum sessions per shard; Kafka's `max.incremental.fetch.session.cache.slots` is per broker.
@@ -55,9 +58,13 @@ pub(crate) struct Sessions {
     without_session: MemoryBudget,
 }
 
-/// The partitions of a connection's last Fetch, if that had no session.
+/// The state that a connection keeps from one Fetch to the next.
 #[derive(Default)]
-pub(crate) struct LastFetch(Cell<Option<(Subscription, Permit)>>);
+pub(crate) struct LastFetch {
+    /// The partitions, if the request had no session.
+    partitions: Cell<Option<(Subscription, Permit)>>,
+    answers: OnceCell<Port<Answer>>,
+}
 
 /// The partitions to fetch: the request merged with its session.
 pub(super) struct FetchPlan {
@@ -66,6 +73,13 @@ pub(super) struct FetchPlan {
     pub(super) session: i32,
     /// Whether unchanged partitions are omitted from the response.
     pub(super) is_incremental: bool,
+}
+
+impl LastFetch {
+    /// Returns the port for the answers of the partitions' owners.
+    pub(super) fn answers(&self, shard: &Shard) -> &Port<Answer> {
+        self.answers.get_or_init(|| Port::new(shard))
+    }
 }
 
 impl std::fmt::Debug for LastFetch {
@@ -102,7 +116,7 @@ impl Sessions {
         }
         self.close(request.session_id);
         let kept = last
-            .0
+            .partitions
             .take()
             .map(|(kept, _)| kept)
             .filter(|it| it.by_id == by_id);
@@ -129,7 +143,7 @@ impl Sessions {
             session.subscription = Some(subscription);
         } else if let Ok(Some(permit)) = self.without_session.try_acquire(subscription.capacity()) {
             subscription.remove_unresolved();
-            last.0.set(Some((subscription, permit)));
+            last.partitions.set(Some((subscription, permit)));
         }
     }
 

@@ -1,31 +1,27 @@
 //! Passes batches to the shards that own their partitions, and their results back.
 //!
-//! One task per shard sends and receives for all requests. It runs after the tasks that were ready
-//! before it, so the batches of a round share one message per owner. The owners add their results to
-//! the request's countdown, and the last one reports to the request's shard.
+//! Batches have typed mailboxes, which saves an allocation for each. These wake nobody: the round's
+//! message in the [`Exchange`] announces them. The owners add their results to the request's
+//! countdown, and the last one reports to the request's shard.
 //!
 //! **Invariant:** a request's memory stays charged until all its batches have results, even after a
 //! timeout or a disconnect. This bounds the mailboxes and both tables.
-//!
-//! Shards stop only after all have drained, so no connection depends on a shard that has ended.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
 
 use millrace_model::{ShardCount, ShardId};
-use millrace_runtime::{across, wake_together};
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
-use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::exchange::Exchange;
 use millrace_shard::shard::mailbox::{Mailbox, Outbox};
 use slab::Slab;
 
 use super::countdown::Countdown;
 use super::per_batch::PerBatch;
 use super::{AppendResult, AppendResults, Forward, ResultSink, append_one};
+use crate::KafkaShard;
 use crate::appends::Arrival;
 use crate::connection::Memory;
 
@@ -57,8 +53,7 @@ pub(crate) struct Forwarder {
     outbox: RefCell<Outbox<Item>>,
     /// A reusable buffer, empty outside of [`Self::receive`].
     received: Cell<Vec<Item>>,
-    /// The task's waker, unless the task is running or the outbox has already woken it.
-    task: Cell<Option<Waker>>,
+    exchange: Rc<Exchange>,
     /// This shard's requests that wait for other shards.
     requests: RefCell<Slab<WaitingRequest>>,
     /// Other shards' batches that have no result yet, each with its index in its request.
@@ -87,28 +82,15 @@ impl ForwardedRequest {
 }
 
 impl Forwarder {
-    pub(crate) fn new(mailboxes: ProduceMailboxes) -> Rc<Self> {
+    pub(crate) fn new(mailboxes: ProduceMailboxes, exchange: Rc<Exchange>) -> Rc<Self> {
         Rc::new(Self {
             outbox: RefCell::new(Outbox::new(mailboxes.0.len())),
             mailboxes,
             received: Cell::default(),
-            task: Cell::default(),
+            exchange,
             requests: RefCell::default(),
             batches: RefCell::default(),
         })
-    }
-
-    /// Receives and sends until the shard ends. Each poll empties the mailbox only once, so other
-    /// shards cannot starve this shard's tasks.
-    pub(crate) async fn run(self: Rc<Self>, shard: Rc<Shard>) {
-        across(poll_fn(|cx| {
-            self.task.take();
-            self.receive(&shard, Some(cx.waker()));
-            self.send(&shard);
-            self.task.set(Some(cx.waker().clone()));
-            Poll::Pending
-        }))
-        .await
     }
 
     /// Queues the batches of a request for their owners.
@@ -140,19 +122,14 @@ impl Forwarder {
     }
 
     /// Sends the outbox.
-    pub(crate) fn send(&self, shard: &Shard) {
-        let mut outbox = self.outbox.borrow_mut();
-        let messages = outbox.receivers() as u64;
-        if messages > 0 {
-            shard.metrics().add(Counter::MeshMessages, messages);
-            wake_together(|| outbox.send(&self.mailboxes.0));
-        }
+    pub(crate) fn send(&self) {
+        self.outbox.borrow_mut().send(&self.mailboxes.0);
     }
 
     /// Handles the items in the shard's mailbox.
-    pub(crate) fn receive(self: &Rc<Self>, shard: &Rc<Shard>, waker: Option<&Waker>) {
+    pub(crate) fn receive(self: &Rc<Self>, shard: &Rc<Shard>) {
         let mut items = self.received.take();
-        self.mailbox(shard).take(&mut items, waker);
+        self.mailbox(shard).take(&mut items, None);
         for item in items.drain(..) {
             match item {
                 Item::Batch(Forward { place, placed }, request) => {
@@ -179,8 +156,13 @@ impl Forwarder {
     }
 
     fn push(&self, to: ShardId, item: Item) {
-        self.outbox.borrow_mut().push(to, item);
-        self.task.take().into_iter().for_each(Waker::wake);
+        let mut outbox = self.outbox.borrow_mut();
+        if !outbox.has_items(to) {
+            self.exchange.post(to, |shard| {
+                shard.service::<KafkaShard>().forwarder().receive(shard);
+            });
+        }
+        outbox.push(to, item);
     }
 }
 

@@ -21,6 +21,7 @@ use super::deleted_logs::DeletedLogs;
 use super::directories::Directories;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
+use super::exchange::Exchange;
 use super::info::ShardInfo;
 use super::maintenance::MaintenanceSchedule;
 use super::membership::Membership;
@@ -51,6 +52,7 @@ pub struct ShardParts {
     pub cluster_id: Arc<str>,
     pub config: Arc<Config>,
     pub mesh_endpoint: MeshEndpoint,
+    pub exchange: Rc<Exchange>,
     pub certificates: LoadedCertificates,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub peer: Option<PeerIdentity>,
@@ -160,6 +162,7 @@ impl Shard {
             producer_ids: ProducerIds::default(),
             ownership: Ownership::default(),
             mesh,
+            exchange: parts.exchange,
             lender,
             budgets,
             audit: Rc::new(Audit::new(metrics.clone(), parts.trail)),
@@ -187,6 +190,7 @@ impl Shard {
         shard.note_joined();
         let serving = inbox::serve(Rc::clone(&shard), messages);
         shard.spawn(named(Work::Inbox, serving));
+        shard.spawn(named(Work::Inbox, Exchange::serve(Rc::clone(&shard))));
         shard.spawn(named(Work::Returns, returned.serve()));
         shard
     }

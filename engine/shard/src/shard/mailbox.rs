@@ -15,7 +15,7 @@ use millrace_model::ShardId;
 use super::{Mutex, MutexGuard};
 
 /// The capacity that an emptied mailbox or outbox keeps, in items.
-const RETAINED_ITEMS: usize = 1024;
+pub(super) const RETAINED_ITEMS: usize = 1024;
 
 /// The items that other shards have sent to one shard. It has cache lines of its own.
 #[repr(align(128))]
@@ -104,6 +104,11 @@ impl<T> Outbox<T> {
             mailboxes[to].deliver(items);
             items.shrink_to(RETAINED_ITEMS / mailboxes.len());
         }
+    }
+
+    /// Returns whether there are items for a shard.
+    pub fn has_items(&self, to: ShardId) -> bool {
+        !self.by_receiver[usize::from(to.0)].is_empty()
     }
 
     /// Returns the number of shards for which there are items.

@@ -1,10 +1,9 @@
 //! Communication between shards: one bounded inbox per shard, typed messages and one-shot replies.
 //!
-//! Data never uses the mesh if the client is on the owning shard. The mesh carries control requests
-//! for partitions, the opening of forwarded streams (whose frames then use their own bounded
-//! channels), metadata broadcasts, and queries for metrics and health. Kafka batches use mailboxes
-//! instead (`mailbox.rs`). Only a metadata change can overtake a batch that was queued before it.
-//! A batch can also overtake a metadata change, and is then rejected with a retriable error.
+//! The inboxes carry control requests for partitions, metadata broadcasts, and queries for metrics
+//! and health. Produce, Fetch and forwarded streams travel in rounds instead (`exchange.rs`).
+//! Only a metadata change can overtake a Kafka batch that was queued before it. The work of a round
+//! can also overtake a metadata change, and is then rejected with a retriable error.
 //!
 //! # Why full inboxes cannot deadlock two shards
 //! - Each inbox is drained by one task that never awaits the mesh: it handles a message at once or

@@ -16,6 +16,7 @@ mod deleted_logs;
 mod directories;
 pub mod dynamic;
 mod endpoints;
+pub mod exchange;
 mod features;
 mod in_sync_changes;
 mod inbox;
@@ -33,6 +34,7 @@ mod opening;
 mod openings;
 pub mod pace;
 mod partitions;
+pub mod port;
 pub mod presence;
 mod producer_ids;
 pub mod quotas;
@@ -78,6 +80,7 @@ use deleted_logs::DeletedLogs;
 use directories::Directories;
 use dynamic::LiveConfig;
 use endpoints::ClientEndpoints;
+use exchange::Exchange;
 use info::ShardInfo;
 use maintenance::MaintenanceSchedule;
 use membership::Membership;
@@ -120,6 +123,7 @@ pub struct Shard {
     producer_ids: ProducerIds,
     ownership: Ownership,
     mesh: Mesh,
+    exchange: Rc<Exchange>,
     lender: Lender,
     budgets: ShardBudgets,
     metrics: ShardMetrics,

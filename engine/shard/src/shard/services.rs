@@ -44,10 +44,8 @@ pub trait Service: Any {
     /// brokers.
     fn disconnect_clients(&self) {}
 
-    /// Sends the service's [outbox](super::mailbox), so that a mesh message cannot overtake it.
-    fn send_outbox(&self, shard: &Shard) {
-        let _ = shard;
-    }
+    /// Sends the service's [outbox](super::mailbox), so that no later message can overtake it.
+    fn send_outbox(&self) {}
 
     /// Handles the items in the service's mailbox, so that a mesh message cannot overtake them.
     fn receive_mailbox(&self, shard: &Rc<Shard>) {
@@ -135,7 +133,7 @@ impl Shard {
     }
 
     pub(super) fn send_outboxes(&self) {
-        self.services.iter().for_each(|it| it.send_outbox(self));
+        self.services.iter().for_each(|it| it.send_outbox());
     }
 
     pub(super) fn receive_mailboxes(self: &Rc<Self>) {

@@ -161,7 +161,7 @@ impl Shard {
         let in_mailboxes: usize = self.services.iter().map(|it| it.mailbox_len(self)).sum();
         self.metrics.set(
             Gauge::MeshQueued,
-            self.mesh.queued(self.id()) + in_mailboxes as u64,
+            self.mesh.queued(self.id()) + (self.exchange.queued() + in_mailboxes) as u64,
         );
     }
 }

@@ -1,0 +1,249 @@
+//! Forwards the frames of a produce stream to the owner of its partition, and their outcomes back.
+//!
+//! **Invariant:** the receiving shard holds a frame's memory and its place in the stream until the
+//! outcome arrives. This bounds both directions.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures_lite::future::{or, zip};
+use millrace_model::{ErrorCode, LogId};
+use millrace_net::Stint;
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_replication::Refusal;
+use millrace_replication::partition::Acks;
+use millrace_shard::budget::Permit;
+use millrace_shard::lane::{Lane, LaneSlot, Outcome};
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::port::{Duplex, Port};
+
+use crate::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
+
+/// A stream pauses while this many of its bytes wait for the owner, so that a slow partition does
+/// not take the memory of the receiving shard.
+const WINDOW: usize = 256 << 10;
+
+/// The receiving shard's end of a forwarded produce stream.
+pub(crate) struct ProduceLink(Rc<LinkState>);
+
+/// Outlives the stream until the owner has reported on all frames.
+struct LinkState {
+    owner: Duplex<ForwardedFrame, Report>,
+    /// Frames that await their outcome, in order, each with its memory permit.
+    frames: RefCell<VecDeque<(Rc<Lane>, LaneSlot, Permit)>>,
+    /// Bytes that the owner has not reported as taken.
+    in_transit: Cell<usize>,
+    window_opened: Notice,
+    owner_ended: Signal<ErrorCode>,
+}
+
+type OwnerEnd = Duplex<Report, ForwardedFrame>;
+
+/// A frame in transit to the owner of its partition.
+struct ForwardedFrame {
+    /// Its bytes.
+    chunks: Vec<Bytes>,
+    /// Time taken to receive it.
+    receive_nanos: u64,
+    /// When its last byte arrived.
+    whole: Instant,
+}
+
+/// A message from the owner.
+enum Report {
+    /// It has taken this many more bytes from its queue.
+    Taken(usize),
+    /// One outcome for each of the next frames.
+    Outcomes(Vec<Outcome>),
+}
+
+impl ProduceLink {
+    /// Opens the owner's half.
+    pub(crate) async fn open(
+        shard: &Rc<Shard>,
+        log: LogId,
+        acks: Acks,
+        transaction: Option<InTransaction>,
+    ) -> Result<Self, Refusal> {
+        let opened = Port::<Result<(), Refusal>>::new(shard);
+        let reply = opened.address();
+        let serve = async move |shard: Rc<Shard>, link: OwnerEnd| {
+            let partition = match own_partition(&shard, log).await {
+                Ok(partition) => partition,
+                Err(refusal) => return reply.send(shard.exchange(), Err(refusal)),
+            };
+            reply.send(shard.exchange(), Ok(()));
+            own_produce(&shard, &partition, acks, transaction.as_ref(), &link).await;
+        };
+        let owner = Duplex::connect(shard, shard.owner(log), serve);
+        opened.receive().await?;
+        let state = Rc::new(LinkState {
+            owner,
+            frames: RefCell::default(),
+            in_transit: Cell::default(),
+            window_opened: Notice::default(),
+            owner_ended: Signal::default(),
+        });
+        shard.spawn(Rc::clone(&state).receive_reports());
+        Ok(Self(state))
+    }
+
+    /// Sends a frame to the owner, and waits until another may follow. Its outcome will settle a
+    /// place in `lane`.
+    pub(crate) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) {
+        let (state, place) = (&self.0, lane.reserve());
+        if let Some(code) = state.owner_ended.raised() {
+            return lane.settle(place, Outcome::refused(code, Default::default()));
+        }
+        let waiting = (Rc::clone(lane), place, frame.memory);
+        state.frames.borrow_mut().push_back(waiting);
+        let forwarded = ForwardedFrame {
+            chunks: frame.chunks,
+            receive_nanos: frame.receive_nanos,
+            whole: frame.whole,
+        };
+        state
+            .in_transit
+            .set(state.in_transit.get() + forwarded.len());
+        state.owner.send(forwarded);
+        while state.in_transit.get() >= WINDOW {
+            state.window_opened.notified().await;
+        }
+    }
+
+    /// Resolves when the owner has ended its half before this one.
+    pub(crate) async fn ended(&self) -> ErrorCode {
+        self.0.owner_ended.wait().await
+    }
+}
+
+impl Drop for ProduceLink {
+    fn drop(&mut self) {
+        self.0.owner.close();
+    }
+}
+
+impl LinkState {
+    async fn receive_reports(self: Rc<Self>) {
+        while let Some(report) = self.owner.receive().await {
+            match report {
+                Report::Taken(len) => self.open_window(len),
+                Report::Outcomes(all) => all.into_iter().for_each(|it| self.settle_next(it)),
+            }
+        }
+        // The stream has ended, or the partition is gone.
+        let code = ErrorCode::UnknownTopicOrPartition;
+        self.owner_ended.raise(code);
+        self.open_window(self.in_transit.get());
+        for (lane, place, _memory) in self.frames.take() {
+            lane.settle(place, Outcome::refused(code, Default::default()));
+        }
+    }
+
+    fn open_window(&self, len: usize) {
+        self.in_transit.set(self.in_transit.get() - len);
+        self.window_opened.notify();
+    }
+
+    fn settle_next(&self, outcome: Outcome) {
+        let first = self.frames.borrow_mut().pop_front();
+        let (lane, place, _memory) = first.expect("the owner answers each frame once");
+        lane.settle(place, outcome);
+    }
+}
+
+impl ForwardedFrame {
+    fn len(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum()
+    }
+}
+
+async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Refusal> {
+    shard.topic_settings(log)?;
+    let partition = shard.partition(log).await?;
+    partition.check_leads()?;
+    Ok(partition)
+}
+
+/// Runs the owner's half of the stream.
+async fn own_produce(
+    shard: &Rc<Shard>,
+    partition: &Rc<Partition>,
+    acks: Acks,
+    transaction: Option<&InTransaction>,
+    link: &OwnerEnd,
+) {
+    let lane = Rc::new(Lane::new(MAX_UNACKNOWLEDGED_FRAMES));
+    let append = async {
+        let ended = async {
+            partition.ended().await;
+        };
+        let appending = append_all(shard, partition, acks, transaction, &lane, link);
+        or(appending, ended).await;
+        // Frames that are still queued are dropped; the sender notices when the reports end.
+        lane.close();
+    };
+    zip(append, report_outcomes(&lane, link)).await;
+}
+
+async fn append_all(
+    shard: &Rc<Shard>,
+    partition: &Rc<Partition>,
+    acks: Acks,
+    transaction: Option<&InTransaction>,
+    lane: &Rc<Lane>,
+    link: &OwnerEnd,
+) {
+    let client = ValidationSampler::default();
+    let (mut stint, mut taken) = (Stint::default(), 0);
+    while let Some(frame) = stint.awaiting(link.receive()).await {
+        let len = frame.len();
+        taken += len;
+        if taken >= WINDOW / 2 {
+            link.send(Report::Taken(std::mem::take(&mut taken)));
+        }
+        stint.go_on().await;
+        let mut chunks = frame.chunks;
+        lane.room().await;
+        partition.room(len).await;
+        let checking = partition.check_frame(&mut chunks, &client, shard.budget());
+        let (growth, keys) = checked(checking.await);
+        let admitted = admitted(shard, partition, &chunks, transaction).await;
+        // Reserved after the last wait, so that the end of the partition leaves no place unsettled.
+        let place = lane.reserve();
+        let leave = match admitted {
+            Ok(leave) => leave,
+            Err(code) => {
+                refuse_frame(partition, code, lane, place);
+                continue;
+            }
+        };
+        let produced = ProducedBatch {
+            sent: sent(&chunks, keys, leave),
+            growth,
+            // The receiving shard holds the memory until the outcome is known. Acquiring it again
+            // here could deadlock two shards that forward to each other.
+            memory: None,
+            receive_nanos: frame.receive_nanos,
+            whole: frame.whole,
+            turn: millrace_runtime::now(),
+            completion: Rc::clone(lane) as _,
+            place,
+            acks,
+        };
+        append(partition, produced, lane);
+    }
+}
+
+async fn report_outcomes(lane: &Lane, link: &OwnerEnd) {
+    while lane.settled().await {
+        let mut outcomes = Vec::new();
+        lane.take_settled(&mut outcomes, MAX_UNACKNOWLEDGED_FRAMES);
+        link.send(Report::Outcomes(outcomes));
+    }
+}
