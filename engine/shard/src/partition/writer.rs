@@ -90,6 +90,19 @@ impl Partition {
         self.note_written(&writes, own_write.as_ref());
     }
 
+    /// Runs log maintenance and settles frames as it progresses. Maintenance writes the frames that
+    /// arrive while it seals a segment, and their results must not wait for the deletions after it.
+    pub(crate) async fn settle_during<T>(&self, maintenance: impl Future<Output = T>) -> T {
+        let settling = async {
+            loop {
+                let changed = self.log.changed();
+                self.settle();
+                changed.await;
+            }
+        };
+        or(maintenance, settling).await
+    }
+
     fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
         let is_written = writes.reached(self.log.written_end());
         if let Some(own_write) = own_write.filter(|_| is_written) {

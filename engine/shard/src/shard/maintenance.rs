@@ -175,7 +175,9 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
     {
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
-        log.maintain_due(clock::timestamp()).await;
+        partition
+            .settle_during(log.maintain_due(clock::timestamp()))
+            .await;
         partition.settle();
         partition.write();
     }
@@ -210,8 +212,8 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
 async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let (log, now) = (partition.log(), clock::timestamp());
     let maintained = match log.settings().tiers() && shard.evicts_early(partition.id()) {
-        true => log.evict_uploaded(now).await,
-        false => log.maintain(now).await,
+        true => partition.settle_during(log.evict_uploaded(now)).await,
+        false => partition.settle_during(log.maintain(now)).await,
     };
     partition.check_remote_retention();
     if maintained.records > 0 {

@@ -363,3 +363,29 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
         assert!(producers(3) == producers(1));
     });
 }
+
+#[test]
+fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
+    run(|| async {
+        let world = World::new(2, 1).await;
+        let (leader, outcomes) = (world.broker(1), Rc::<Outcomes>::default());
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        world.lose(2);
+        let commit = async |place| {
+            leader.produce((&outcomes, place), Acks::All, "v").unwrap();
+            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        };
+        commit(0).await;
+        let slow_maintenance = async {
+            leader
+                .partition
+                .log()
+                .maintain(Timestamp(i64::MAX / 2))
+                .await;
+            std::future::pending().await
+        };
+        let maintaining = leader.partition.settle_during(slow_maintenance);
+        futures_lite::future::or(maintaining, commit(1)).await;
+        assert_eq!(outcomes.of(1), Some(ErrorCode::None));
+    });
+}
