@@ -2,18 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "reference/broker_report.rs"]
+mod broker_report;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use std::time::Duration;
-
 use millrace_engine::metrics::{
-    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Counter, Exposition,
-    FileSystemReport, Gauge, GroupProgress, GroupsInState, GroupsReport, HeldBackPartition,
-    MemberLag, MetadataReport, ProcessReport, Report, ShardMetrics, Stage, TransactionsReport,
-    Usage,
+    BrokerReport, Counter, Exposition, Gauge, GroupProgress, GroupsInState, GroupsReport,
+    HeldBackPartition, Report, ShardMetrics, Stage, TransactionsReport,
 };
-use millrace_latency::storage::{DirectoryEntry, StorageDocument, StoreEntry};
 use millrace_model::{ErrorCode, ShardId, TopicId};
+
+use broker_report::broker;
 
 type Labels = BTreeMap<String, String>;
 
@@ -87,63 +87,6 @@ fn suffixes(kind: &str) -> &'static [&'static str] {
         "info" => &["_info"],
         "histogram" => &["_bucket", "_count", "_sum"],
         _ => panic!("unknown kind {kind}"),
-    }
-}
-
-fn broker() -> BrokerReport {
-    BrokerReport {
-        io: "uring".to_owned(),
-        is_ready: true,
-        cluster: Some(ClusterReport {
-            brokers: vec![BrokersInState {
-                state: "fenced",
-                brokers: 1,
-            }],
-            partitions: 12,
-            leaderless: 2,
-            under_replicated: 5,
-            under_min_in_sync: 3,
-            reassigning: 1,
-            led_here: 4,
-            disk_fault: Some(millrace_replication::cluster::DiskFault::Slow),
-        }),
-        metadata: Some(MetadataReport {
-            leader: None,
-            term: 7,
-            lag: 9,
-            members: vec![MemberLag { broker: 2, lag: 8 }],
-            ..MetadataReport::default()
-        }),
-        file_system: Some(FileSystemReport {
-            size: 1 << 40,
-            free: 1 << 30,
-        }),
-        storage: Some(StorageDocument {
-            directories: vec![DirectoryEntry {
-                path: "/data".to_owned(),
-                total_bytes: Some(1 << 40),
-                usable_bytes: Some(1 << 30),
-                ..DirectoryEntry::default()
-            }],
-            stores: vec![StoreEntry::default()],
-            ..StorageDocument::default()
-        }),
-        certificates: vec![CertificateEnd {
-            certificate: "server".to_owned(),
-            seconds: -5,
-        }],
-        lost_audit_events: Some(3),
-        process: ProcessReport {
-            processor_time: Duration::from_millis(1_500),
-            open_files: Some(17),
-            open_files_limit: u64::MAX,
-            usage: Some(Usage {
-                resident: 1 << 20,
-                address_space: 1 << 21,
-                threads: 3,
-                started: 1_766_292_000.25,
-            }),
-        },
     }
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod broker_report;
 mod limits;
 mod metrics;
 mod settings;

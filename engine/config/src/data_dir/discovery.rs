@@ -19,12 +19,13 @@ use millrace_controller::random_cluster_id;
 use millrace_model::{BrokerId, DirectoryId, LogId};
 use millrace_storage::{LOGS_DIR, MOVING_SUFFIX, log_id};
 
+use super::error::{DataDirError, io_error};
+use super::files::{lock, remove_unfinished_journals, sync_directory};
+use super::layout::LAYOUT_WITH_DIRECTORIES;
+use super::meta::{Meta, read_meta, write_meta};
 use super::state::absolute;
 use super::table::Table;
-use super::{
-    DataDirError, DirectorySet, DirectoryState, LAYOUT_WITH_DIRECTORIES, Meta, Retirement,
-    io_error, lock, read_meta, remove_unfinished_journals, sync_directory, write_meta,
-};
+use super::{DirectorySet, DirectoryState, Retirement};
 
 /// The file in which the other directories record the path of the metadata directory.
 const METADATA_PATH: &str = "metadata-path";

@@ -9,7 +9,7 @@ use millrace_controller::FullFiles;
 use millrace_model::DirectoryId;
 use millrace_replication::cluster::DiskFault;
 
-use super::{META, Meta};
+use super::meta::{META, Meta};
 use crate::file_system::{self, Space};
 
 /// The position of a directory in this run of the broker.

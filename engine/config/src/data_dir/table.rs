@@ -7,7 +7,8 @@ use std::{fs, io};
 
 use millrace_model::{DirectoryId, LogId};
 
-use super::{DataDirError, io_error, replace_file, sync_directory};
+use super::error::{DataDirError, io_error};
+use super::files::{replace_file, sync_directory};
 
 pub(super) const PLACEMENT: &str = "placement";
 const HEADER: &str = "version=1";

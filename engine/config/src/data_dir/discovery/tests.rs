@@ -4,7 +4,8 @@ use millrace_model::{ClusterId, PartitionId, TopicId};
 use millrace_replication::cluster::NO_LOGS;
 
 use super::*;
-use crate::data_dir::{DataDir, DirectoryIndex, META};
+use crate::data_dir::meta::META;
+use crate::data_dir::{DataDir, DirectoryIndex};
 
 /// A broker whose directories `a` and `b` have the partitions 0 and 1.
 struct Disks {

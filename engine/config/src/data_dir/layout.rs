@@ -1,0 +1,24 @@
+//! The layout versions. Each makes earlier releases reject a directory that they would misread.
+
+/// The initial layout version.
+pub(super) const FIRST_LAYOUT: u32 = 1;
+
+/// The layout version from the first transaction on. Earlier releases would treat transactions in
+/// the logs as corruption.
+pub(super) const LAYOUT_WITH_TRANSACTIONS: u32 = 2;
+
+/// The layout version set before the first journal is created, and kept afterwards. Earlier
+/// releases would ignore the journals and lose the batches that are only stored there.
+pub(super) const LAYOUT_WITH_JOURNALS: u32 = 3;
+
+/// The layout version set before the first companion log is created. Earlier releases would ignore
+/// these logs and discard their batches in the journals.
+pub(super) const LAYOUT_WITH_COMPANIONS: u32 = 4;
+
+/// The layout version set before a second directory is used. Earlier releases would recreate the
+/// logs of the other directories empty.
+pub(super) const LAYOUT_WITH_DIRECTORIES: u32 = 5;
+
+/// The layout version set before the first segment is evicted to an object store. Earlier releases
+/// would take the local start offset for the log start offset.
+pub(super) const LAYOUT_WITH_EVICTIONS: u32 = 6;

@@ -1,0 +1,184 @@
+//! Reads, validates and writes `meta.properties`, the identity of a data directory.
+
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use millrace_controller::random_cluster_id;
+use millrace_model::{BrokerId, ClusterId, DirectoryId};
+
+use super::error::{DataDirError, io_error};
+use super::files::{LOCK, replace_file};
+use super::layout::{FIRST_LAYOUT, LAYOUT_WITH_EVICTIONS};
+
+pub(super) const META: &str = "meta.properties";
+const NEW_META: &str = "meta.properties.new";
+
+/// Maximum length of `meta.properties`, which has only a few short lines.
+pub(super) const MAX_META_LEN: u64 = 4096;
+
+/// Entries allowed in an unused directory: the lock, the leftover of an interrupted first start,
+/// and `lost+found`.
+const NAMES_OF_AN_UNUSED_DIRECTORY: [&str; 3] = [LOCK, NEW_META, "lost+found"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Meta {
+    pub(super) version: u32,
+    pub(super) cluster_id: String,
+    pub(super) node_id: u32,
+    pub(super) epoch: u32,
+    /// Set once the broker has had several directories.
+    pub(super) id: Option<DirectoryId>,
+    /// The directory that holds the metadata, unless this one does.
+    pub(super) metadata_id: Option<DirectoryId>,
+}
+
+impl Meta {
+    pub(super) fn to_text(&self) -> String {
+        let Self {
+            version,
+            cluster_id,
+            node_id,
+            epoch,
+            id,
+            metadata_id,
+        } = self;
+        let mut text = format!(
+            "version={version}\ncluster.id={cluster_id}\nnode.id={node_id}\nstart.epoch={epoch}\n"
+        );
+        text.extend(id.map(|id| format!("directory.id={id}\n")));
+        text.extend(metadata_id.map(|id| format!("metadata.directory.id={id}\n")));
+        let checksum = crc32c::crc32c(text.as_bytes());
+        writeln!(text, "checksum={checksum:08x}").expect("writing to a string does not fail");
+        text
+    }
+
+    pub(super) fn from_text(text: &str, path: &Path) -> Result<Self, DataDirError> {
+        let damaged = |reason: String| DataDirError::Damaged {
+            path: path.to_owned(),
+            reason,
+        };
+        let value = |key: &str| {
+            let mut lines = text.lines().filter_map(|line| line.split_once('='));
+            let found = lines.find(|(name, _)| *name == key).map(|(_, value)| value);
+            found.ok_or_else(|| damaged(format!("it has no line {key}=")))
+        };
+        let number = |key: &str| {
+            value(key)?
+                .parse::<u32>()
+                .map_err(|_| damaged(format!("{key} is not a number")))
+        };
+        let version = number("version")?;
+        if !(FIRST_LAYOUT..=LAYOUT_WITH_EVICTIONS).contains(&version) {
+            return Err(DataDirError::Version {
+                path: path.to_owned(),
+                version,
+            });
+        }
+        let id = |key: &str| value(key).ok()?.parse().ok();
+        let meta = Self {
+            version,
+            cluster_id: value("cluster.id")?.to_owned(),
+            node_id: number("node.id")?,
+            epoch: number("start.epoch")?,
+            id: id("directory.id"),
+            metadata_id: id("metadata.directory.id"),
+        };
+        if meta.to_text() != text {
+            return Err(damaged("its checksum does not match".to_owned()));
+        }
+        Ok(meta)
+    }
+}
+
+pub(super) fn next_start(
+    stored: Option<Meta>,
+    node: BrokerId,
+    cluster: Option<ClusterId>,
+) -> Result<Meta, DataDirError> {
+    match stored {
+        Some(meta) => {
+            let epoch = meta.epoch.checked_add(1).ok_or(DataDirError::EpochsSpent)?;
+            Ok(Meta { epoch, ..meta })
+        }
+        None => {
+            let draw = || {
+                random_cluster_id()
+                    .map_err(io_error("read random bytes from", Path::new("getrandom")))
+            };
+            let cluster = cluster.map_or_else(draw, Ok)?;
+            Ok(Meta {
+                version: FIRST_LAYOUT,
+                cluster_id: cluster.to_string(),
+                node_id: node.0,
+                epoch: 1,
+                id: None,
+                metadata_id: None,
+            })
+        }
+    }
+}
+
+pub(super) fn check_cluster(
+    directory: &Path,
+    stored: Option<&Meta>,
+    configured: Option<ClusterId>,
+) -> Result<(), DataDirError> {
+    match (stored, configured) {
+        (Some(stored), Some(configured)) if stored.cluster_id != configured.to_string() => {
+            Err(DataDirError::Cluster {
+                path: directory.join(META),
+                found: stored.cluster_id.clone(),
+                configured,
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn read_meta(directory: &Path, node: BrokerId) -> Result<Option<Meta>, DataDirError> {
+    let path = directory.join(META);
+    let text = match File::open(&path) {
+        Ok(file) => {
+            let mut text = String::new();
+            file.take(MAX_META_LEN)
+                .read_to_string(&mut text)
+                .map_err(io_error("read", &path))?;
+            text
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return check_unused(directory).map(|()| None);
+        }
+        Err(error) => return Err(io_error("open", &path)(error)),
+    };
+    let meta = Meta::from_text(&text, &path)?;
+    if meta.node_id != node.0 {
+        return Err(DataDirError::Node {
+            path,
+            found: meta.node_id,
+            configured: node.0,
+        });
+    }
+    Ok(Some(meta))
+}
+
+fn check_unused(directory: &Path) -> Result<(), DataDirError> {
+    for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
+        let name = entry.map_err(io_error("list", directory))?.file_name();
+        let name = name.to_string_lossy();
+        if !name.starts_with('.') && !NAMES_OF_AN_UNUSED_DIRECTORY.contains(&name.as_ref()) {
+            let found = name.into_owned();
+            return Err(DataDirError::Foreign {
+                path: directory.to_owned(),
+                found,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Replaces `meta.properties`. The rename is durable once the directory is synced.
+pub(super) fn write_meta(directory: &Path, meta: &Meta) -> Result<(), DataDirError> {
+    replace_file(directory, META, &meta.to_text())
+}

@@ -1,0 +1,190 @@
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use super::meta::META;
+use super::*;
+
+const NODE: BrokerId = BrokerId(7);
+
+#[test]
+fn each_start_has_a_new_epoch_and_knows_how_the_last_life_ended() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("made/when/missing");
+    let first = DataDir::open(&path, NODE).unwrap();
+    let cluster = first.cluster_id().to_owned();
+    assert_eq!(
+        (first.epoch().0, first.last_shutdown()),
+        (1, LastShutdown::None)
+    );
+    drop(first);
+    let second = DataDir::open(&path, NODE).unwrap();
+    assert_eq!(
+        (second.epoch().0, second.last_shutdown()),
+        (2, LastShutdown::Unclean)
+    );
+    second.mark_clean().unwrap();
+    drop(second);
+    let third = DataDir::open(&path, NODE).unwrap();
+    assert_eq!(
+        (third.epoch().0, third.last_shutdown()),
+        (3, LastShutdown::Clean)
+    );
+    assert_eq!(third.cluster_id(), cluster);
+    drop(third);
+    let fourth = DataDir::open(&path, NODE).unwrap();
+    assert_eq!(
+        fourth.last_shutdown(),
+        LastShutdown::Unclean,
+        "the marker holds once"
+    );
+}
+
+#[test]
+fn a_clean_end_names_its_life_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!(first.clean_from(), Some(NO_LOGS));
+    fs::create_dir_all(dir.path().join("logs/of-a-partition")).unwrap();
+    first.mark_clean_of(BrokerEpoch(42)).unwrap();
+    drop(first);
+    let second = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!(second.last_shutdown(), LastShutdown::Clean);
+    assert_eq!(second.clean_from(), Some(BrokerEpoch(42)));
+    drop(second);
+    let third = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!(third.clean_from(), None);
+    third.mark_clean().unwrap();
+    drop(third);
+    let fourth = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!(fourth.last_shutdown(), LastShutdown::Clean);
+    assert_eq!(fourth.clean_from(), None);
+    fourth.mark_clean_of(BrokerEpoch(43)).unwrap();
+    drop(fourth);
+    fs::remove_dir_all(dir.path().join("logs")).unwrap();
+    let emptied = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!(emptied.clean_from(), Some(NO_LOGS), "what it lost counts");
+}
+
+#[test]
+fn a_directory_of_another_cluster_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let ours = ClusterId([1; 16]);
+    let first = DataDir::open_in(dir.path(), NODE, Some(ours)).unwrap();
+    assert_eq!(first.cluster_id(), ours.to_string());
+    drop(first);
+    let other = DataDir::open_in(dir.path(), NODE, Some(ClusterId([2; 16]))).unwrap_err();
+    assert!(matches!(other, DataDirError::Cluster { .. }), "{other}");
+    assert_eq!(
+        DataDir::open(dir.path(), NODE).unwrap().epoch().0,
+        2,
+        "what was refused has not begun a life"
+    );
+}
+
+#[test]
+fn a_directory_in_use_names_the_process() {
+    let dir = tempfile::tempdir().unwrap();
+    DataDir::probe(dir.path()).unwrap();
+    let held = DataDir::open(dir.path(), NODE).unwrap();
+    let refused = DataDir::open(dir.path(), NODE).unwrap_err();
+    let pid = std::process::id();
+    assert!(
+        refused.to_string().contains(&format!("(process {pid})")),
+        "{refused}"
+    );
+    assert!(matches!(
+        DataDir::probe(dir.path()),
+        Err(DataDirError::InUse { .. })
+    ));
+    drop(held);
+    DataDir::probe(dir.path()).unwrap();
+}
+
+#[test]
+fn files_of_somebody_else_are_left_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("thesis.tex"), "").unwrap();
+    let refused = DataDir::open(dir.path(), NODE).unwrap_err();
+    assert!(refused.to_string().contains("`thesis.tex`"), "{refused}");
+}
+
+#[test]
+fn a_damaged_foreign_or_later_meta_file_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(DataDir::open(dir.path(), NODE).unwrap());
+    let path = dir.path().join(META);
+    let text = fs::read_to_string(&path).unwrap();
+    let with = |from: &str, to: &str| {
+        fs::write(&path, text.replace(from, to)).unwrap();
+        DataDir::open(dir.path(), NODE).unwrap_err()
+    };
+    assert!(matches!(
+        with("start.epoch=1", "start.epoch=0"),
+        DataDirError::Damaged { .. }
+    ));
+    assert!(matches!(
+        with("start.epoch=1\n", ""),
+        DataDirError::Damaged { .. }
+    ));
+    assert!(matches!(
+        with("version=1", "version=9"),
+        DataDirError::Version { version: 9, .. }
+    ));
+    fs::write(&path, text).unwrap();
+    let other = DataDir::open(dir.path(), BrokerId(8)).unwrap_err();
+    assert!(matches!(
+        other,
+        DataDirError::Node {
+            found: 7,
+            configured: 8,
+            ..
+        }
+    ));
+}
+
+#[test]
+fn a_directory_with_transactions_says_so_from_life_to_life() {
+    let dir = tempfile::tempdir().unwrap();
+    let version = || {
+        let text = fs::read_to_string(dir.path().join(META)).unwrap();
+        text.lines().next().unwrap().to_owned()
+    };
+    drop(DataDir::open(dir.path(), NODE).unwrap());
+    assert_eq!(version(), "version=1");
+    admit_transactions(dir.path()).unwrap();
+    admit_transactions(dir.path()).unwrap();
+    assert_eq!(version(), "version=2");
+    let next = DataDir::open(dir.path(), NODE).unwrap();
+    assert_eq!((version().as_str(), next.epoch().0), ("version=2", 2));
+}
+
+#[test]
+fn journals_raise_the_layout_of_any_directory() {
+    for with_transactions in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        drop(DataDir::open(dir.path(), NODE).unwrap());
+        if with_transactions {
+            admit_transactions(dir.path()).unwrap();
+        }
+        admit_journals(dir.path()).unwrap();
+        admit_transactions(dir.path()).unwrap();
+        let text = fs::read_to_string(dir.path().join(META)).unwrap();
+        assert!(text.starts_with("version=3\n"), "{text}");
+        assert_eq!(DataDir::open(dir.path(), NODE).unwrap().epoch().0, 2);
+    }
+}
+
+#[test]
+fn the_meta_file_is_as_documented() {
+    let meta = Meta {
+        version: 1,
+        cluster_id: "c0ffee".to_owned(),
+        node_id: 3,
+        epoch: 12,
+        id: None,
+        metadata_id: None,
+    };
+    assert_eq!(
+        meta.to_text(),
+        "version=1\ncluster.id=c0ffee\nnode.id=3\nstart.epoch=12\nchecksum=bb83b1f1\n"
+    );
+}

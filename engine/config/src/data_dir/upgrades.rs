@@ -1,0 +1,68 @@
+//! Raises the layout version of a running broker's data directory.
+
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::{fs, io};
+
+use super::error::{DataDirError, io_error};
+use super::files::sync_directory;
+use super::layout::{
+    LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTIONS, LAYOUT_WITH_JOURNALS, LAYOUT_WITH_TRANSACTIONS,
+};
+use super::meta::{META, Meta, write_meta};
+
+/// Serializes updates of `meta.properties` by different shards.
+static CHANGING: Mutex<()> = Mutex::new(());
+
+/// Durably raises the layout version of this process's data directory so that logs may contain
+/// transactions. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_TRANSACTIONS)
+}
+
+/// Durably raises the layout version of this process's data directory so that it may contain
+/// journals with batches not yet in the logs. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_JOURNALS)
+}
+
+/// Durably raises the layout version of this process's data directory so that it may contain
+/// companion logs. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_COMPANIONS)
+}
+
+/// Durably raises the layout version of this process's data directory so that the start of a log
+/// may be only in an object store. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_evictions(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_EVICTIONS)
+}
+
+fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {
+    let _alone = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = directory.join(META);
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        // A simulated broker has no directory.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(io_error("read", &path)(error)),
+    };
+    let meta = Meta::from_text(&text, &path)?;
+    if meta.version >= version {
+        return Ok(());
+    }
+    write_meta(directory, &Meta { version, ..meta })?;
+    sync_directory(directory)
+}
