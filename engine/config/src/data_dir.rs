@@ -42,7 +42,7 @@ use discovery::Discovery;
 pub use error::DataDirError;
 use error::io_error;
 use files::{LOCK, lock, remove_unfinished_journals, sync_directory};
-use meta::{MAX_META_LEN, Meta, check_cluster, next_start, read_meta, write_meta};
+use meta::{MAX_META_LEN, META, Meta, check_cluster, next_start, read_meta, write_meta};
 pub use placement::DirectorySet;
 pub use state::{DirectoryIndex, DirectoryState, Retirement};
 pub use upgrades::{admit_companions, admit_evictions, admit_journals, admit_transactions};
@@ -110,6 +110,9 @@ impl DataDir {
         cluster: Option<ClusterId>,
         settings: &DirectorySettings<'_>,
     ) -> Result<Self, DataDirError> {
+        if !path.join(META).exists() {
+            settings.check_mounted(path)?;
+        }
         fs::create_dir_all(path).map_err(io_error("create", path))?;
         let mut locks = vec![lock(path)?];
         let stored = read_meta(path, node)?;

@@ -1,9 +1,14 @@
-//! Space queries for the file system of the data directory.
+//! The space and the mounts of the file systems that hold data directories.
+
+mod mounts;
 
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+
+pub(crate) use mounts::Mount;
+pub use mounts::MountTable;
 
 /// The space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@ use super::addresses::{host_and_port, host_and_port_text};
 use super::keys::Config;
 use super::value::{Expected, OptionalPath, Setting, is_none};
 use crate::data_dir::{DataDir, DataDirError, DirectorySettings};
+use crate::file_system::MountTable;
 
 /// Maximum number of voters in the metadata quorum. More than a few only make it slower.
 const MAX_VOTERS: usize = 31;
@@ -210,7 +211,9 @@ impl Config {
     /// As for [`DataDir::open_in`].
     pub fn open_data_dir(&self) -> Result<DataDir, DataDirError> {
         let broker = BrokerId(self.node_id);
+        let mounts = MountTable::read();
         let settings = DirectorySettings {
+            mounts: mounts.as_ref(),
             log_dirs: &self.data_dirs.0,
             lost: &self.lost_log_dirs.0,
             timeout: self.log_dir_failure_timeout.0,

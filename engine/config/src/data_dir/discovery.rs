@@ -26,6 +26,7 @@ use super::meta::{Meta, read_meta, write_meta};
 use super::state::absolute;
 use super::table::Table;
 use super::{DirectorySet, DirectoryState, Retirement};
+use crate::file_system::MountTable;
 
 /// The file in which the other directories record the path of the metadata directory.
 const METADATA_PATH: &str = "metadata-path";
@@ -41,6 +42,21 @@ pub struct DirectorySettings<'a> {
     pub timeout: Duration,
     /// Whether other brokers have the metadata too.
     pub has_peers: bool,
+    /// The host's mounts, if they are known.
+    pub mounts: Option<&'a MountTable>,
+}
+
+impl DirectorySettings<'_> {
+    /// Refuses to format a path whose disk is known not to be mounted.
+    pub(super) fn check_mounted(&self, path: &Path) -> Result<(), DataDirError> {
+        match self.mounts.and_then(|it| it.missing_mount(path)) {
+            Some(point) => Err(DataDirError::Unmounted {
+                path: path.to_owned(),
+                mount_point: point.to_owned(),
+            }),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The content of the configured paths.
@@ -103,6 +119,11 @@ impl<'a> Discovery<'a> {
         discovery.table.is_rebuilt |=
             !has_table && (meta.id.is_some() || discovery.online.len() > 1);
         discovery.check()?;
+        for (path, error) in &discovery.unavailable {
+            if error.is_none() && !discovery.may_be_missing_directory(path) {
+                settings.check_mounted(path)?;
+            }
+        }
         Ok(Some(discovery))
     }
 
@@ -304,11 +325,7 @@ impl<'a> Discovery<'a> {
 
     fn format_new(&mut self, first: &Meta) -> Result<(), DataDirError> {
         for (path, error) in std::mem::take(&mut self.unavailable) {
-            let may_be_here = |(id, known): (DirectoryId, &Path)| {
-                !self.settings.lost.contains(&id)
-                    && (known == path || self.table.has_partitions(id))
-            };
-            if error.is_some() || self.missing().any(may_be_here) {
+            if error.is_some() || self.may_be_missing_directory(&path) {
                 self.unavailable.push((path, error));
                 continue;
             }
@@ -412,6 +429,13 @@ impl<'a> Discovery<'a> {
             .iter()
             .map(|(id, path)| (*id, path.as_path()));
         known.filter(|(id, _)| !self.is_online(*id))
+    }
+
+    /// Returns whether an empty path could be the mount point of a directory that is still needed.
+    fn may_be_missing_directory(&self, path: &Path) -> bool {
+        self.missing().any(|(id, known)| {
+            !self.settings.lost.contains(&id) && (known == path || self.table.has_partitions(id))
+        })
     }
 
     fn is_online(&self, id: DirectoryId) -> bool {

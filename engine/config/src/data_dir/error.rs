@@ -85,6 +85,16 @@ pub enum DataDirError {
         /// The problem and its remedy, as the rest of a sentence.
         reason: String,
     },
+    /// The directory would be formatted, but its disk is not mounted.
+    #[error(
+        "{path} has no data, and nothing is mounted at {mount_point}; mount that disk, or remove its line from /etc/fstab"
+    )]
+    Unmounted {
+        /// The directory.
+        path: PathBuf,
+        /// The mount point that should contain it.
+        mount_point: PathBuf,
+    },
     /// The start epoch has reached its maximum.
     #[error("the data directory has been opened 4294967295 times and has no epochs left")]
     EpochsSpent,

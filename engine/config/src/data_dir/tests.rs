@@ -1,6 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use super::meta::META;
 use super::*;
 
 const NODE: BrokerId = BrokerId(7);

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::file_system::Mount;
+
 /// A host's kernel files, under a root directory.
 #[derive(Clone, Debug)]
 pub struct Host {
@@ -104,60 +106,4 @@ fn parse_list(text: &str) -> Option<Vec<usize>> {
         numbers.extend(first..=last);
     }
     Some(numbers)
-}
-
-/// A mounted file system.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Mount {
-    /// The mount point.
-    pub(super) point: PathBuf,
-    /// The file system type, for example `xfs`.
-    pub(super) kind: String,
-    /// The mount options and superblock options.
-    pub(super) options: Vec<String>,
-    /// The major and minor number of the device.
-    pub(super) device: String,
-}
-
-impl Mount {
-    /// Parses a `mountinfo` line: ID, parent, device, root, mount point, options, optional fields,
-    /// a dash, type, source, superblock options.
-    fn parse(line: &str) -> Option<Self> {
-        let (before, after) = line.split_once(" - ")?;
-        let before: Vec<&str> = before.split(' ').collect();
-        let after: Vec<&str> = after.split(' ').collect();
-        let (&[_, _, device, _, point, options, ..], &[kind, _, ref of_block @ ..]) =
-            (before.as_slice(), after.as_slice())
-        else {
-            return None;
-        };
-        let options = options
-            .split(',')
-            .chain(of_block.iter().flat_map(|all| all.split(',')));
-        Some(Self {
-            point: PathBuf::from(unescape(point)),
-            kind: kind.to_owned(),
-            options: options.map(str::to_owned).collect(),
-            device: device.to_owned(),
-        })
-    }
-
-    /// Returns whether the mount has this option.
-    pub(super) fn has(&self, option: &str) -> bool {
-        self.options.iter().any(|known| known == option)
-    }
-}
-
-/// Decodes the octal escapes that `mountinfo` uses for whitespace and backslashes.
-fn unescape(text: &str) -> String {
-    let mut out = text.to_owned();
-    for (escape, character) in [
-        ("\\040", " "),
-        ("\\011", "\t"),
-        ("\\012", "\n"),
-        ("\\134", "\\"),
-    ] {
-        out = out.replace(escape, character);
-    }
-    out
 }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::host::Mount;
 use super::{Check, Host};
 use crate::config::Config;
+use crate::file_system::Mount;
 
 /// File systems on which direct I/O has been measured to perform as expected.
 const GOOD_FILE_SYSTEMS: [&str; 2] = ["xfs", "ext4"];

@@ -11,6 +11,7 @@ use crate::data_dir::{DataDir, DirectoryIndex};
 struct Disks {
     root: tempfile::TempDir,
     ids: Vec<DirectoryId>,
+    mounts: Option<MountTable>,
 }
 
 fn log(partition: u32) -> LogId {
@@ -34,6 +35,7 @@ impl Disks {
         let mut disks = Self {
             root: tempfile::tempdir().unwrap(),
             ids: Vec::new(),
+            mounts: None,
         };
         drop(disks.open("a", &[]).unwrap());
         disks.create("a", 0);
@@ -70,6 +72,7 @@ impl Disks {
             lost,
             timeout: Duration::from_secs(300),
             has_peers: true,
+            mounts: self.mounts.as_ref(),
         };
         DataDir::open_all(
             &log_dirs[0],
@@ -181,4 +184,27 @@ fn superseded_copies_and_unfinished_journals_are_removed() {
         DataDir::probe(&disks.path("b")).is_err(),
         "every directory is locked"
     );
+}
+
+#[test]
+fn a_mount_point_without_its_disk_is_not_formatted() {
+    let mut disks = Disks::new();
+    let fstab = ["a", "b", "c"].map(|it| format!("LABEL={it} {} xfs\n", disks.path(it).display()));
+    disks.mounts = Some(MountTable::parse(
+        &fstab.concat(),
+        "1 0 8:1 / / rw - ext4 root rw",
+    ));
+    assert_eq!(
+        failures(&disks.open("a b", &[]).unwrap()),
+        [],
+        "existing data is not affected"
+    );
+    for names in ["c", "c/data new", "new c", "a b c"] {
+        disks.assert_refused(names, &[], "nothing is mounted");
+    }
+    assert!(!disks.path("c").exists() && !disks.path("new").join(META).exists());
+    disks.unmount("b");
+    assert_eq!(failures(&disks.open("a b", &[]).unwrap()), [None]);
+    disks.assert_refused("a b", &disks.ids[1..], "nothing is mounted");
+    assert_eq!(disks.open("new", &[]).unwrap().clean_from(), Some(NO_LOGS));
 }
