@@ -54,6 +54,8 @@ pub(crate) struct StoredTier {
     /// See [`crate::Log::precompacted_end`].
     pub(crate) precompacted_end: Offset,
     pub(crate) head: TierState,
+    /// See [`crate::Log::hold_evictions`].
+    pub(crate) is_held: bool,
 }
 
 impl StoredTier {
@@ -64,6 +66,7 @@ impl StoredTier {
             evicted_to,
             precompacted_end,
             head: TierState::decode(head.ok_or(DecodeError::Short)?),
+            is_held: from.remaining() > 0 && from.u64()? != 0,
         })
     }
 }
@@ -122,6 +125,9 @@ impl StartFile {
             out.extend(tier.evicted_to.0.to_le_bytes());
             out.extend(tier.precompacted_end.0.to_le_bytes());
             out.extend(tier.head.encode());
+            if tier.is_held {
+                out.extend(1_u64.to_le_bytes());
+            }
         }
         let len = count(out.len());
         out[8..12].copy_from_slice(&len.to_le_bytes());

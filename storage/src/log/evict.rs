@@ -4,6 +4,7 @@
 
 use super::maintain::Round;
 use super::{Log, Maintained};
+use crate::ChangeError;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
 use crate::retention::{self, Expired};
@@ -19,6 +20,17 @@ impl<D: Disk> Log<D> {
     /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
     pub async fn evict_uploaded(&self, now: Timestamp) -> Maintained {
         self.maintain_with(now, Round::Eviction).await
+    }
+
+    /// Makes the last [`Log::hold_evictions`] durable without waiting for maintenance.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if the log is read-only or the disk failed.
+    pub async fn store_hold(&self) -> Result<(), ChangeError> {
+        let _alone = self.shared.changes.enter().await;
+        self.is_read_only()?;
+        self.advance_starts(self.log_start(), 0).await?;
+        Ok(())
     }
 
     /// Returns the segments that a round evicts.
@@ -143,6 +155,7 @@ impl<D: Disk> Log<D> {
                 head,
                 evicted_to: removed.fold(local_start, Offset::max),
                 precompacted_end: self.precompacted_end(),
+                is_held: self.holds_evictions(),
             }),
             ..state.start_file()
         }

@@ -35,12 +35,12 @@ pub(crate) struct Tiering {
     pub(super) stored: Option<StoredTier>,
     /// The end of the last compacted frame that was copied from a leader.
     pub(super) copied_compacted_end: Offset,
-    /// Whether the head has changed since the last maintenance.
+    /// Whether the head or the hold has changed since the last maintenance.
     pub(super) is_changed: bool,
     /// See [`Log::evict_below`].
     pub(super) evict_below: Offset,
-    /// See [`Log::hold_evictions`].
-    pub(super) is_held: bool,
+    /// See [`Log::hold_evictions`]. Until its first call, the stored value applies.
+    pub(super) is_held: Option<bool>,
 }
 
 impl<D: Disk> Log<D> {
@@ -71,8 +71,20 @@ impl<D: Disk> Log<D> {
     }
 
     /// Suspends or resumes eviction, for a bucket that may no longer have the known head's objects.
+    /// The next maintenance stores the change, because the local records may be the only copy.
     pub fn hold_evictions(&self, is_held: bool) {
-        self.shared.state.borrow_mut().tiering.is_held = is_held;
+        let is_changed = self.holds_evictions() != is_held;
+        let tiering = &mut self.shared.state.borrow_mut().tiering;
+        tiering.is_held = Some(is_held);
+        tiering.is_changed |= is_changed;
+    }
+
+    /// Returns whether eviction is suspended.
+    #[must_use]
+    pub fn holds_evictions(&self) -> bool {
+        let tiering = &self.shared.state.borrow().tiering;
+        let stored = tiering.stored.is_some_and(|it| it.is_held);
+        tiering.is_held.unwrap_or(stored)
     }
 
     /// Returns the end of the records that may be uploaded. They are committed and durable, and
@@ -171,6 +183,7 @@ impl<D: Disk> Log<D> {
                 head: start.tier,
                 evicted_to: end,
                 precompacted_end: Offset::ZERO,
+                is_held: false,
             }),
             ..StartFile::default()
         })
@@ -181,7 +194,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn evictable_end(&self) -> Offset {
         let end = self.tier().end;
         let allowed = self.shared.state.borrow().tiering.evict_below;
-        let is_held = self.shared.state.borrow().tiering.is_held;
+        let is_held = self.holds_evictions();
         match self.settings().tiers() && !is_held && self.precompacted_end() <= end {
             true => end.min(self.kept_from().max(allowed)),
             false => Offset::ZERO,
@@ -237,6 +250,7 @@ impl<D: Disk> State<D> {
                 head,
                 evicted_to: std::mem::replace(&mut self.log_start, start),
                 precompacted_end: Offset::ZERO,
+                is_held: false,
             });
         }
         if let Some(stored) = self.tiering.stored

@@ -96,7 +96,6 @@ pub(crate) struct UploadProgress {
 pub(super) struct UploadLink {
     progress: OnceCell<Rc<UploadProgress>>,
     pub(super) refuses_appends: Cell<bool>,
-    holds_evictions: Cell<bool>,
 }
 
 impl Drop for UploadLink {
@@ -118,15 +117,16 @@ impl Partition {
 
     /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
     pub(crate) fn hold_evictions(&self, is_held: bool) {
-        self.log.hold_evictions(is_held);
-        if self.upload.holds_evictions.replace(is_held) != is_held {
+        if self.holds_evictions() != is_held {
+            self.log.hold_evictions(is_held);
+            self.note_deadline();
             self.announce_tier();
         }
     }
 
     /// Returns whether the store may no longer have what the known head lists.
     pub(crate) fn holds_evictions(&self) -> bool {
-        self.upload.holds_evictions.get()
+        self.log.holds_evictions()
     }
 
     /// Returns the first offset that is not uploaded and has not expired.

@@ -178,6 +178,36 @@ fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
 }
 
 #[test]
+fn eviction_stays_suspended_after_all_replicas_restart() {
+    for replicas in [&[2][..], &[2, 3]] {
+        let cluster = Script::start(1, replicas, &[("local.retention.ms", "5000")]);
+        cluster.produce(0..10);
+        until_uploaded(&cluster, 10);
+        cluster.pass(SECOND);
+        let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
+        let head = bucket.object(&key);
+        bucket.set_object(&key, None);
+        cluster.produce(10..20);
+        cluster.pass(10 * SECOND);
+        // The outage keeps the next leader from finding the fault again.
+        bucket.set_faults(outage());
+        replicas.iter().for_each(|it| cluster.crash(*it));
+        replicas.iter().for_each(|it| cluster.restart(*it));
+        cluster.pass(15 * SECOND);
+        for &broker in replicas {
+            let tiers = cluster.tiers(broker);
+            assert_eq!((tiers.local_start.0, tiers.tiered_end.0), (0, 10));
+        }
+        bucket.set_object(&key, head);
+        bucket.set_faults(healthy());
+        replicas
+            .iter()
+            .for_each(|it| cluster.until_evicted(*it, 20));
+        assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
+    }
+}
+
+#[test]
 fn retention_passes_the_bucket_during_an_outage() {
     let cluster = Script::start(1, &[2, 3], &[("retention.ms", "5000")]);
     cluster.produce(0..10);

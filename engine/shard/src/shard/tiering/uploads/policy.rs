@@ -132,7 +132,8 @@ pub(super) fn idle_until(log: &PartitionLog) -> Option<Timestamp> {
         return None;
     }
     let has_backlog = settings.uploads() && head.end.max(log.log_start()) < log.accepted_end();
-    match has_backlog || head.trash_since.is_some() || is_outdated(log, &head) {
+    let is_held = settings.tiers() && log.holds_evictions();
+    match has_backlog || is_held || head.trash_since.is_some() || is_outdated(log, &head) {
         true => Some(AT_ONCE),
         false => expiry_due(log),
     }

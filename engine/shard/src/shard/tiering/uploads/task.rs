@@ -183,7 +183,7 @@ impl Uploader {
         if self.progress.checks_retention.take() {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
-        // A hold outlasts a change of leader, and ends with a successful turn.
+        // A hold outlasts a restart or a change of leader, and ends with a successful turn.
         let is_held = partition.holds_evictions() && log.settings().tiers();
         if is_held || self.expires || self.is_head_outdated(partition) {
             return Some(AT_ONCE);
