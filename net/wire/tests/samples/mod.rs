@@ -118,6 +118,10 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         "dead_letters",
         Request::DeadLetters(Box::new((log, vec![1, 2, 3, 4]))),
     )])
+    .chain([(
+        "restore",
+        Request::Restore(r#"{"report":{"job":1,"from":0}}"#.into()),
+    )])
     .collect()
 }
 
