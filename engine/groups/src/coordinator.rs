@@ -181,6 +181,13 @@ impl Coordinator {
         self.ask_for_tick(now, effects);
     }
 
+    /// Lists the groups, including changes that are not durable yet.
+    #[must_use]
+    pub fn list(&self) -> Vec<crate::ListedGroup> {
+        let list = self.groups.values().map(Group::list);
+        list.chain(self.share.list()).collect()
+    }
+
     /// Returns the whole durable state as batches, including all requested writes. Once the batches
     /// are in the log after those writes, earlier records are obsolete. Every record repeats
     /// existing state, so a partial snapshot is harmless. Batches may be split, but their kind and
@@ -267,8 +274,7 @@ impl Coordinator {
                 self.consumer_heartbeat(now, ticket, &client, &heartbeat, effects);
             }
             Request::List => {
-                let list = self.groups.values().map(Group::list);
-                let list = list.chain(self.share.list()).collect();
+                let list = self.list();
                 self.answers
                     .answer_after_all(ticket, Response::Listed(list), effects);
             }

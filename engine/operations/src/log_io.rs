@@ -47,6 +47,11 @@ pub(crate) async fn try_read(
         .map(|read| (read, Source::Device)))
 }
 
+/// Returns whether a read at `offset` needs [`Shard::unless_stalled`].
+pub(crate) fn may_stall(shard: &Shard, partition: &Partition, offset: Offset) -> bool {
+    shard.has_several_directories() && !partition.log().is_in_tail(offset)
+}
+
 /// Reads the frame that contains `offset` from either tier.
 pub(crate) async fn read_frame(
     shard: &Shard,

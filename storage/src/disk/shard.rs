@@ -70,7 +70,7 @@ mod either {
             self.hangs.set(hangs);
         }
 
-        /// Makes reads take as long as writes, and hang with them.
+        /// Makes reads, listings and removals of directories take as long as writes, and hang with them.
         pub fn delay_reads(&self) {
             self.delays_reads.set(true);
         }
@@ -143,6 +143,13 @@ mod either {
                 ),
             }
         }
+
+        async fn delay_like_read(&self) -> Result<(), DiskError> {
+            match self {
+                Self::Memory(_, pace) if pace.delays_reads.get() => Box::pin(pace.pass(0)).await,
+                _ => Ok(()),
+            }
+        }
     }
 
     impl From<FileDisk> for ShardDisk {
@@ -212,6 +219,7 @@ mod either {
         }
 
         async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
+            self.delay_like_read().await?;
             on!(self, disk => disk.list(path).await)
         }
 
@@ -224,6 +232,7 @@ mod either {
         }
 
         async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
+            self.delay_like_read().await?;
             on!(self, disk => disk.remove_dir_all(path).await)
         }
 

@@ -130,6 +130,13 @@ impl<M: Machine> Coordinator<M> {
         look(&mut self.machine.borrow_mut())
     }
 
+    /// Accesses the machine once the disk of its log is stalled. A listing covers all coordinators,
+    /// so it cannot wait until the writes of this one are durable.
+    pub(super) async fn once_stalled<T>(&self, shard: &Shard, look: impl FnOnce(&mut M) -> T) -> T {
+        shard.until_stalled(&self.partition().directory()).await;
+        self.machine(look)
+    }
+
     /// Sends a request to the machine. Dropping the future withdraws the request.
     pub(super) fn ask(self: &Rc<Self>, request: impl FnOnce(Ticket) -> M::Input) -> Awaited<M> {
         self.ask_in_transaction(None, request)

@@ -97,7 +97,7 @@ pub async fn find_offsets_within(
         let found = within_deadline(
             &partition,
             deadline,
-            locate(&partition, position, isolation).boxed_local(),
+            locate_unless_stalled(&shard, &partition, position, isolation).boxed_local(),
         )
         .await?;
         Ok(found.map(|(offset, timestamp)| FoundOffset {
@@ -107,6 +107,25 @@ pub async fn find_offsets_within(
         }))
     };
     ask_owners_unless(shard, questions, find).await
+}
+
+/// Like [`locate`], but fails instead of waiting for a stalled disk, because the request may also
+/// have partitions on healthy ones.
+async fn locate_unless_stalled(
+    shard: &Rc<Shard>,
+    partition: &Rc<Partition>,
+    position: Position,
+    isolation: Isolation,
+) -> Result<Option<(Offset, Timestamp)>, Refusal> {
+    let owned = Rc::clone(partition);
+    let locating = async move { locate(&owned, position, isolation).await };
+    if !matches!(position, Position::Since(_) | Position::LargestTimestamp) {
+        return locating.await;
+    }
+    let found = shard
+        .unless_stalled(partition, locating.boxed_local())
+        .await;
+    found.unwrap_or_else(|| Err(partition.directory().refusal("does not respond")))
 }
 
 /// Ends `work` at the deadline if the partition has remote records.

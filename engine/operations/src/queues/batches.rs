@@ -16,7 +16,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
-use crate::log_io::{Source, aborted_in, headers, is_aborted, try_read};
+use crate::log_io::{Source, aborted_in, headers, is_aborted, may_stall, try_read};
 
 /// Smaller batches are copied, which is cheaper than a reference and an entry in a vectored write.
 const COPY_BELOW: usize = 2 << 10;
@@ -93,6 +93,26 @@ pub(super) struct Portion {
 }
 
 impl Portion {
+    /// Like [`Self::read`], but fails instead of waiting for a stalled disk, because the request may
+    /// also have partitions on healthy ones.
+    pub(super) async fn read_unless_stalled(
+        shard: &Rc<Shard>,
+        partition: &Rc<Partition>,
+        range: Range<Offset>,
+        limit: usize,
+        settings: &Rc<ShareSettings>,
+    ) -> Result<Option<Self>, ErrorCode> {
+        if !may_stall(shard, partition, range.start) {
+            return Self::read(shard, partition, range, limit, settings).await;
+        }
+        let (owner, owned, settings) =
+            (Rc::clone(shard), Rc::clone(partition), Rc::clone(settings));
+        let reading =
+            Box::pin(async move { Self::read(&owner, &owned, range, limit, &settings).await });
+        let read = shard.unless_stalled(partition, reading).await;
+        read.unwrap_or(Err(ErrorCode::KafkaStorageError))
+    }
+
     /// Reads up to `limit` bytes, or one larger batch. Returns `None` if the records are in the
     /// object store and not loaded yet.
     pub(super) async fn read(

@@ -148,7 +148,7 @@ impl Visit {
 
     async fn acquire(
         &mut self,
-        shard: &Shard,
+        shard: &Rc<Shard>,
         queue: &Queue,
         group: &Group,
         taken: &mut Taken,
@@ -179,11 +179,18 @@ impl Visit {
                 read_len = 1;
             }
             let settings = group.settings(shard);
-            let portion =
-                match Portion::read(shard, partition, from..end, read_len, &settings).await {
-                    Err(ErrorCode::OffsetOutOfRange) if from < partition.log_start() => continue,
-                    portion => portion?,
-                };
+            let portion = match Portion::read_unless_stalled(
+                shard,
+                partition,
+                from..end,
+                read_len,
+                &settings,
+            )
+            .await
+            {
+                Err(ErrorCode::OffsetOutOfRange) if from < partition.log_start() => continue,
+                portion => portion?,
+            };
             let Some(portion) = portion else { break };
             queue.check_leads().map_err(|it| it.code)?;
             if !self.consumer.may_acquire(self.fetch, partition.id()) {

@@ -95,6 +95,11 @@ impl Directory {
         self.state().failure().is_none()
     }
 
+    /// Returns whether the disk has recently stopped completing operations.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled.get()
+    }
+
     /// Returns `KAFKA_STORAGE_ERROR` if the directory has failed.
     pub fn check_online(&self) -> Result<(), Refusal> {
         let failure = self.state().failure();
@@ -112,7 +117,7 @@ impl Directory {
     }
 
     /// Builds a retriable error. `problem` completes a sentence about the directory.
-    pub(crate) fn refusal(&self, problem: &str) -> Refusal {
+    pub fn refusal(&self, problem: &str) -> Refusal {
         let message = format!("data directory {} {problem}", self.state().path().display());
         Refusal::new(ErrorCode::KafkaStorageError, message)
     }

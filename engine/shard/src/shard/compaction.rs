@@ -1,4 +1,7 @@
-//! Background log compaction: one pass at a time, the most urgent log first.
+//! Background log compaction: one pass at a time, a directory's most urgent log first.
+//!
+//! The directories take turns. A pass on a stalled disk cannot be cancelled, so it gives up its turn
+//! and keeps its key table.
 //!
 //! This module has no timer. The maintenance task checks each active log every few seconds, and all
 //! open logs every `log.retention.check.interval.ms`, and marks those that are due. So an idle
@@ -7,11 +10,12 @@
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::future::{Future, poll_fn};
+use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::or;
 use futures_lite::ready;
 use millrace_model::LogId;
 use millrace_net::Stint;
@@ -19,10 +23,11 @@ use millrace_net::task_watch::{Work, named};
 
 use super::Shard;
 use super::partitions::Partitions;
-use crate::clock;
+use crate::budget::MemoryBudget;
 use crate::metrics::Counter;
 use crate::notice::Notice;
-use crate::partition::Partition;
+use crate::partition::{Directory, Partition};
+use crate::{clock, tasks};
 
 /// Retry delay after a failed compaction. The cause, corruption or a failing device, is rarely
 /// transient, and every attempt reads the log.
@@ -51,11 +56,12 @@ impl ToCompact {
         is_due
     }
 
-    /// Returns the most urgent log that is not in `left_alone`. Removes logs that are no longer
-    /// due.
+    /// Returns a directory's most urgent log that is not in `left_alone`. Removes logs that are no
+    /// longer due.
     fn most_urgent(
         &self,
         partitions: &Partitions,
+        directory: &Directory,
         left_alone: &HashMap<LogId, Instant>,
     ) -> Option<Rc<Partition>> {
         let (now, mut urgent) = (clock::timestamp(), None);
@@ -63,6 +69,9 @@ impl ToCompact {
             let Some(partition) = partitions.open(*id) else {
                 return false;
             };
+            if partition.directory().index() != directory.index() {
+                return true;
+            }
             partition.log().compact_below(partition.high_watermark());
             let due = partition.log().compaction_due(now);
             let is_more = urgent.as_ref().is_none_or(|(most, _)| due > *most);
@@ -75,17 +84,34 @@ impl ToCompact {
     }
 }
 
-/// Compacts logs as they become due. Never returns.
-pub(super) async fn compact_logs(shard: Rc<Shard>) {
+/// Starts the compaction task of each directory.
+pub(super) fn start(shard: &Rc<Shard>) {
+    let turns = MemoryBudget::new(1, usize::MAX);
+    for directory in shard.online_directories() {
+        let compacting = compact_logs(Rc::clone(shard), Rc::clone(directory), turns.clone());
+        tasks::background(named(Work::Compaction, compacting));
+    }
+}
+
+/// Compacts a directory's logs as they become due. Never returns.
+async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryBudget) {
     let to_compact = shard.maintenance.due_for_compaction();
     let mut left_alone = HashMap::default();
     loop {
         let considered = to_compact.considered.notified();
         left_alone.retain(|_, until| *until > millrace_runtime::now());
-        while let Some(partition) = to_compact.most_urgent(&shard.partitions, &left_alone) {
+        while let Ok(turn) = turns.acquire(1).await
+            && let Some(partition) =
+                to_compact.most_urgent(&shard.partitions, &directory, &left_alone)
+        {
             let memory = key_memory(&shard);
             let doing = Work::Compaction.on(partition.id());
-            match named(doing, compact(&shard, &partition, memory)).await {
+            let release_turn = async {
+                shard.until_stalled(&directory).await;
+                drop(turn);
+                pending().await
+            };
+            match named(doing, or(compact(&shard, &partition, memory), release_turn)).await {
                 Pass::Done => {}
                 Pass::BrokenOff => break,
                 Pass::Failed => {

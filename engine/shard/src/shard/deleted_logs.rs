@@ -1,19 +1,23 @@
 //! Removes the directories of deleted partitions that are not open.
 //!
-//! Most such partitions have no directory on this broker. One task per shard finds those that do:
-//! it looks them up individually if they are few, and lists all directories once if they are many.
-//! Directories left by a crash are removed at the next start.
+//! Most such partitions have no directory on this broker. One task per shard and disk finds those
+//! that do: it looks them up individually if they are few, and lists all logs once if they are many.
+//! Directories left by a crash, or skipped while another disk removes its copy of the same log, are
+//! removed at the next start.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::LogId;
 use millrace_net::Stint;
 use millrace_replication::cluster::TIERED_STORAGE;
 use millrace_runtime::collections::HashSet;
 
 use super::Shard;
-use super::opening::remove_files;
+use super::opening::remove_files_in;
+use crate::partition::Directory;
 use crate::tasks;
 
 /// Fewer partitions than this are always looked up individually.
@@ -24,7 +28,11 @@ const ENTRIES_PER_LOOKUP: usize = 100;
 
 /// Deleted logs whose directories have to be removed.
 #[derive(Default)]
-pub(super) struct DeletedLogs {
+pub(super) struct DeletedLogs(RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>);
+
+/// The deleted logs that one data directory may have.
+#[derive(Default)]
+struct RemovalQueue {
     waiting: RefCell<Vec<LogId>>,
     has_task: Cell<bool>,
     /// Directories in the last listing.
@@ -58,44 +66,62 @@ impl Shard {
         self.metadata.cluster().feature_level() >= TIERED_STORAGE
     }
 
-    /// Removes the directories of these partitions in the background. Their logs must not be open or opening.
-    pub(super) fn remove_unopened(self: &Rc<Self>, logs: Vec<LogId>) {
-        self.deleted_logs.waiting.borrow_mut().extend(logs);
-        if !self.deleted_logs.has_task.replace(true) {
-            tasks::background(remove_waiting(Rc::clone(self)));
+    /// Removes the directories of these partitions in the background, unless they are in use.
+    pub(super) fn remove_unopened(self: &Rc<Self>, logs: &[LogId]) {
+        for directory in self.online_directories() {
+            let mut queues = self.deleted_logs.0.borrow_mut();
+            let queue = Rc::clone(queues.entry(directory.index()).or_default());
+            queue.waiting.borrow_mut().extend(logs);
+            if !queue.has_task.replace(true) {
+                tasks::background(remove_waiting(Rc::clone(self), Rc::clone(directory), queue));
+            }
+        }
+    }
+
+    /// Removes this shard's logs in a directory that belong to no topic or to no replica of this
+    /// broker. The broker must have joined its cluster.
+    pub(super) async fn remove_leftovers(&self, directory: &Directory) {
+        let found = directory
+            .storage()
+            .directories()
+            .await
+            .unwrap_or_else(|error| {
+                millrace_log::warn!(%error, "cannot list the directories of deleted topics");
+                Vec::new()
+            });
+        for log in found.into_iter().filter(|log| self.owns(*log)) {
+            remove_if_obsolete(self, directory, log).await;
         }
     }
 }
 
-async fn remove_waiting(shard: Rc<Shard>) {
-    let (deleted, mut stint) = (&shard.deleted_logs, Stint::default());
+async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<RemovalQueue>) {
+    let (storage, mut stint) = (directory.storage(), Stint::default());
     loop {
-        let mut logs = deleted.waiting.take();
+        let mut logs = queue.waiting.take();
         if logs.is_empty() {
-            return deleted.has_task.set(false);
+            return queue.has_task.set(false);
         }
-        if logs.len() >= LEAST_LISTED.max(deleted.listed.get() / ENTRIES_PER_LOOKUP)
-            && let Ok(found) = shard.log_directories().await
+        if logs.len() >= LEAST_LISTED.max(queue.listed.get() / ENTRIES_PER_LOOKUP)
+            && let Ok(found) = storage.directories().await
         {
-            deleted.listed.set(found.len());
+            queue.listed.set(found.len());
             let wanted: HashSet<LogId> = logs.into_iter().collect();
             logs = found.into_iter().filter(|it| wanted.contains(it)).collect();
         }
         for log in logs {
-            if stint.awaiting(shard.may_have_log(log)).await {
-                remove_directory(&shard, log).await;
+            if stint.awaiting(storage.may_have_log(log)).await {
+                remove_if_obsolete(&shard, &directory, log).await;
             }
             stint.go_on().await;
         }
     }
 }
 
-async fn remove_directory(shard: &Shard, log: LogId) {
-    if !shard.may_restore_topics() {
-        remove_files(shard, log).await;
-    } else if !shard.metadata.is_held(log) && !shard.partitions.is_in_use(log) {
+async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
+    if directory.is_online() && !shard.metadata.is_held(log) && !shard.partitions.is_in_use(log) {
         shard.partitions.block_opening(log);
-        remove_files(shard, log).await;
+        remove_files_in(directory, log).await;
         shard.partitions.left(log);
     }
 }

@@ -207,11 +207,12 @@ impl Shard {
         self.resume_leader_recoveries();
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
-        let unopened = maintenance::keep_unopened_logs(Rc::clone(self));
-        tasks::background(named(Work::Retention, unopened));
+        for directory in self.online_directories() {
+            let unopened = maintenance::keep_unopened_logs(Rc::clone(self), Rc::clone(directory));
+            tasks::background(named(Work::Retention, unopened));
+        }
         if self.config().log_cleaner {
-            let compacting = compaction::compact_logs(Rc::clone(self));
-            tasks::background(named(Work::Compaction, compacting));
+            compaction::start(self);
         }
         tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
         for directory in self.online_directories() {

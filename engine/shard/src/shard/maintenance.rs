@@ -27,7 +27,7 @@ use super::deadlines::Deadlines;
 use super::rounds::Rounds;
 use crate::clock;
 use crate::metrics::{Counter, MINUTE};
-use crate::partition::Partition;
+use crate::partition::{Directory, Partition};
 use crate::stall;
 
 /// An unused log is opened when its retention is due, and at least this often for compaction.
@@ -38,7 +38,7 @@ const UNOPENED_MS: i64 = 60 * 60 * 1000;
 /// retry would be a busy loop.
 const OVERDUE_PAUSE_MS: i64 = 100;
 
-/// Pause between two unopened logs, so that the scan never saturates a core.
+/// Average pause between two unopened logs of a shard, so that the scans never saturate a core.
 const UNOPENED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The device is low on space when less than its size divided by this is free.
@@ -238,17 +238,23 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     partition.write();
 }
 
-/// Removes the leftovers of deleted topics, then periodically applies retention to unopened logs.
-/// Never returns.
-pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
+/// Removes the leftovers of deleted topics from a directory, then periodically applies retention to
+/// its unopened logs until it fails.
+pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory>) {
     // Before joining, the image may lack existing topics, whose logs would be mistaken for
     // leftovers.
     shard.joined().wait().await;
-    shard.remove_directories().await;
+    shard.remove_leftovers(&directory).await;
     let mut known: HashMap<LogId, Closed> = HashMap::default();
-    loop {
+    let pause = UNOPENED_PAUSE * shard.directories().len() as u32;
+    let is_here = |id| {
+        shard
+            .directory_of(id)
+            .is_none_or(|it| it.index() == directory.index())
+    };
+    while directory.is_online() {
         pass_interval(&shard).await;
-        let found = match shard.logs_in(|it| !it.is_stalled.get()).await {
+        let found = match directory.storage().directories().await {
             Ok(found) => found,
             Err(error) => {
                 millrace_log::warn!(%error, "retention could not list the logs");
@@ -256,7 +262,10 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
             }
         };
         let mut before = std::mem::take(&mut known);
-        for id in found.into_iter().filter(|id| shard.owns(*id)) {
+        for id in found
+            .into_iter()
+            .filter(|id| shard.owns(*id) && is_here(*id))
+        {
             if shard.partitions.is_in_use(id) || !shard.metadata.is_held(id) {
                 continue;
             }
@@ -282,7 +291,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
                     evicts_early,
                 },
             );
-            sleep(UNOPENED_PAUSE).await;
+            sleep(pause).await;
         }
     }
 }

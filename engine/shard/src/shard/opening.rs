@@ -258,7 +258,7 @@ impl Shard {
         }
         // A log that is in use or being opened is removed later by that task.
         logs.retain(|log| !self.partitions.is_in_use(*log));
-        self.remove_unopened(logs);
+        self.remove_unopened(&logs);
     }
 
     /// Applies the current settings to the open partitions of one topic, or of all topics.
@@ -287,23 +287,6 @@ impl Shard {
             let visible = self.metadata.settings(partition.id().parent());
             visible.is_ok_and(|settings| settings.cleanup_policy.compacts())
         });
-    }
-
-    /// Removes this shard's directories that belong to no topic or to no replica of this broker.
-    /// The broker must have joined its cluster.
-    pub(super) async fn remove_directories(self: &Rc<Self>) {
-        let found = match self.log_directories().await {
-            Ok(found) => found,
-            Err(error) => {
-                millrace_log::warn!(%error, "cannot list the directories of deleted topics");
-                return;
-            }
-        };
-        for id in found.into_iter().filter(|id| self.owns(*id)) {
-            if !self.metadata.is_held(id) && !self.partitions.is_in_use(id) {
-                remove_files(self, id).await;
-            }
-        }
     }
 }
 
@@ -385,9 +368,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
     let has_failed = result.is_err();
     if !shard.partitions.opened(id, result) {
         // The partition was removed in the meantime, and opening may have recreated its log.
-        Box::pin(remove_files(&shard, id)).await;
-        shard.partitions.left(id);
-        return;
+        return Box::pin(finish_removal(&shard, id)).await;
     }
     if has_failed && !is_planted(Planted::FailedOpeningForgotten) {
         // Retry here, because no client request triggers the opening of a follower.
@@ -435,17 +416,18 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
         sleep(REMOVAL_INTERVAL).await;
     }
     drop(partition);
-    remove_files(&shard, id).await;
-    shard.partitions.left(id);
+    finish_removal(&shard, id).await;
 }
 
-/// Removes a log from every online directory, because an interrupted move leaves two copies.
-pub(super) async fn remove_files(shard: &Shard, id: LogId) {
-    let placed = shard.directory_of(id).map(|it| it.index());
-    for directory in shard.online_directories() {
-        if placed == Some(directory.index()) || directory.storage().may_have_log(id).await {
-            remove_files_in(directory, id).await;
-        }
+/// Removes the files of a closed log, and allows it to be opened again.
+async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
+    if let Some(directory) = shard.directory_of(id).filter(|it| it.is_online()) {
+        remove_files_in(directory, id).await;
+    }
+    shard.partitions.left(id);
+    if shard.has_several_directories() {
+        // An interrupted move leaves a second copy.
+        shard.remove_unopened(&[id]);
     }
 }
 

@@ -38,7 +38,10 @@ impl Coordinator {
             Request::Add(add) => self.add(now, ticket, &add, effects),
             Request::Verify(verify) => self.verify(ticket, &verify, effects),
             Request::End(end) => self.end(now, ticket, &end, effects),
-            Request::List(filter) => self.list(now, ticket, &filter, effects),
+            Request::List(filter) => {
+                let response = Response::Listed(self.list(now, &filter));
+                self.answers.answer_after_all(ticket, response, effects);
+            }
             Request::Describe { transactional_id } => {
                 self.describe(ticket, &transactional_id, effects);
             }
@@ -211,17 +214,12 @@ impl Coordinator {
         self.transactions.len().min(filter.limit())
     }
 
-    fn list(
-        &mut self,
-        now: Timestamp,
-        ticket: Ticket,
-        filter: &ListFilter,
-        effects: &mut Vec<Effect>,
-    ) {
+    /// Lists the matching transactions, including changes that are not durable yet.
+    #[must_use]
+    pub fn list(&self, now: Timestamp, filter: &ListFilter) -> Vec<crate::ListedTransaction> {
         let all = self.transactions.range::<str, _>(filter.range());
         let listed = all.filter_map(|(id, transaction)| filter.list(now, id, transaction));
-        let response = Response::Listed(listed.take(filter.limit()).collect());
-        self.answers.answer_after_all(ticket, response, effects);
+        listed.take(filter.limit()).collect()
     }
 
     fn describe(&mut self, ticket: Ticket, id: &str, effects: &mut Vec<Effect>) {

@@ -2,12 +2,15 @@
 //!
 //! The disks report no free space, so partition `p` is in directory `p % directories`.
 
+pub mod hangs;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::block_on;
-use millrace_kafka::{Request, Response};
+use millrace_engine::config::ByteSize;
+use millrace_kafka::Request;
 use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
@@ -16,7 +19,6 @@ use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
 
 use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, pause};
-use super::fetched::{FETCH, FetchParams, IsolationLevel};
 use super::machine::Machine;
 use super::passing::{PRODUCE, batch, create};
 use super::told::MetadataChecker;
@@ -24,6 +26,9 @@ use super::told::MetadataChecker;
 const CLIENT: ProcessId = ProcessId(100);
 const TOPIC: &str = "spread";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The response budget of a shard of the first broker: 16 reads of native consumers.
+const RESPONSE_MEMORY: u64 = 4 << 20;
 
 /// The number of partitions.
 pub const PARTITIONS: i32 = 12;
@@ -161,27 +166,6 @@ pub fn throughput(directories: usize, rate: u32) -> u64 {
     })
 }
 
-/// Fetches uncached records of all partitions: twice while a directory hangs, and once after it has
-/// recovered. Returns the duration of each Fetch and its partitions without records.
-#[must_use]
-pub fn fetches_beside_a_hung_directory() -> Vec<(Duration, Vec<usize>)> {
-    simulate(1, 1, 4, "16MiB", async move |cluster| {
-        for partition in 0..PARTITIONS {
-            cluster.produce(partition, 64 << 10, Duration::from_millis(50), 16);
-        }
-        let (mut results, pace) = (Vec::new(), &cluster.disks[1].1);
-        sleep(Duration::from_secs(3)).await;
-        pace.delay_reads();
-        pace.hang(true);
-        results.push(cluster.fetch_all().await);
-        results.push(cluster.fetch_all().await);
-        pace.hang(false);
-        sleep(Duration::from_secs(1)).await;
-        results.push(cluster.fetch_all().await);
-        results
-    })
-}
-
 /// Starts the brokers, creates the topic and runs `test` in a client process.
 fn simulate<T: 'static>(
     seed: u64,
@@ -194,6 +178,7 @@ fn simulate<T: 'static>(
     let further: String = (1..directories).map(|it| format!(",/disk{it}")).collect();
     let settings = format!(
         "data.dirs = \"/data{further}\"\nlog.dir.failure.timeout.ms = 8000\n\
+         offsets.topic.num.partitions = 8\nlog.retention.check.interval.ms = 1000\n\
          shard.memory.bytes = \"{memory}\"\nmessage.max.bytes = \"512KiB\""
     );
     let machine = |id| Machine::new(id, 2, brokers.into(), settings.clone(), seed);
@@ -209,6 +194,9 @@ fn simulate<T: 'static>(
         .cloned()
         .map(|(disk, pace)| ShardDisk::Memory(disk, pace));
     machines[0].further_disks.replace(further.collect());
+    machines[0]
+        .response_memory
+        .set(Some(ByteSize(RESPONSE_MEMORY)));
     machines.iter().for_each(|it| it.start(&world));
     let client = Client {
         brokers: machines.iter().map(|it| it.kafka()).collect(),
@@ -275,37 +263,6 @@ impl Cluster {
         };
         spawn(Class::Foreground, producing).detach();
         shared
-    }
-
-    async fn fetch_all(&self) -> (Duration, Vec<usize>) {
-        let request_for = |partition| {
-            let params = FetchParams {
-                topic: TOPIC,
-                partition,
-                from: 0,
-                view: IsolationLevel::Committed,
-                leader_epoch: -1,
-                max_bytes: 80 << 10,
-                wait: Duration::ZERO,
-            };
-            params.request()
-        };
-        let mut request = request_for(0);
-        request.max_bytes = i32::MAX;
-        let others = (1..PARTITIONS).flat_map(|it| request_for(it).topics.remove(0).partitions);
-        request.topics[0].partitions.extend(others);
-        let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
-        let begun = now();
-        let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, REQUEST_TIMEOUT).await
-        else {
-            panic!("the Fetch has no response");
-        };
-        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-        let empty = partitions.filter(|it| it.records.is_empty());
-        (
-            elapsed(begun),
-            empty.map(|it| it.partition_index as usize).collect(),
-        )
     }
 
     /// Reports on the time since the last call.

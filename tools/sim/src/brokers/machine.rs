@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 
-use millrace_engine::config::{Config, Layers};
+use millrace_engine::config::{ByteSize, Config, Layers};
 use millrace_engine::simulated::{ReplicaView, Setup, SimulatedBroker};
 use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
 use millrace_replication::cluster::NO_LOGS;
@@ -46,6 +46,8 @@ pub(super) struct Machine {
     pub(super) further_disks: RefCell<Vec<ShardDisk>>,
     /// The remote store, if the broker has one.
     pub(super) bucket: OnceCell<Rc<dyn Bucket>>,
+    /// Each shard's budget for responses, as under a memory limit.
+    pub(super) response_memory: Cell<Option<ByteSize>>,
     lives: Cell<u32>,
     /// The most recent run that was asked to stop.
     stops_in: Cell<Option<u32>>,
@@ -75,6 +77,7 @@ impl Machine {
             pace: Pace::default(),
             further_disks: RefCell::default(),
             bucket: OnceCell::new(),
+            response_memory: Cell::default(),
             lives: Cell::new(0),
             stops_in: Cell::new(None),
             broker: RefCell::default(),
@@ -147,7 +150,11 @@ impl Machine {
         );
         let layers = Layers::default().toml(&text, Path::new("the simulator's settings"));
         let built = layers.and_then(Layers::build);
-        built.unwrap_or_else(|error| panic!("{error}")).config
+        let mut config = built.unwrap_or_else(|error| panic!("{error}")).config;
+        if let memory @ Some(_) = self.response_memory.get() {
+            (config.budgets.responses, config.budgets.buffers) = (memory, memory);
+        }
+        config
     }
 
     /// Returns an incarnation id that is unique across broker runs and histories.

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use millrace_sim::brokers::directories::{
-    AFFECTED, DirectoryFault, Trial, fetches_beside_a_hung_directory, throughput,
-};
+use millrace_sim::brokers::directories::{AFFECTED, DirectoryFault, Trial, hangs, throughput};
 
 #[test]
 fn two_directories_write_almost_twice_as_much_as_one() {
@@ -93,10 +91,46 @@ fn a_hung_directory_does_not_keep_the_memory_of_its_shard() {
     }
 }
 
-#[test]
-fn a_fetch_does_not_wait_for_a_hung_directory() {
-    let (times, empty): (Vec<_>, Vec<_>) = fetches_beside_a_hung_directory().into_iter().unzip();
+fn assert_no_wait(attempts: [hangs::Attempt; 3]) {
+    let (times, empty): (Vec<_>, Vec<_>) = attempts.into_iter().unzip();
     assert_eq!(empty, [&AFFECTED[..], &AFFECTED, &[]], "{times:?}");
     assert!(times[0] < Duration::from_secs(1), "{times:?}");
     assert!(times[1] < Duration::from_millis(100), "{times:?}");
+}
+
+#[test]
+fn a_fetch_does_not_wait_for_a_hung_directory() {
+    assert_no_wait(hangs::fetches());
+}
+
+#[test]
+fn an_offset_lookup_does_not_wait_for_a_hung_directory() {
+    assert_no_wait(hangs::offset_lookups());
+}
+
+#[test]
+fn a_share_fetch_does_not_wait_for_a_hung_directory() {
+    assert_eq!(hangs::share_fetches(), [&AFFECTED[..], &[]]);
+}
+
+#[test]
+fn a_native_consumer_does_not_wait_for_a_hung_directory() {
+    assert_eq!(hangs::native_streams(), [&AFFECTED[..], &[]]);
+}
+
+#[test]
+fn compaction_does_not_wait_for_a_hung_directory() {
+    assert_eq!(hangs::compactions(), [&AFFECTED[..], &[]]);
+}
+
+#[test]
+fn log_deletion_does_not_wait_for_a_hung_directory() {
+    assert_eq!(hangs::deletions(), [[0, AFFECTED.len(), 0, 0], [0; 4]]);
+}
+
+#[test]
+fn a_group_listing_does_not_wait_for_a_hung_directory() {
+    let (time, groups) = hangs::group_listing();
+    assert_eq!(groups, hangs::GROUPS);
+    assert!(time < Duration::from_secs(1), "{time:?}");
 }

@@ -526,7 +526,9 @@ async fn answer_here(
 async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<GroupMachine>(shard).await? {
-        match ask(shard, &coordinator, Client::default(), Request::List).await {
+        let durable = ask(shard, &coordinator, Client::default(), Request::List);
+        let current = coordinator.once_stalled(shard, |machine| Response::Listed(machine.0.list()));
+        match or(durable, current).await {
             Response::Listed(listed) => pace.for_each(listed, |it| groups.push(it)).await,
             Response::Failed(failure) => return Err(refusal_of(failure)),
             _ => {}

@@ -4,6 +4,7 @@
 //! report their high watermarks. Nothing is cached between scrapes, and nothing is added to the
 //! produce or commit path.
 
+use futures_lite::future::or;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::metrics::{GroupProgress, GroupsInState, GroupsReport};
 use millrace_shard::shard::{Shard, partition_count};
@@ -83,23 +84,31 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
     let mut here = GroupsHere::default();
     let mut pace = shard.pace();
     for coordinator in shard.coordinators::<GroupMachine>().all_loaded() {
-        let listed = ask(shard, &coordinator, Client::default(), Request::List).await;
-        let Response::Listed(listed) = listed else {
-            continue;
+        let collecting = async {
+            let listed = ask(shard, &coordinator, Client::default(), Request::List).await;
+            let Response::Listed(listed) = listed else {
+                return;
+            };
+            for group in listed {
+                let before = here.offsets();
+                look_at(
+                    shard,
+                    &coordinator,
+                    group.group,
+                    group.group_type,
+                    group.state,
+                    &mut here,
+                )
+                .await;
+                pace.steps(1 + here.offsets() - before).await;
+            }
         };
-        for group in listed {
-            let before = here.offsets();
-            look_at(
-                shard,
-                &coordinator,
-                group.group,
-                group.group_type,
-                group.state,
-                &mut here,
-            )
-            .await;
-            pace.steps(1 + here.offsets() - before).await;
-        }
+        // The metrics must be available when a disk hangs, even if some groups are missing.
+        or(
+            collecting,
+            shard.until_stalled(&coordinator.partition().directory()),
+        )
+        .await;
     }
     here
 }

@@ -228,7 +228,11 @@ async fn list_here(
         pace.steps(walked).await;
         let request = Request::List(filter.clone());
         let listed = coordinator.ask(|ticket| Input::Request { ticket, request });
-        match listed.await {
+        let current = coordinator.once_stalled(shard, |machine| {
+            let now = shard.coordinators::<TransactionMachine>().now();
+            Response::Listed(machine.0.list(now, &filter))
+        });
+        match or(listed, current).await {
             Response::Listed(listed) => all.extend(listed),
             Response::Failed(code) => return Err(refusal_of(code)),
             _ => {}

@@ -3,15 +3,17 @@
 use std::rc::Rc;
 use std::time::Instant;
 
+use futures_lite::future::or;
 use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
 use millrace_replication::Refusal;
 use millrace_shard::pages::Run;
 use millrace_shard::partition::{Partition, Residence, end_unknown};
 use millrace_shard::shard::Shard;
+use millrace_storage::AbortedTransaction;
 
 use super::aborted::{aborted_if_any, without_aborted};
 use super::check_offset;
-use crate::log_io::{Source, failed, headers, refresh_offsets, try_read};
+use crate::log_io::{Source, failed, headers, may_stall, refresh_offsets, try_read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
 
@@ -78,7 +80,7 @@ async fn find_start(
 
 /// A consumer's position in a log.
 pub struct Cursor<'a> {
-    shard: &'a Shard,
+    shard: &'a Rc<Shard>,
     partition: &'a Rc<Partition>,
     reads: ConsumeOptions,
     start: Offset,
@@ -89,11 +91,13 @@ pub struct Cursor<'a> {
     led_in: Option<LeaderEpoch>,
     /// `Device` if a read has needed the device since the consumer was last at the end.
     source: Source,
+    /// Whether the last read was given up because the disk had stalled.
+    is_stalled: bool,
 }
 
 impl<'a> Cursor<'a> {
     pub fn new(
-        shard: &'a Shard,
+        shard: &'a Rc<Shard>,
         partition: &'a Rc<Partition>,
         start: Offset,
         reads: ConsumeOptions,
@@ -107,6 +111,7 @@ impl<'a> Cursor<'a> {
             counted: Offset::ZERO,
             led_in: partition.leads_in(),
             source: Source::Memory,
+            is_stalled: false,
         }
     }
 
@@ -119,6 +124,14 @@ impl<'a> Cursor<'a> {
         loop {
             let changed = self.partition.changed();
             self.check_replica()?;
+            if self.is_stalled && self.partition.directory().is_stalled() {
+                or(
+                    changed,
+                    self.shard.until_responsive(&self.partition.directory()),
+                )
+                .await;
+                continue;
+            }
             self.partition.poll_source();
             // Waiting here keeps a slow store from holding the memory of a send.
             let residence = self.partition.prepare_read(self.position);
@@ -143,37 +156,36 @@ impl<'a> Cursor<'a> {
         Ok((waited && !self.partition.is_read_only()).then(|| self.partition.readable_since()))
     }
 
-    /// Reads the next frames: up to `limit` bytes, or a single larger frame.
+    /// Reads the next frames: up to `limit` bytes, or a single larger frame. Returns none if the
+    /// disk stalls, so that the caller releases its memory and waits in [`Self::readable`].
     ///
     /// # Errors
     /// The log start offset has moved past the position, or the log cannot be read.
     pub async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
-        let partition = self.partition;
-        loop {
-            let range = self.position..self.reads.isolation.end(partition);
-            let Some((read, source)) =
-                try_read(self.shard, partition, range, limit, self.source).await?
-            else {
-                partition
-                    .remote_changed()
-                    .await
-                    .map_err(|error| error.code())?;
-                continue;
-            };
-            if source == Source::Device {
-                self.source = source;
-            }
-            let aborted = match self.reads.isolation {
-                Isolation::Committed => aborted_if_any(partition, &read).await?,
-                Isolation::Uncommitted => Some(Vec::new()),
-            };
-            let Some(aborted) = aborted else { continue };
-            for run in &read.runs {
-                self.count(run);
-                self.position = run.next;
-            }
-            return Ok(without_aborted(read.runs, &aborted));
+        let (shard, partition) = (self.shard, self.partition);
+        let request = ReadRequest {
+            from: self.position,
+            limit,
+            isolation: self.reads.isolation,
+            source: self.source,
+        };
+        let read = if may_stall(shard, partition, self.position) {
+            let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
+            let reading = Box::pin(async move { request.run(&owner, &owned).await });
+            shard.unless_stalled(partition, reading).await
+        } else {
+            Some(request.run(shard, partition).await)
+        };
+        self.is_stalled = read.is_none();
+        let Some((runs, aborted, source)) = read.transpose()? else {
+            return Ok(Vec::new());
+        };
+        self.source = source;
+        for run in &runs {
+            self.count(run);
+            self.position = run.next;
         }
+        Ok(without_aborted(runs, &aborted))
     }
 
     /// Makes the next read start again with the frame at `base`, which the last read returned.
@@ -205,6 +217,46 @@ impl<'a> Cursor<'a> {
             ReadSource::InSync => {
                 let in_sync = self.reads.source.check(self.shard, self.partition.id());
                 in_sync.map_err(|refusal| refusal.code)
+            }
+        }
+    }
+}
+
+/// One read of a [`Cursor`]. It outlives the cursor if the disk stalls.
+struct ReadRequest {
+    from: Offset,
+    limit: usize,
+    isolation: Isolation,
+    source: Source,
+}
+
+impl ReadRequest {
+    /// Returns the frames, their aborted transactions, and the source for the next read.
+    async fn run(
+        mut self,
+        shard: &Shard,
+        partition: &Rc<Partition>,
+    ) -> Result<(Vec<Run>, Vec<AbortedTransaction>, Source), ErrorCode> {
+        loop {
+            let range = self.from..self.isolation.end(partition);
+            let Some((read, source)) =
+                try_read(shard, partition, range, self.limit, self.source).await?
+            else {
+                partition
+                    .remote_changed()
+                    .await
+                    .map_err(|error| error.code())?;
+                continue;
+            };
+            if source == Source::Device {
+                self.source = source;
+            }
+            let aborted = match self.isolation {
+                Isolation::Committed => aborted_if_any(partition, &read).await?,
+                Isolation::Uncommitted => Some(Vec::new()),
+            };
+            if let Some(aborted) = aborted {
+                return Ok((read.runs, aborted, self.source));
             }
         }
     }

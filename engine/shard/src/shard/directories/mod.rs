@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use millrace_config::data_dir::{DirectoryIndex, DirectorySet, admit_evictions};
 use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, ShardId};
@@ -96,19 +97,18 @@ impl Shard {
         self.directories.all[0].storage()
     }
 
-    /// Lists the logs in all online directories. Waits until a hung one responds or fails.
+    /// Lists the logs in all online directories. For a stalled one, it lists the partitions that
+    /// are placed there instead, whose logs may not exist yet.
     pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
-        self.logs_in(|_| true).await
-    }
-
-    /// Lists the logs in the selected online directories.
-    pub(super) async fn logs_in(
-        &self,
-        selects: fn(&Directory) -> bool,
-    ) -> Result<Vec<LogId>, DiskError> {
-        let mut logs = Vec::new();
-        for directory in self.online_directories().filter(|it| selects(it)) {
-            let found = directory.storage().directories().await;
+        let (mut logs, set) = (Vec::new(), &self.directories.set);
+        for directory in self.online_directories() {
+            let placed = async {
+                self.until_stalled(directory).await;
+                let mut placed = set.partitions();
+                placed.retain(|log| set.directory_of(*log) == Some(directory.index()));
+                Ok(placed)
+            };
+            let found = or(placed, directory.storage().directories()).await;
             if directory.is_online() {
                 logs.extend(found?);
             }
@@ -144,16 +144,6 @@ impl Shard {
 
     pub(super) fn online_directories(&self) -> impl Iterator<Item = &Rc<Directory>> {
         self.directories().iter().filter(|it| it.is_online())
-    }
-
-    /// Returns `false` only if no online directory has the log.
-    pub(super) async fn may_have_log(&self, log: LogId) -> bool {
-        for directory in self.online_directories() {
-            if directory.storage().may_have_log(log).await {
-                return true;
-            }
-        }
-        false
     }
 
     /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this

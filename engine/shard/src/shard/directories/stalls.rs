@@ -4,13 +4,27 @@ use std::rc::Rc;
 
 use futures_lite::future::or;
 
-use crate::partition::Partition;
+use crate::partition::{Directory, Partition};
 use crate::shard::Shard;
 
 impl Shard {
     /// Returns whether the broker has more than one data directory.
     pub fn has_several_directories(&self) -> bool {
         self.directories.all.len() > 1
+    }
+
+    /// Resolves once a directory is stalled. A broker's only directory never is.
+    pub async fn until_stalled(&self, directory: &Directory) {
+        while !directory.is_stalled() {
+            self.directories.ticked.notified().await;
+        }
+    }
+
+    /// Resolves once a directory is not stalled. One that has failed during a stall stays stalled.
+    pub async fn until_responsive(&self, directory: &Directory) {
+        while directory.is_stalled() {
+            self.directories.ticked.notified().await;
+        }
     }
 
     /// Awaits `work`, or returns `None` if it has to wait while the partition's directory is stalled.

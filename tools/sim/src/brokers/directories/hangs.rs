@@ -1,0 +1,431 @@
+//! Reads and background work on a broker whose second directory hangs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use millrace_kafka::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, Request, Response,
+    ShareFetchRequest, ShareGroupHeartbeatRequest, SharePartition, ShareTopic,
+};
+use millrace_model::{
+    BatchBuilder, BatchSpec, ErrorCode, Header, LogId, Offset, PartitionId, Timestamp,
+};
+use millrace_runtime::{elapsed, now, sleep, wall};
+use millrace_storage::disk::Disk as _;
+use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
+
+use super::{AFFECTED, Cluster, PARTITIONS, REQUEST_TIMEOUT, TOPIC, simulate};
+use crate::brokers::calm::code_of;
+use crate::brokers::client::{CoordinatorType, Link, pause, within};
+use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel};
+use crate::brokers::native::READ_LEN;
+use crate::brokers::passing::{PRODUCE, batch, delete};
+
+const ALTER_CONFIGS: i16 = 1;
+const LIST_GROUPS: i16 = 4;
+const LIST_OFFSETS: i16 = 6;
+const OFFSET_COMMIT: i16 = 7;
+const SHARE_FETCH: i16 = 2;
+const SHARE_HEARTBEAT: i16 = 1;
+
+const TOPIC_RESOURCE: i8 = 2;
+const GROUP_RESOURCE: i8 = 32;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The number of groups of [`group_listing`], which is enough to use every coordinator.
+pub const GROUPS: usize = 10;
+
+/// The duration of a request for all partitions, and those that it did not serve.
+pub type Attempt = (Duration, Vec<usize>);
+
+/// Sends a Fetch twice during the hang and once after it.
+#[must_use]
+pub fn fetches() -> [Attempt; 3] {
+    with_cold_records(async |cluster, _| cluster.attempts(async || cluster.fetch_all().await).await)
+}
+
+/// Sends a ListOffsets for a timestamp twice during the hang and once after it.
+#[must_use]
+pub fn offset_lookups() -> [Attempt; 3] {
+    with_cold_records(async |cluster, since| {
+        let lookup = async || {
+            let (begun, offsets) = (now(), cluster.offsets_at(since).await);
+            (elapsed(begun), partitions(|it| offsets[it].is_none()))
+        };
+        cluster.attempts(lookup).await
+    })
+}
+
+/// Returns the partitions from which a share session has received nothing, during the hang and
+/// after it.
+#[must_use]
+pub fn share_fetches() -> [Vec<usize>; 2] {
+    with_cold_records(async |cluster, _| {
+        let (mut request, mut link) = (cluster.join_share_group().await, cluster.link().await);
+        let mut served = BTreeSet::new();
+        let poll = async || {
+            let begun = now();
+            while elapsed(begun) < 2 * SECOND {
+                let Some(Response::ShareFetch(response)) = link
+                    .ask_for(SHARE_FETCH, request.clone(), REQUEST_TIMEOUT)
+                    .await
+                else {
+                    panic!("the ShareFetch has no response");
+                };
+                assert_eq!(response.error_code, 0);
+                request.share_session_epoch += 1;
+                let all = response.responses.iter().flat_map(|it| &it.partitions);
+                served.extend(
+                    all.filter(|it| !it.acquired_records.is_empty())
+                        .map(|it| it.partition_index as usize),
+                );
+            }
+            partitions(|it| !served.contains(&it))
+        };
+        cluster.during_and_after(poll).await
+    })
+}
+
+/// Returns the partitions with a native stream that has received nothing, during the hang and after
+/// it. The streams of the hung directory begin first, and can take all memory for responses.
+#[must_use]
+pub fn native_streams() -> [Vec<usize>; 2] {
+    with_cold_records(async |cluster, _| {
+        let leader = cluster
+            .client
+            .native_leader(TOPIC, 0)
+            .await
+            .expect("the broker runs");
+        let (mut unopened, mut waiting) = (AFFECTED.repeat(16), Vec::new());
+        unopened.extend(0..PARTITIONS as usize);
+        let poll = async || {
+            for partition in unopened.drain(..) {
+                let log = LogId {
+                    partition: PartitionId(partition as u32),
+                    ..leader.log
+                };
+                let open = ConsumeOpen {
+                    log,
+                    from: OffsetSpec::At(Offset::ZERO),
+                };
+                let opened = leader
+                    .link
+                    .open::<ConsumeOpened>(StreamKind::Consume, &open)
+                    .await;
+                waiting.push((
+                    partition,
+                    opened.and_then(Result::ok).expect("the stream opens"),
+                ));
+            }
+            for _ in 0..20 {
+                sleep(SECOND / 10).await;
+                for (partition, stream) in std::mem::take(&mut waiting) {
+                    let reading = async { stream.recv.read(READ_LEN).await.ok()? };
+                    if stream.rest.is_empty() && within(SECOND / 1000, reading).await.is_none() {
+                        waiting.push((partition, stream));
+                    }
+                }
+            }
+            partitions(|partition| waiting.iter().any(|(it, _)| *it == partition))
+        };
+        cluster.during_and_after(poll).await
+    })
+}
+
+/// Enables compaction as the hang begins. Returns the partitions that are not compacted, during the
+/// hang and after it.
+#[must_use]
+pub fn compactions() -> [Vec<usize>; 2] {
+    with_cold_records(async |cluster, since| {
+        let poll = async || {
+            cluster
+                .configure(TOPIC_RESOURCE, "cleanup.policy", "compact")
+                .await;
+            sleep(4 * SECOND).await;
+            let offsets = cluster.offsets_at(since).await;
+            // Only the last batch of the first segment remains.
+            partitions(|it| offsets[it].is_none_or(|first| first < 10))
+        };
+        cluster.during_and_after(poll).await
+    })
+}
+
+/// Deletes the topic as the hang begins. Returns the number of logs in each directory, during the
+/// hang and after it. The last directory also has copies that interrupted moves would leave.
+#[must_use]
+pub fn deletions() -> [Vec<usize>; 2] {
+    with_cold_records(async |cluster, _| {
+        let paths = ["/data/logs", "/disk1/logs", "/disk2/logs", "/disk3/logs"].map(Path::new);
+        let list = async |at: usize| {
+            cluster.disks[at]
+                .0
+                .list(paths[at])
+                .await
+                .expect("the directory exists")
+        };
+        for log in list(0).await {
+            let created = cluster.disks[3]
+                .0
+                .create_dir_all(&paths[3].join(&log.name))
+                .await;
+            created.expect("the disk has no fault");
+        }
+        let poll = async || {
+            assert!(delete(&cluster.client, TOPIC).await);
+            sleep(SECOND).await;
+            let mut counts = Vec::new();
+            for at in 0..paths.len() {
+                counts.push(list(at).await.len());
+            }
+            counts
+        };
+        cluster.during_and_after(poll).await
+    })
+}
+
+/// Lists the groups while commits wait for the hung disk. Returns the duration and their number.
+#[must_use]
+pub fn group_listing() -> (Duration, usize) {
+    simulate(1, 1, 4, "16MiB", async |cluster| {
+        let mut links = Vec::new();
+        for group in 0..GROUPS {
+            let mut link = cluster.coordinator().await;
+            while !matches!(
+                link.ask(OFFSET_COMMIT, commit(group, 0)).await,
+                Some(Response::OffsetCommit(it)) if it.topics[0].partitions[0].error_code == 0
+            ) {
+                pause().await;
+            }
+            links.push(link);
+        }
+        cluster.hang(true);
+        for (group, link) in links.iter_mut().enumerate() {
+            link.send(OFFSET_COMMIT, &commit(group, 1)).await;
+        }
+        sleep(SECOND / 10).await;
+        let begun = now();
+        match cluster.ask(LIST_GROUPS, ListGroupsRequest::default()).await {
+            Response::ListGroups(it) => (elapsed(begun), it.groups.len()),
+            other => panic!("expected a ListGroups response, got {other:?}"),
+        }
+    })
+}
+
+/// Runs `test` once each partition has a sealed segment that is not cached. The records have one
+/// key, and `test` receives their timestamp.
+fn with_cold_records<T: 'static>(test: impl AsyncFnOnce(&Cluster, Timestamp) -> T + 'static) -> T {
+    simulate(1, 1, 4, "16MiB", async move |cluster| {
+        let (mut link, mut builder) = (cluster.link().await, BatchBuilder::new());
+        sleep(SECOND).await;
+        let (since, headers): (_, [Header<'_>; 0]) = (Timestamp(wall().as_millis() as i64), []);
+        let added = builder.append(Some(b"key"), Some(&vec![0; 64 << 10]), headers, since);
+        added.expect("one record fits in a batch");
+        let records = builder
+            .build(&BatchSpec::default())
+            .expect("the batch has a record");
+        for number in 0..20 * PARTITIONS {
+            let mut request = batch(TOPIC, number % PARTITIONS, -1, 0);
+            if let Request::Produce(produce) = &mut request {
+                produce.topic_data[0].partition_data[0].records = Some(records.clone().into());
+            }
+            let response = link.ask(PRODUCE, request).await;
+            assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
+        }
+        sleep(SECOND).await;
+        test(&cluster, since).await
+    })
+}
+
+fn partitions(selects: impl Fn(usize) -> bool) -> Vec<usize> {
+    (0..PARTITIONS as usize).filter(|it| selects(*it)).collect()
+}
+
+fn commit(group: usize, committed_offset: i64) -> Request {
+    let partitions = vec![OffsetCommitRequestPartition {
+        committed_offset,
+        ..Default::default()
+    }];
+    let topics = vec![OffsetCommitRequestTopic {
+        name: TOPIC.to_owned(),
+        partitions,
+        ..Default::default()
+    }];
+    Request::from(OffsetCommitRequest {
+        group_id: group.to_string(),
+        topics,
+        ..Default::default()
+    })
+}
+
+impl Cluster {
+    fn hang(&self, hangs: bool) {
+        let (_, pace) = &self.disks[1];
+        pace.delay_reads();
+        pace.hang(hangs);
+    }
+
+    async fn during_and_after<T>(&self, mut step: impl AsyncFnMut() -> T) -> [T; 2] {
+        self.hang(true);
+        let during = step().await;
+        self.hang(false);
+        sleep(4 * SECOND).await;
+        [during, step().await]
+    }
+
+    async fn attempts(&self, attempt: impl AsyncFn() -> Attempt) -> [Attempt; 3] {
+        self.hang(true);
+        let (first, second) = (attempt().await, attempt().await);
+        self.hang(false);
+        sleep(SECOND).await;
+        [first, second, attempt().await]
+    }
+
+    async fn link(&self) -> Link {
+        self.client.any().await.expect("the broker runs")
+    }
+
+    async fn coordinator(&self) -> Link {
+        loop {
+            match self.client.coordinator(CoordinatorType::Group, TOPIC).await {
+                Some(link) => return link,
+                None => pause().await,
+            }
+        }
+    }
+
+    async fn ask(&self, version: i16, request: impl Into<Request>) -> Response {
+        let response = self
+            .link()
+            .await
+            .ask_for(version, request, REQUEST_TIMEOUT)
+            .await;
+        response.expect("the broker responds")
+    }
+
+    /// Changes a setting of the topic, or of the group with the same name.
+    async fn configure(&self, resource_type: i8, name: &str, value: &str) {
+        let configs = vec![IncrementalAlterableConfig {
+            name: name.to_owned(),
+            config_operation: 0,
+            value: Some(value.to_owned()),
+        }];
+        let resources = vec![IncrementalAlterConfigsResource {
+            resource_type,
+            resource_name: TOPIC.to_owned(),
+            configs,
+        }];
+        let request = IncrementalAlterConfigsRequest {
+            resources,
+            validate_only: false,
+        };
+        match self.ask(ALTER_CONFIGS, request).await {
+            Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
+            other => panic!("{name} was rejected: {other:?}"),
+        }
+    }
+
+    /// Waits until all partitions are assigned, and returns the first request of a session.
+    async fn join_share_group(&self) -> ShareFetchRequest {
+        self.configure(GROUP_RESOURCE, "share.auto.offset.reset", "earliest")
+            .await;
+        let heartbeat = ShareGroupHeartbeatRequest {
+            group_id: TOPIC.to_owned(),
+            member_id: "member".to_owned(),
+            subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+            ..Default::default()
+        };
+        let mut link = self.coordinator().await;
+        let assigned = loop {
+            if let Some(Response::ShareGroupHeartbeat(response)) =
+                link.ask(SHARE_HEARTBEAT, heartbeat.clone()).await
+                && let Some(topic) = response
+                    .assignment
+                    .and_then(|mut it| it.topic_partitions.pop())
+                && topic.partitions.len() == PARTITIONS as usize
+            {
+                break topic;
+            }
+            pause().await;
+        };
+        let partition = |partition_index| SharePartition {
+            partition_index,
+            acknowledgement_batches: Vec::new(),
+        };
+        ShareFetchRequest {
+            group_id: Some(heartbeat.group_id),
+            member_id: Some(heartbeat.member_id),
+            max_wait_ms: 100,
+            min_bytes: 1,
+            max_records: 5,
+            topics: vec![ShareTopic {
+                topic_id: assigned.topic_id,
+                partitions: (0..PARTITIONS).map(partition).collect(),
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Returns each partition's first offset at a time, or `None` for a storage error.
+    async fn offsets_at(&self, time: Timestamp) -> Vec<Option<i64>> {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            current_leader_epoch: -1,
+            timestamp: time.0,
+        };
+        let topics = vec![ListOffsetsTopic {
+            name: TOPIC.to_owned(),
+            partitions: (0..PARTITIONS).map(partition).collect(),
+        }];
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics,
+            ..Default::default()
+        };
+        let Response::ListOffsets(response) = self.ask(LIST_OFFSETS, request).await else {
+            panic!("expected a ListOffsets response");
+        };
+        let results = response.topics[0].partitions.iter();
+        results
+            .map(|it| match ErrorCode::from_i16(it.error_code) {
+                ErrorCode::None => Some(it.offset),
+                ErrorCode::KafkaStorageError => None,
+                code => panic!("ListOffsets returned {code}"),
+            })
+            .collect()
+    }
+
+    async fn fetch_all(&self) -> Attempt {
+        let request_for = |partition| {
+            let params = FetchParams {
+                topic: TOPIC,
+                partition,
+                from: 0,
+                view: IsolationLevel::Committed,
+                leader_epoch: -1,
+                max_bytes: 80 << 10,
+                wait: Duration::ZERO,
+            };
+            params.request()
+        };
+        let mut request = request_for(0);
+        request.max_bytes = i32::MAX;
+        let others = (1..PARTITIONS).flat_map(|it| request_for(it).topics.remove(0).partitions);
+        request.topics[0].partitions.extend(others);
+        let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
+        let begun = now();
+        let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, REQUEST_TIMEOUT).await
+        else {
+            panic!("the Fetch has no response");
+        };
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let empty = partitions.filter(|it| it.records.is_empty());
+        (
+            elapsed(begun),
+            empty.map(|it| it.partition_index as usize).collect(),
+        )
+    }
+}
