@@ -121,6 +121,14 @@ impl<D: Disk> Storage<D> {
         self.shared.journal().map(|journal| journal.stats())
     }
 
+    /// Returns [`JournalStats::written_bytes`] in constant time.
+    #[must_use]
+    pub fn journal_written_bytes(&self) -> u64 {
+        self.shared
+            .journal()
+            .map_or(0, |journal| journal.done.borrow().written_bytes)
+    }
+
     /// Returns the blocks required to rewrite all needed runs. Runs of broken or closed logs are
     /// rewritten when their space is needed, up to a quarter of the file.
     #[must_use]

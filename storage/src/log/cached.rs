@@ -4,17 +4,21 @@
 //! **Invariant:** a write is delayed only if all of its frames are acknowledged and readable.
 
 use super::Log;
+use super::last_block::LastBlock;
 use super::state::State;
 use crate::disk::Disk;
 use millrace_model::{Offset, Timestamp};
 use std::time::Duration;
+
+/// The maximum delay of a write if `flush.ms` is longer. It bounds what a killed process loses.
+pub const MAX_WRITE_DELAY: Duration = Duration::from_millis(250);
 
 /// This many bytes are written without delay. A larger write would not be much more efficient.
 const ENOUGH_BYTES: usize = 128 << 10;
 
 /// A write in the last such fraction of `flush.ms` is flushed at once. Otherwise the flush would
 /// soon need another small write.
-const EARLY_FLUSH_PART: u32 = 8;
+const EARLY_FLUSH_PART: u64 = 8;
 
 impl<D: Disk> Log<D> {
     /// Whether the pending frames may stay unwritten for [`Log::time_to_flush`].
@@ -52,13 +56,24 @@ impl<D: Disk> Log<D> {
             return;
         }
         self.drain_accepted().await;
-        let early = Duration::from_millis(self.settings().flush_ms) / EARLY_FLUSH_PART;
-        let is_due =
-            self.time_to_flush(now) <= early && self.shared.state.borrow().has_unsynced_writes();
-        if is_due
-            && !self.is_latched()
-            && let Err(error) = self.sync_written().await
-        {
+        if self.is_latched() {
+            return;
+        }
+        let is_due = {
+            let state = self.shared.state.borrow();
+            state.has_unsynced_writes()
+                && state
+                    .unsynced_since
+                    .is_some_and(|it| state.is_nearly_due(it))
+        };
+        let synced = if self.written_end() < end {
+            self.sync_written().await
+        } else if is_due {
+            self.sync_due().await
+        } else {
+            Ok(())
+        };
+        if let Err(error) = synced {
             self.on_error(&error);
         }
     }
@@ -66,11 +81,21 @@ impl<D: Disk> Log<D> {
     /// Writes the frames that are pending now. The caller holds the device gate.
     pub(super) async fn drain_accepted(&self) {
         let writes = self.shared.state.borrow().appender.pending_writes();
-        self.drain_by(writes).await;
+        self.drain_by(writes, LastBlock::MayDefer).await;
     }
 }
 
 impl<D: Disk> State<D> {
+    /// Whether `flush.ms` is about to expire for a frame that was accepted at this time.
+    pub(super) fn is_nearly_due(&self, accepted: Timestamp) -> bool {
+        let flush_ms = self.settings.flush_ms;
+        self.age_ms(accepted) >= flush_ms - flush_ms / EARLY_FLUSH_PART
+    }
+
+    pub(super) fn age_ms(&self, since: Timestamp) -> u64 {
+        u64::try_from(self.told.0.saturating_sub(since.0)).unwrap_or(0)
+    }
+
     /// Whether the pending frames are acknowledged from memory and too few for a large write.
     pub(super) fn caches_little(&self) -> bool {
         let enough = ENOUGH_BYTES.min(self.pending_limit / 2);

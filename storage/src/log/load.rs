@@ -58,7 +58,7 @@ impl<D: Disk> Log<D> {
             segment: self.key_of(segment),
             number: span.number,
         };
-        let is_written = offset < state.appender.written().offset && span.start < span.end;
+        let is_written = offset < state.written_end() && span.start < span.end;
         is_written.then_some(BlockRange {
             key,
             blocks: 1,
@@ -347,7 +347,9 @@ impl<D: Disk> Log<D> {
 fn written_part<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
     let written = state.appender.written();
     match segment.base == written.segment {
-        true => segment.data_end.min(written.position),
+        true => segment
+            .data_end
+            .min(state.deferred.map_or(written.position, |it| it.position)),
         false => segment.data_end,
     }
 }

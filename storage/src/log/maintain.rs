@@ -239,7 +239,7 @@ impl<D: Disk> Log<D> {
 
     async fn flush_if_due(&self, done: &mut Maintained) -> Result<(), DiskError> {
         if self.is_flush_due() {
-            self.sync_written().await?;
+            self.sync_due().await?;
             done.flushed = true;
         }
         Ok(())

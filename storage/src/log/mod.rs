@@ -43,6 +43,7 @@ mod evict;
 mod handles;
 mod hole;
 mod journal;
+mod last_block;
 mod load;
 mod maintain;
 mod mend;
@@ -73,6 +74,7 @@ use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
 use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
 use bytes::Bytes;
+pub use cached::MAX_WRITE_DELAY;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
@@ -406,7 +408,7 @@ impl<D: Disk> Log<D> {
     /// durable yet.
     #[must_use]
     pub fn written_end(&self) -> Offset {
-        self.shared.state.borrow().appender.written().offset
+        self.shared.state.borrow().written_end()
     }
 
     /// Whether a frame of this length is within the limit on pending bytes. If not,

@@ -60,6 +60,8 @@ struct Recovery<'a, D: Disk> {
     /// The skipped ranges.
     lost: Vec<Lost>,
     has_lost_file: bool,
+    /// Whether the directory has no entries.
+    is_empty: bool,
     report: RecoveryReport,
 }
 
@@ -90,6 +92,7 @@ pub(crate) async fn recover<D: Disk>(
         mending,
         lost: Vec::new(),
         has_lost_file: false,
+        is_empty: false,
         report: RecoveryReport::default(),
     };
     let bases = recovery.list().await?;
@@ -427,6 +430,10 @@ impl<D: Disk> Recovery<'_, D> {
 
     /// Syncs data that a killed process may have left unsynced, and removes leftover files.
     async fn tidy_up(&mut self) -> Result<(), DiskError> {
+        if self.is_empty {
+            // The directory is synced when its first file is created, before that file is used.
+            return Ok(());
+        }
         if let Some(last) = self.segments.back() {
             self.open(last.base, OpenMode::Write(Durability::OnSync))
                 .await?

@@ -1,6 +1,7 @@
 //! A log's state and its synchronous operations: accepting frames, rolling back failed ones, and
 //! maintaining the cursors. Does no I/O.
 
+use super::last_block::BoundaryFrame;
 use super::relocate::Writes;
 use super::sent::{ProducerInput, TransactionMode};
 use super::tiers::Tiering;
@@ -114,6 +115,12 @@ pub(crate) struct State<D: Disk> {
     /// The size of the unsynced writes. `unsynced_since` is the caller's time of the oldest one.
     pub(crate) unsynced_bytes: u64,
     pub(crate) unsynced_since: Option<Timestamp>,
+    /// The caller's time of the first frame in the newest append buffer.
+    pub(super) buffered_since: Timestamp,
+    /// The boundary frame of the newest append buffer.
+    pub(super) boundary: Option<BoundaryFrame>,
+    /// The boundary frame of the last write, while its last block is deferred.
+    pub(super) deferred: Option<BoundaryFrame>,
     pub(crate) writes: Writes,
     pub(crate) space: Space,
     pub(crate) spares: Vec<Spare>,
@@ -203,6 +210,9 @@ impl<D: Disk> State<D> {
             remove_again_at: now,
             unsynced_bytes: 0,
             unsynced_since: None,
+            buffered_since: now,
+            boundary: None,
+            deferred: None,
             space: recovered.space,
             writes: Writes::Running,
             spares: Vec::new(),
@@ -254,6 +264,7 @@ impl<D: Disk> State<D> {
         // Recovery has truncated the remains of any failed write.
         self.needs_repair = false;
         (self.unsynced_bytes, self.unsynced_since) = (0, None);
+        (self.boundary, self.deferred) = (None, None);
     }
 
     /// See [`crate::Log::append`] and [`crate::Log::append_batch`].
@@ -462,6 +473,7 @@ impl<D: Disk> State<D> {
     pub(super) fn take(&mut self, frame: &FrameSummary) {
         let place = self.appender.accepted().segment;
         let placed = self.appender.commit(frame.len, frame.next);
+        self.note_boundary(frame, placed);
         if self.segments.back().is_none_or(|last| last.base != place) {
             self.segments.push_back(Segment::new(place, self.clock));
         }
@@ -471,6 +483,7 @@ impl<D: Disk> State<D> {
             .expect("a missing entry was just pushed");
         if let Some(at) = placed.write_at {
             segment.add_write(at);
+            self.buffered_since = self.told;
         }
         segment.add_frame(placed.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
@@ -559,6 +572,9 @@ impl<D: Disk> State<D> {
             self.probe_at = self.probe_at.min(later(now, FULL_PROBE_MS));
             self.remove_again_at = self.remove_again_at.min(later(now, REMOVE_AGAIN_MS));
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
+            for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
+                frame.accepted = frame.accepted.min(now);
+            }
         }
         self.told = now;
         // Delays count from the append time, so it must not stay in the future after a clock jump.
@@ -584,7 +600,8 @@ impl<D: Disk> State<D> {
 
     /// Returns when to retry writing acknowledged frames after a full disk.
     pub(crate) fn retry_at(&self) -> Option<Timestamp> {
-        let waiting = self.latch == Some(Latch::Full) && self.appender.has_pending();
+        let is_unwritten = self.written_end() < self.appender.accepted().offset;
+        let waiting = self.latch == Some(Latch::Full) && is_unwritten;
         waiting.then_some(self.probe_at)
     }
 
@@ -622,8 +639,11 @@ impl<D: Disk> State<D> {
         self.commit_again();
         if end == self.appender.written().offset {
             self.unsynced_bytes = 0;
-            let told = self.told;
-            self.unsynced_since = self.appender.has_pending().then_some(told);
+            let since = self.buffered_since.min(self.told);
+            self.unsynced_since = self.appender.has_pending().then_some(since);
+        } else if let Some(frame) = self.deferred {
+            self.unsynced_bytes = self.appender.written().position.since(frame.position) as u64;
+            self.unsynced_since = Some(frame.accepted);
         }
     }
 

@@ -2,6 +2,7 @@
 //! commit. Also handles write failures.
 
 use super::Log;
+use super::last_block::LastBlock;
 use crate::Latch;
 use crate::appender::Write;
 use crate::disk::{Disk, DiskError, File};
@@ -34,22 +35,22 @@ impl<D: Disk> Log<D> {
     /// still be pending on return.
     pub async fn write_next(&self) {
         let _alone = self.shared.device.enter().await;
-        self.drain_by(1).await;
+        self.drain_by(1, LastBlock::Write).await;
     }
 
     /// Writes until nothing is pending. The caller holds the device gate.
     pub(super) async fn drain(&self) {
-        self.drain_by(usize::MAX).await;
+        self.drain_by(usize::MAX, LastBlock::Write).await;
     }
 
     /// Performs at most `most` writes.
-    pub(super) async fn drain_by(&self, most: usize) {
+    pub(super) async fn drain_by(&self, most: usize, last_block: LastBlock) {
         for _ in 0..most {
             if self.must_park() {
                 self.park_writer().await;
             }
             let Some(write) = self.submit() else { break };
-            let written = match self.carry_out(&write).await {
+            let written = match self.carry_out(&write, last_block).await {
                 Ok(()) => self.flush_if_full().await,
                 Err(error) => Err(error),
             };
@@ -102,7 +103,7 @@ impl<D: Disk> Log<D> {
         Some(write)
     }
 
-    async fn carry_out(&self, write: &Write<D>) -> Result<(), DiskError> {
+    async fn carry_out(&self, write: &Write<D>, last_block: LastBlock) -> Result<(), DiskError> {
         if self.shared.state.borrow().needs_repair {
             self.repair_tail().await?;
         }
@@ -122,17 +123,26 @@ impl<D: Disk> Log<D> {
         if is_sure {
             self.begins_surely(write.next);
         }
-        file.write_at(&write.page, write.at.0).await?;
-        let written = write.next;
+        let may_defer = last_block == LastBlock::MayDefer && how == Use::WriteOnSync && is_sure;
+        let deferred = may_defer
+            .then(|| self.shared.state.borrow().deferrable(&write))
+            .flatten();
+        let whole_blocks = deferred.map(|_| {
+            let len = write.end.block_floor().since(write.at);
+            self.shared.storage.page_of(&write.page.as_ref()[..len])
+        });
+        file.write_at(whole_blocks.as_ref().unwrap_or(&write.page), write.at.0)
+            .await?;
         let was_full = {
             let mut state = self.shared.state.borrow_mut();
+            state.deferred = deferred;
             state.written(how == Use::WriteEach);
             std::mem::take(&mut state.full_told)
         };
         if was_full {
             tracing::debug!(log = %self.name(), "space has returned, appends are accepted again");
         }
-        self.shared.tail.borrow_mut().written(written);
+        self.shared.tail.borrow_mut().written(self.written_end());
         self.shared.watch.notify();
         Ok(())
     }
@@ -158,7 +168,7 @@ impl<D: Disk> Log<D> {
             !state.settings.write_caching && state.has_unsynced_writes()
         };
         match is_left {
-            true => self.sync_written().await.inspect_err(|error| {
+            true => self.sync_file().await.inspect_err(|error| {
                 tracing::error!(log = %self.name(), %error, "a sync failed, the log is read-only from now on");
                 self.fail(&error.to_string());
             }),
@@ -185,6 +195,13 @@ impl<D: Disk> Log<D> {
 
     /// Makes all that was written durable in the log's files. The caller holds the device gate.
     pub(super) async fn sync_written(&self) -> Result<(), DiskError> {
+        self.write_deferred().await?;
+        self.sync_file().await
+    }
+
+    /// Like [`Log::sync_written`], but a deferred block stays deferred.
+    pub(super) async fn sync_file(&self) -> Result<(), DiskError> {
+        let end = self.written_end();
         let written = self.shared.state.borrow().appender.written().clone();
         let has_file = {
             let state = self.shared.state.borrow();
@@ -198,7 +215,7 @@ impl<D: Disk> Log<D> {
                 .sync()
                 .await?;
         }
-        self.shared.state.borrow_mut().synced(written.offset);
+        self.shared.state.borrow_mut().synced(end);
         self.shared.watch.notify();
         Ok(())
     }
@@ -243,7 +260,7 @@ impl<D: Disk> Log<D> {
             state.appender.vouch(&stated)
         };
         let Some(write) = write else { return Ok(()) };
-        let vouched = match self.carry_out(&write).await {
+        let vouched = match self.carry_out(&write, LastBlock::Write).await {
             Ok(()) if self.writing() == Use::WriteOnSync => self.sync_written().await,
             done => done,
         };

@@ -4,18 +4,15 @@
 //! memory limit how long a write can wait.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::Offset;
 use millrace_runtime::sleep;
+use millrace_storage::MAX_WRITE_DELAY;
 use millrace_storage::disk::BLOCK_LEN;
 
 use super::Partition;
 use crate::clock;
-
-/// Maximum delay of a write if `flush.ms` is longer. It bounds what a killed process loses.
-const MAX_DELAY: Duration = Duration::from_millis(250);
 
 /// Delayed writes may hold the shard's memory budget divided by this.
 const PART_OF_MEMORY: usize = 4;
@@ -47,7 +44,10 @@ impl Partition {
         if !self.log.may_delay_write() {
             return;
         }
-        let delay = self.log.time_to_flush(clock::timestamp()).min(MAX_DELAY);
+        let delay = self
+            .log
+            .time_to_flush(clock::timestamp())
+            .min(MAX_WRITE_DELAY);
         if delay.is_zero() {
             return;
         }

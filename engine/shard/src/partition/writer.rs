@@ -43,8 +43,12 @@ impl Partition {
 
     async fn run_writer(self: Rc<Self>) {
         while self.wants_writer() && !self.join_journal() {
-            if self.log.settings().write_caching {
+            if self.log.settings().write_caching || self.log.deferred_from().is_some() {
                 self.write_cached().await;
+                continue;
+            }
+            if self.joins_first() {
+                self.write_to_log(None, self.joined()).await;
                 continue;
             }
             let Some(turn) = self.turn().await else {
@@ -53,6 +57,9 @@ impl Partition {
             if turn.was_awaited() && self.join_journal() {
                 // The journal has become usable during the wait for the permit.
                 break;
+            }
+            if self.joins_first() {
+                continue;
             }
             let own_write = Some(
                 self.directory()
@@ -68,7 +75,10 @@ impl Partition {
     }
 
     async fn write_cached(&self) {
-        let end = self.log.accepted_end();
+        let end = self
+            .log
+            .deferred_from()
+            .map_or(self.log.accepted_end(), |first| first.plus(1));
         self.linger(end).await;
         let turn = self.turn().await;
         let writing = self.log.write_delayed(end, clock::timestamp());

@@ -219,18 +219,26 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
         counted.take_if(|(at, _): &mut (Instant, f64)| begun - *at >= COUNT_AGAIN);
         let (_, filled) = *counted.get_or_insert_with(|| (begun, shard.filled(&directory)));
         journaling.fill(filled >= 1.0);
+        if journaling.has_queued_joins() && journaling.has_slack(filled) {
+            // Producers wait for the joins, so they get the device first.
+            sleep(COUNT_AGAIN).await;
+            continue;
+        }
         let pause = journaling.pause(filled);
         let group = LEAST_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
         let group = (group.ceil() as usize).clamp(1, GROUP);
-        destage_next(&journaling, group).await;
+        destage_next(&journaling, group, filled).await;
         let wait = pause * u32::try_from(group).expect("a group is small");
         sleep(wait.saturating_sub(millrace_runtime::elapsed(begun))).await;
     }
 }
 
-async fn destage_next(journaling: &Journaling, count: usize) {
+async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
+    let has_slack = journaling.has_slack(filled);
     let next = std::iter::from_fn(|| journaling.next_held()).take(count);
-    let next: Vec<_> = next.collect();
+    // A busy log makes large writes of its own, and another one would only add a block.
+    let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.has_destaged_itself());
+    busy.iter().for_each(|partition| partition.note_held());
     Together::new(next.iter().map(|partition| partition.destage())).await;
 }
 

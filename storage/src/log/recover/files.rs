@@ -22,7 +22,9 @@ impl<D: Disk> Recovery<'_, D> {
     /// Returns the segments' base offsets in ascending order.
     pub(super) async fn list(&mut self) -> Result<Vec<Offset>, DiskError> {
         let mut bases = Vec::new();
-        for entry in self.storage.disk.list(self.dir).await? {
+        let entries = self.storage.disk.list(self.dir).await?;
+        self.is_empty = entries.is_empty();
+        for entry in entries {
             let path = self.dir.join(&entry.name);
             match segment_base(&entry.name) {
                 Some(base) if !entry.is_dir => bases.push(base),

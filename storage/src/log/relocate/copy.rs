@@ -187,7 +187,10 @@ impl<D: Disk> LogCopy<D> {
                 ..
             } => footer_at.plus(footer_len as usize + BLOCK_LEN).0,
             _ if segment.base < written.segment => end(segment.data_end).0,
-            _ if segment.base == written.segment => end(written.position).0,
+            _ if segment.base == written.segment => match state.deferred {
+                Some(_) => written.position.block_floor().0,
+                None => end(written.position).0,
+            },
             _ => 0,
         }
     }

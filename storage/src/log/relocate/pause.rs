@@ -2,6 +2,7 @@
 
 use crate::disk::Disk;
 use crate::log::Log;
+use crate::log::last_block::LastBlock;
 use crate::watch::{Pass, either};
 use crate::{ChangeError, Latch};
 
@@ -42,7 +43,7 @@ impl<D: Disk> Pause<D> {
         let entered = async { pause.gates.push(shared.device.enter().await) };
         either(parked, entered).await;
         while log.depends_on_journal() && !log.is_latched() {
-            log.drain_by(1).await;
+            log.drain_by(1, LastBlock::Write).await;
         }
         pause.gates.push(shared.ahead.enter().await);
         pause.gates.push(shared.changes.enter().await);

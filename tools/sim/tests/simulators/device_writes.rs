@@ -65,10 +65,10 @@ fn a_lone_batch_does_not_wait_for_others() {
 /// Two copies with their headers take 2.34, and the rest is mostly the padding of journal writes.
 #[test]
 fn durable_records_are_written_little_more_than_twice() {
-    assert!(measure(BUSY).amplification <= 2.6);
+    assert!(measure(BUSY).amplification <= 2.5);
 }
 
-/// Headers add 14 % to these batches, and each flush of a log adds a block.
+/// Headers add 14 % to these batches, and a flush that cannot defer its last block adds one.
 #[test]
 fn cached_records_are_written_once_for_each_flush() {
     let usual = measure(KeyedLoad {
@@ -76,7 +76,7 @@ fn cached_records_are_written_once_for_each_flush() {
         ..BUSY
     });
     assert!((900..=1_050).contains(&usual.writes));
-    assert!(usual.amplification <= 1.35);
+    assert!(usual.amplification <= 1.3);
     let rare = measure(KeyedLoad {
         settings: &[CACHING, ("flush.ms", "60000")],
         ..BUSY

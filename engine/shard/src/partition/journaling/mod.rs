@@ -8,6 +8,7 @@
 mod group;
 mod partition;
 mod policy;
+mod spacing;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,7 +28,7 @@ use crate::notice::{Notice, Notified};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
-use policy::{Decisions, Policy};
+use policy::{Decisions, FASTER_FROM, Policy};
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
 const MOST_JOINING: usize = 64;
@@ -38,6 +39,9 @@ const MOST_WRITING: usize = 32;
 
 /// A shard that performs no writes itself reports to the policy after this many runs.
 const REPORT_RUNS: u32 = 16;
+
+/// Destaging is not postponed once a log has waited this long.
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(5);
 
 /// The state of the journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,10 @@ pub struct Journaling {
     turns: MemoryBudget,
     /// Permits for joining the journal, one byte each.
     joins: MemoryBudget,
+    /// The number of logs that wait for such a permit.
+    queued_joins: Cell<usize>,
+    /// The length of the journal writes that the policy has learned of.
+    reported_bytes: Cell<u64>,
     /// Whether the journal currently accepts no more batches.
     is_full: Cell<bool>,
     /// Partitions with journaled batches that are not in their logs yet, oldest first.
@@ -93,6 +101,8 @@ impl Journaling {
             unreported_write: Cell::new(None),
             turns: MemoryBudget::new(MOST_WRITING, usize::MAX),
             joins: MemoryBudget::new(MOST_JOINING, usize::MAX),
+            queued_joins: Cell::new(0),
+            reported_bytes: Cell::new(0),
             is_full: Cell::new(false),
             held: RefCell::default(),
             holds: Notice::default(),
@@ -149,6 +159,16 @@ impl Journaling {
                 return Some(partition);
             }
         }
+    }
+
+    /// Returns whether destaging may be postponed at this fill level.
+    pub(crate) fn has_slack(&self, filled: f64) -> bool {
+        filled < FASTER_FROM && self.longest_wait() < MAX_POSTPONEMENT
+    }
+
+    /// Returns whether logs are queueing to join the journal.
+    pub(crate) fn has_queued_joins(&self) -> bool {
+        self.queued_joins.get() > 0
     }
 
     /// See [`Policy::pause`].
@@ -211,7 +231,9 @@ impl Journaling {
     fn note_write_ended(&self) {
         if let Some(start) = self.unreported_write.take() {
             let now = millrace_runtime::now();
-            self.report(|policy| policy.journal_wrote(now, now - start));
+            let total = self.storage.journal_written_bytes();
+            let bytes = total.saturating_sub(self.reported_bytes.replace(total));
+            self.report(|policy| policy.journal_wrote(now, now - start, bytes));
         }
     }
 

@@ -18,6 +18,8 @@ pub(in crate::partition) struct Member {
     standing: Cell<JournalMembership>,
     /// Whether the log is in the destaging queue.
     is_in_line: Cell<bool>,
+    /// The durable end offset when the log entered that queue.
+    queued_end: Cell<Offset>,
     /// Present while the log's frames are queued for the journal or being written to it.
     waiting: Cell<Option<Retained>>,
     /// The durable end offset when the waiting log was last checked.
@@ -69,7 +71,8 @@ impl Partition {
     pub(in crate::partition) fn wants_writer(&self) -> bool {
         let log = &self.log;
         // A delayed write needs its timer even while another task is flushing the log.
-        let is_delayed = || log.pending_bytes() > 0 && log.may_delay_write();
+        let is_delayed =
+            || log.pending_bytes() > 0 && log.may_delay_write() || log.deferred_from().is_some();
         log.has_volatile() && (log.wants_writer() || log.can_join_journal() || is_delayed())
     }
 
@@ -112,7 +115,10 @@ impl Partition {
     /// meanwhile or has nothing left to write.
     pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
         let journaling = &self.directory().journaling;
-        if !journaling.has_turns() {
+        // Creating a file takes several writes. New logs queue for it, so that they can still
+        // change to the journal when it is activated.
+        let creates_file = self.is_new() && !self.log.settings().write_caching;
+        if !journaling.has_turns() && !creates_file {
             return Some(WritePermit {
                 permit: None,
                 is_for_one_write: journaling.is_crowded(),
@@ -141,7 +147,24 @@ impl Partition {
         or(turn, others).await
     }
 
-    /// Starts joining the journal. The log keeps writing directly until that completes.
+    /// Returns whether the log is joining the journal and should not write meanwhile. Creating its
+    /// first segment would take about as long as joining.
+    pub(in crate::partition) fn joins_first(&self) -> bool {
+        self.member.standing.get() == JournalMembership::Joining && self.is_new()
+    }
+
+    /// Resolves when [`Partition::joins_first`] no longer holds.
+    pub(in crate::partition) async fn joined(&self) {
+        while self.joins_first() {
+            self.log.changed().await;
+        }
+    }
+
+    fn is_new(&self) -> bool {
+        self.log.written_end() == Offset::ZERO
+    }
+
+    /// Starts joining the journal. Unless it is new, the log writes directly until that completes.
     fn become_member(&self) {
         let Some(partition) = self.me.upgrade() else {
             return;
@@ -149,7 +172,10 @@ impl Partition {
         self.member.standing.set(JournalMembership::Joining);
         let beginning = async move {
             let directory = partition.directory();
+            let queued = &directory.journaling.queued_joins;
+            queued.set(queued.get() + 1);
             let turn = directory.journaling.joins.acquire(1).await;
+            queued.set(queued.get() - 1);
             let standing = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
@@ -190,6 +216,7 @@ impl Partition {
     /// accepts writes again.
     pub(crate) fn note_held(&self) {
         if self.is_held() && !self.log.is_latched() && !self.member.is_in_line.replace(true) {
+            self.member.queued_end.set(self.log.durable_end());
             self.directory().journaling.hold(&self.me);
         }
     }
@@ -203,6 +230,11 @@ impl Partition {
     /// Returns whether the journal holds batches that are not in the log's own files.
     pub fn is_held(&self) -> bool {
         self.log.written_end() < self.log.durable_end()
+    }
+
+    /// Returns whether the log has written the batches for which it was queued for destaging.
+    pub(crate) fn has_destaged_itself(&self) -> bool {
+        self.log.written_end() >= self.member.queued_end.get()
     }
 
     /// Writes the log's journaled batches to its own files.

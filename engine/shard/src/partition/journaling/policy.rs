@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 
 use millrace_config::config::JournalUse;
 
+use super::spacing::WriteSpacing;
+
 /// Length of one observation slot. Slots are evaluated when an event arrives; there is no timer.
-const SLOT: Duration = Duration::from_millis(100);
+pub(super) const SLOT: Duration = Duration::from_millis(100);
 
 /// Number of consecutive slots that must agree.
 const SLOTS: usize = 10;
@@ -85,7 +87,7 @@ const SHORTEST_ROUND: f64 = 1.0;
 const LONGEST_ROUND: f64 = 30.0;
 
 /// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
-const FASTER_FROM: f64 = 0.5;
+pub(super) const FASTER_FROM: f64 = 0.5;
 const FASTEST_FROM: f64 = 0.75;
 
 /// The observations of one [`SLOT`].
@@ -103,6 +105,7 @@ struct Slot {
     runs: u32,
     /// Number of small direct writes that began while another log was writing.
     overlaps: u32,
+    journal_bytes: u64,
     journal_writes: u32,
     /// Whether one of those took [`STALLED_WRITE`].
     has_stalled: bool,
@@ -167,6 +170,7 @@ pub(super) struct Policy {
     paced_slots: u32,
     /// Start time of the last journal write.
     last_write: Instant,
+    spacing: WriteSpacing,
 }
 
 impl Policy {
@@ -182,6 +186,7 @@ impl Policy {
             sharing: None,
             paced_slots: FIRST_PACED_SLOTS,
             last_write: now,
+            spacing: WriteSpacing::new(),
         }
     }
 
@@ -216,14 +221,15 @@ impl Policy {
         self.slot.runs += runs;
     }
 
-    /// Records a completed journal write and its duration.
-    pub(super) fn journal_wrote(&mut self, now: Instant, took: Duration) {
+    /// Records a completed journal write, its duration and its length.
+    pub(super) fn journal_wrote(&mut self, now: Instant, took: Duration, bytes: u64) {
         if self.mode != JournalUse::Auto {
             return;
         }
         self.pass_to(now);
         self.last_write = now - took;
         self.slot.journal_writes += 1;
+        self.slot.journal_bytes += bytes;
         self.slot.has_stalled |= took >= STALLED_WRITE;
     }
 
@@ -271,17 +277,19 @@ impl Policy {
     }
 
     /// Returns the minimum time between the starts of two journal writes, the first of `last_len`
-    /// bytes. It is zero if the device has IOPS to spare, and after a large write, because as much
-    /// data may be waiting again.
+    /// bytes. It is zero after a large write, because as much data may be waiting again.
     fn gap(&self, journals: u8, last_len: usize) -> Duration {
-        let Some(shortage) = self.shortage.filter(|_| last_len < ENOUGH) else {
+        if last_len >= ENOUGH {
             return Duration::ZERO;
+        }
+        let Some(shortage) = self.shortage else {
+            return self.spacing.gap();
         };
         // The measurement is too low while logs are being created, which also takes IOPS. A device
         // that really is this slow paces itself.
         let usual = USUAL_OPERATIONS / f64::from(journals);
         let writes = JOURNAL_PART * shortage.operations.max(usual);
-        Duration::from_secs_f64(1.0 / writes)
+        Duration::from_secs_f64(1.0 / writes).max(self.spacing.gap())
     }
 
     fn operations(&self) -> f64 {
@@ -316,11 +324,22 @@ impl Policy {
     }
 
     fn close_slot(&mut self) {
+        self.spacing
+            .close_slot(self.slot.journal_writes, self.slot.journal_bytes);
         if self.past.len() == SLOTS {
             self.past.pop_front();
         }
         self.past.push_back(std::mem::take(&mut self.slot));
         let runs = self.sum(|slot| u64::from(slot.runs)) as f64;
+        // A lower load keeps the journal while it saves as many writes as would activate it.
+        let saved = (runs as u64)
+            .saturating_sub(self.sum(|slot| u64::from(slot.writes + slot.journal_writes)));
+        if let Some(sharing) = &mut self.sharing
+            && saved * OVERLAPPING_PART > runs as u64
+            && saved >= u64::from(OVERLAPS) * SLOTS as u64
+        {
+            sharing.quiet = 0;
+        }
         self.sharing.take_if(|it| it.has_ended(runs));
         if self.shortage.take_if(|it| it.has_ended(runs)).is_some() {
             return self.past.clear();
@@ -399,7 +418,7 @@ mod tests {
         }
 
         fn journal_write(&mut self, took: Duration) {
-            self.policy.journal_wrote(self.now, took);
+            self.policy.journal_wrote(self.now, took, 4096);
             self.policy.journaled(1);
         }
 
@@ -598,6 +617,20 @@ mod tests {
             world.journal_write(Duration::ZERO);
         }
         assert!(world.policy.wants_journal() && !world.policy.is_short());
+    }
+
+    #[test]
+    fn a_lower_load_keeps_the_journal_while_it_shares_writes() {
+        let mut world = World::new(JournalUse::Auto);
+        world.run(&FAST, Duration::from_secs(2));
+        for (further_runs, is_kept) in [(1, true), (0, false)] {
+            for _ in 0..12_000 {
+                world.now += Duration::from_millis(1);
+                world.journal_write(Duration::ZERO);
+                world.policy.journaled(further_runs);
+            }
+            assert_eq!(world.policy.wants_journal(), is_kept);
+        }
     }
 
     #[test]
