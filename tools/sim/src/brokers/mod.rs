@@ -50,6 +50,7 @@ mod committer;
 mod consumer;
 mod coordinator;
 pub mod costs;
+pub mod deleted_while_full;
 pub mod device_writes;
 pub mod directories;
 mod faults;

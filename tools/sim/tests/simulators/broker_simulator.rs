@@ -112,3 +112,11 @@ fn brokers_with_unequal_core_counts_survive_faults() {
         }
     }
 }
+
+#[test]
+fn a_deleted_topic_does_not_keep_its_disk_marked_as_full() {
+    for seed in 1..=3 {
+        let in_sync = millrace_sim::brokers::deleted_while_full::run(seed);
+        assert_eq!(in_sync, Some(3), "seed {seed}");
+    }
+}
