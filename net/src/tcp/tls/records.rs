@@ -32,6 +32,9 @@ pub(super) struct RecordLayer {
     update_len: usize,
     is_update_requested: bool,
     records_without_data: usize,
+    /// Key updates that are exempt from [`MAX_RECORDS_WITHOUT_DATA`], one for each record sent. At
+    /// its read limit, Java requests an update after every record until the new key arrives.
+    update_credit: u64,
 }
 
 /// The result of [`RecordLayer::open`].
@@ -57,6 +60,7 @@ impl RecordLayer {
             update_len: 0,
             is_update_requested: false,
             records_without_data: 0,
+            update_credit: 0,
         })
     }
 
@@ -90,7 +94,10 @@ impl RecordLayer {
             (ContentType::Alert, _) => return Err(RecordError::Malformed),
             _ => return Err(RecordError::Unexpected),
         }
-        self.records_without_data += 1;
+        match content_type {
+            ContentType::Handshake if self.update_credit > 0 => self.update_credit -= 1,
+            _ => self.records_without_data += 1,
+        }
         if self.records_without_data > MAX_RECORDS_WITHOUT_DATA {
             return Err(RecordError::NoData);
         }
@@ -108,6 +115,7 @@ impl RecordLayer {
         if self.is_update_requested || self.sending.remaining() <= 1 {
             self.update_sending_key(out)?;
         }
+        self.update_credit += 1;
         self.sending.seal(ContentType::ApplicationData, out, fill)
     }
 

@@ -271,7 +271,10 @@ fn a_fragmented_key_update_is_answered_only_on_request() {
 fn consecutive_key_updates_are_limited_and_queue_no_output() {
     let mut pair = Pair::new(&TLS13, MIB);
     let update: &[Plaintext<'_>] = &[(Handshake, &[24, 0, 0, 1, 1])];
-    for _ in 0..MAX_RECORDS_WITHOUT_DATA {
+    // Each record sent allows one more update, even after a later request.
+    pair.respond(&random(0, 100 * RECORD_LEN));
+    pair.request(b"a");
+    for _ in 0..100 + MAX_RECORDS_WITHOUT_DATA {
         let record = pair.craft(update);
         pair.assert_accepts(&record, &[]);
     }
