@@ -172,7 +172,8 @@ fn write_request(
 }
 
 /// Encodes a response, with its length prefix, as chunks for a vectored write. Records and other
-/// long byte fields are referenced, not copied.
+/// long byte fields are referenced, not copied, except in a Fetch response with at most 8 KiB of
+/// records.
 ///
 /// # Errors
 /// See [`EncodeError`].
@@ -182,10 +183,22 @@ pub fn encode_response(
     response: &Response,
 ) -> Result<Vec<Bytes>, EncodeError> {
     let w = match response {
-        Response::Fetch(fetch) => Writer::rope_with_capacity(len_without_records(fetch), version),
+        Response::Fetch(fetch) => fetch_writer(fetch, version),
         _ => Writer::rope(version, false),
     };
     write_response(w, correlation_id, response)?.finish_frame()
+}
+
+fn fetch_writer(response: &crate::FetchResponse, version: i16) -> Writer {
+    /// A copy of this many bytes costs less than the allocations for referencing them.
+    const MAX_COPIED_RECORDS: usize = 8 << 10;
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    let records: usize = partitions.map(|it| it.records.len()).sum();
+    let fields = len_without_records(response);
+    match records <= MAX_COPIED_RECORDS {
+        true => Writer::reusing(Vec::with_capacity(fields + records), version, false),
+        false => Writer::rope_with_capacity(fields, version),
+    }
 }
 
 /// Returns a length that fits the fixed fields of a Fetch response in every version.

@@ -3,6 +3,7 @@
 //! The disks report no free space, so partition `p` is in directory `p % directories`.
 
 pub mod hangs;
+pub mod slow_reads;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -62,6 +62,11 @@ fn a_failed_directory_takes_only_its_replicas_offline() {
 }
 
 #[test]
+fn a_waiting_read_delays_no_other_fetch_between_the_same_shards() {
+    millrace_sim::brokers::directories::slow_reads::fetch_beside_a_waiting_read(1);
+}
+
+#[test]
 fn a_hung_directory_fails_after_the_timeout() {
     assert_isolated(trial(4, DirectoryFault::Hung, 10), true);
 }
