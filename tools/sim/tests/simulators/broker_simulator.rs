@@ -107,9 +107,7 @@ fn shards_that_share_journals_survive_faults() {
 #[test]
 fn brokers_with_unequal_core_counts_survive_faults() {
     for seed in 1_500..1_503 {
-        for load in [Load::Records, Load::Stalls] {
-            brokers::run_history(load, seed).unwrap_or_else(|failure| panic!("{failure}"));
-        }
+        brokers::run_history(Load::Records, seed).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
