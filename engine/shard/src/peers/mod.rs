@@ -14,7 +14,6 @@
 //! | `link` | one connection: one attempt at a time, backoff, idle close |
 //! | `peer_queue` | bounded queue of messages for a slow broker |
 //! | `liveness` | detects the moment at which a process exits |
-//! | `replica_streams` | selects the connection for a replica stream |
 //! | `requests` | one request to another broker, and its response |
 //! | `controllers` | the transport between controllers |
 //!
@@ -33,7 +32,6 @@ mod link;
 mod liveness;
 mod peer_queue;
 mod port_probe;
-mod replica_streams;
 mod requests;
 mod resolver;
 
@@ -61,7 +59,6 @@ use resolver::Resolver;
 
 pub use controllers::ControllerPeers;
 pub use link::PeerConnection;
-pub(crate) use replica_streams::{PeerStream, StreamEnds};
 pub use requests::strange;
 
 /// Loads this broker's TLS identity within its cluster, or derives it from the cluster ID if the

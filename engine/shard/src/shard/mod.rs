@@ -40,6 +40,7 @@ mod producer_ids;
 pub mod quotas;
 mod relay;
 mod remote_reads;
+mod replica_streams;
 mod replicated;
 mod rounds;
 mod sample;

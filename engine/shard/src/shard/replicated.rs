@@ -13,9 +13,10 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
+use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ProducerLoad, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
-use crate::peers::{PeerStream, Peers, StreamEnds};
+use crate::peers::Peers;
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 

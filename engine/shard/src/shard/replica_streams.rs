@@ -10,18 +10,18 @@ use millrace_net::TransportLimits;
 use millrace_net::transport::{RecvStream, SendStream};
 use millrace_wire::{MessageReader, ReplicaRoute, StreamKind, encode};
 
-use super::{PeerConnection, Peers};
 use crate::partition::replicas::{Incoming, Outgoing, StreamEnded, chunk_soon};
+use crate::peers::{PeerConnection, Peers};
 
 type Halves = (PeerStream<SendStream>, PeerStream<RecvStream>);
 
 /// The shards at the two ends of a replica stream.
 #[derive(Clone, Copy)]
-pub(crate) struct StreamEnds {
-    pub(crate) follower: ShardId,
-    pub(crate) follower_shards: ShardCount,
-    pub(crate) leader: ShardId,
-    pub(crate) leader_shards: ShardCount,
+pub(super) struct StreamEnds {
+    pub(super) follower: ShardId,
+    pub(super) follower_shards: ShardCount,
+    pub(super) leader: ShardId,
+    pub(super) leader_shards: ShardCount,
 }
 
 impl StreamEnds {
@@ -36,7 +36,7 @@ impl StreamEnds {
 
 impl Peers {
     /// Opens a replica stream to a shard of `broker`, or describes why that failed.
-    pub(crate) async fn replica_stream(
+    pub(super) async fn replica_stream(
         &self,
         broker: BrokerId,
         ends: StreamEnds,
@@ -111,7 +111,7 @@ async fn request_route(
 }
 
 /// One half of a stream to a peer. It keeps the connection alive.
-pub(crate) struct PeerStream<S> {
+pub(super) struct PeerStream<S> {
     stream: S,
     connection: PeerConnection,
 }
