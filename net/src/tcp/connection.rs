@@ -322,12 +322,16 @@ impl TcpConnection {
         self.news().await;
     }
 
-    /// Waits for the socket unless the client has closed its TLS side. Such a client may be waiting
-    /// for a response, so its socket would never become readable.
+    /// Waits until a read can make progress. The socket may never become readable while the TLS
+    /// layer holds the client's last bytes, or handshake messages that the client waits for.
     async fn news(&self) {
-        let has_ended = self.tls.borrow().as_ref().is_some_and(TlsLayer::has_ended);
-        if !has_ended {
-            self.socket.readable().await;
+        let tls = |check: fn(&TlsLayer) -> bool| self.tls.borrow().as_ref().is_some_and(check);
+        if tls(TlsLayer::is_readable) {
+            return;
+        }
+        match tls(TlsLayer::has_unsent_messages) {
+            true => self.socket.writable().await,
+            false => self.socket.readable().await,
         }
     }
 

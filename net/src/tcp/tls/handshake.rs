@@ -17,12 +17,19 @@ use super::error::RecordError;
 use super::records::RecordLayer;
 use crate::tcp::Rope;
 
+/// Limits on the client's records. rustls limits a message to 64 KiB, but not the padding, empty
+/// fragments and rejected early data that stay buffered with it. It also scans rejected early data
+/// again for each new record.
+const MAX_RECORDS: usize = 512;
+const MAX_RETAINED_LEN: usize = 128 << 10;
+
 /// A handshake in progress.
 pub(super) struct Handshake {
     connection: UnbufferedServerConnection,
     /// The bytes at the start of the input that rustls has seen and still needs. They are complete
     /// records with the fragments of a message.
     retained_len: usize,
+    records: usize,
 }
 
 impl Handshake {
@@ -30,6 +37,7 @@ impl Handshake {
         Ok(Self {
             connection: UnbufferedServerConnection::new(config).map_err(io::Error::other)?,
             retained_len: 0,
+            records: 0,
         })
     }
 
@@ -44,6 +52,11 @@ impl Handshake {
             match later_len {
                 Some(later_len) => self.retained_len = input.len() - later_len,
                 None => return Ok(false),
+            }
+            self.records += 1;
+            if self.records > MAX_RECORDS || self.retained_len > MAX_RETAINED_LEN {
+                let message = "the client's TLS handshake is too long";
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
         }
         Ok(true)

@@ -27,7 +27,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use rustls::AlertDescription;
 use rustls_pki_types::CertificateDer;
 
-use self::cipher::{RECORD_LEN, WIRE_LEN};
+use self::cipher::{RECORD_LEN, WIRE_LEN, wire_len};
 use self::handshake::Handshake;
 use self::records::{Input, RecordLayer};
 use super::buffer_pool::BufferPool;
@@ -116,9 +116,16 @@ impl TlsLayer {
         self.arrived.len()
     }
 
-    /// Returns whether the client has been seen to close its side.
-    pub(super) fn has_ended(&self) -> bool {
-        self.has_ended
+    /// Returns whether a read makes progress without new bytes from the socket.
+    pub(super) fn is_readable(&self) -> bool {
+        let has_record = wire_len(&self.arrived).is_some_and(|len| len <= self.arrived.len());
+        self.has_ended || (has_record && matches!(self.phase, Phase::Established(_)))
+    }
+
+    /// Returns whether records are queued that no writer waits to send, such as the rest of a long
+    /// handshake. The next read sends them.
+    pub(super) fn has_unsent_messages(&self) -> bool {
+        self.owed == 0 && !self.leaving.is_empty()
     }
 
     /// Like [`TcpSocket::receive`], but returns decrypted bytes.

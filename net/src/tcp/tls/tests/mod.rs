@@ -3,7 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod mutation;
 mod protocol;
+mod readiness;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -2,17 +2,19 @@
 
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
+use std::sync::{Arc, OnceLock};
 
 use rustls::AlertDescription::{
     self, BadRecordMac, DecodeError, IllegalParameter, InternalError, NoRenegotiation,
     RecordOverflow, UnexpectedMessage,
 };
 use rustls::ContentType::{self, Alert, ApplicationData, ChangeCipherSpec, Handshake};
+use rustls::crypto::tls13::{OkmBlock, expand};
 
 use super::*;
-use crate::tcp::tls::Phase;
-use crate::tcp::tls::cipher::{RECORD_LEN, wire_len};
+use crate::tcp::tls::cipher::{Cipher, RECORD_LEN, wire_len};
 use crate::tcp::tls::records::{MAX_RECORDS_WITHOUT_DATA, RecordLayer};
+use crate::tcp::tls::{Phase, handshake};
 
 /// In TLS 1.3 this type is one byte of padding, so the plaintext supplies the real type.
 const PADDED: ContentType = ContentType::Unknown(0);
@@ -28,7 +30,7 @@ impl Pair {
     }
 
     /// Encrypts records that rustls would not send, with the client's current key.
-    fn craft(&mut self, records: &[Plaintext<'_>]) -> Vec<u8> {
+    pub(super) fn craft(&mut self, records: &[Plaintext<'_>]) -> Vec<u8> {
         let (mut cipher, mut out) = (self.records().receiving().duplicate(), Vec::new());
         for (content_type, plain) in records {
             let fill = |out: &mut Vec<u8>| out.extend_from_slice(plain);
@@ -38,7 +40,7 @@ impl Pair {
     }
 
     /// Sends `records`. Returns the plaintext, and the result of the first read that had none.
-    fn feed(&mut self, records: &[u8]) -> (BytesMut, io::Result<Option<usize>>) {
+    pub(super) fn feed(&mut self, records: &[u8]) -> (BytesMut, io::Result<Option<usize>>) {
         self.wire.write_all(records).unwrap();
         let mut plain = BytesMut::with_capacity(MIB);
         loop {
@@ -365,6 +367,62 @@ fn records_may_arrive_with_finished_after_a_fragmented_hello() {
         let plain: Vec<u8> = parts.flat_map(|part| pair.feed(part).0).collect();
         assert_eq!(plain, b"ab");
         pair.respond(&random(0, 1));
+    }
+}
+
+#[test]
+fn a_handshake_is_limited_in_records_and_buffered_bytes() {
+    let identity = load_with_suite(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384);
+    let start = || Pair::start(&identity, &TLS13, MIB);
+    // The start of a ClientHello of 65,535 bytes, followed by fragments of one byte.
+    let mut pair = start();
+    pair.assert_accepts(&[22, 3, 1, 0, 4, 1, 0, 255, 255], &[]);
+    let fragment = [22, 3, 1, 0, 1, 0];
+    pair.assert_accepts(&fragment.repeat(511), &[]);
+    pair.assert_rejects(&fragment, None);
+
+    // The same for an encrypted message, with 16 KiB of padding after each byte.
+    let (mut config, secret) = (
+        identity.for_connection().0,
+        Arc::new(ClientSecret::default()),
+    );
+    Arc::make_mut(&mut config).key_log = secret.clone();
+    let mut pair = start();
+    pair.server.phase = Phase::Handshake(Box::new(handshake::Handshake::new(config).unwrap()));
+    pair.request(&[]);
+    pair.client_reads(&mut Vec::new());
+    let suite = pair.client.negotiated_cipher_suite().unwrap();
+    let tls13 = suite.tls13().unwrap();
+    let expander = tls13
+        .hkdf_provider
+        .expander_for_okm(&OkmBlock::new(secret.0.get().unwrap()));
+    let key: [u8; 32] = expand::<_, 32>(&*expander, &[b"\0\x20\x09tls13 key\0"]);
+    let iv: [u8; 12] = expand::<_, 12>(&*expander, &[b"\0\x0c\x08tls13 iv\0"]);
+    let keys = tls13.aead_alg.extract_keys(key.into(), iv.into());
+    let mut cipher = Cipher::sending(suite, (0, keys.unwrap())).unwrap();
+    let mut padded = |byte| {
+        let (mut plain, mut record) = (vec![byte, 22], Vec::new());
+        plain.resize(RECORD_LEN, 0);
+        cipher
+            .seal(PADDED, &mut record, |out| out.extend(plain))
+            .unwrap();
+        record
+    };
+    for byte in [20, 0, 255, 255, 0, 0, 0] {
+        pair.assert_accepts(&padded(byte), &[]);
+    }
+    pair.assert_rejects(&padded(0), None);
+}
+
+/// Captures the secret that protects the client's handshake records.
+#[derive(Debug, Default)]
+struct ClientSecret(OnceLock<Vec<u8>>);
+
+impl rustls::KeyLog for ClientSecret {
+    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
+        if label == "CLIENT_HANDSHAKE_TRAFFIC_SECRET" {
+            self.0.get_or_init(|| secret.to_vec());
+        }
     }
 }
 
