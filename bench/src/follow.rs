@@ -6,12 +6,20 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_client::{
     AckReceiver, Acks, Client, ClientError, FrameReceiver, FrameSender, OffsetSpec, ReceivedFrame,
 };
 use millrace_model::{ErrorCode, LogId};
+use tokio::time::{sleep, timeout};
+
+/// The time allowed for finding another leader after a broker has ended a stream.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause before each such attempt.
+const REOPEN_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The sending half of a producer.
 pub(crate) struct FollowingSender(Arc<Route>);
@@ -68,7 +76,34 @@ fn has_moved(code: ErrorCode) -> bool {
     code == ErrorCode::NotLeaderOrFollower
 }
 
+/// Replaces a stream that a broker has ended because it shuts down. That broker may no longer
+/// redirect the client, so the metadata is refreshed first. Returns `None` if no leader is found.
+async fn reopen<T, F: Future<Output = Result<T, ClientError>>>(
+    client: &Client,
+    open: impl Fn() -> F,
+) -> Result<Option<T>, ClientError> {
+    let attempts = async {
+        loop {
+            sleep(REOPEN_BACKOFF).await;
+            let opened = match client.metadata(None).await {
+                Ok(_) => open().await,
+                Err(error) => Err(error),
+            };
+            if !opened.as_ref().is_err_and(ClientError::is_retriable) {
+                return opened;
+            }
+        }
+    };
+    timeout(REOPEN_TIMEOUT, attempts).await.ok().transpose()
+}
+
 impl Route {
+    /// Returns whether no further acknowledgement is expected.
+    async fn is_complete(&self) -> bool {
+        self.acks == Acks::None
+            || (self.stream.lock().await.is_finished && self.unanswered().is_empty())
+    }
+
     fn unanswered(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
         // No lock holder panics in the middle of an update, so poisoning can be ignored.
         let unanswered = self.unanswered.lock();
@@ -115,6 +150,8 @@ impl FollowingSender {
         match stream.frames.send(frame).await {
             // The receiving half gets the same error and resends the frame to the new leader.
             Err(error) if is_answered && has_moved(error.code()) => Ok(()),
+            // Only the receiving half can tell a shutdown from a crash.
+            Err(ClientError::Disconnected { .. }) if is_answered => Ok(()),
             sent => sent,
         }
     }
@@ -134,7 +171,15 @@ impl FollowingAcks {
             let answer = self.acks.next().await;
             let code = match answer {
                 Ok(Some(ack)) => ErrorCode::from_i16(ack.code),
-                Ok(None) => return Ok(None),
+                Ok(None) if self.route.is_complete().await => return Ok(None),
+                Ok(None) => {
+                    let route = &self.route;
+                    match reopen(&route.client, || route.follow()).await? {
+                        Some(acks) => self.acks = acks,
+                        None => return Ok(None),
+                    }
+                    continue;
+                }
                 Err(error) if has_moved(error.code()) => error.code(),
                 Err(error) => return Err(error),
             };
@@ -166,11 +211,11 @@ impl FollowingFrames {
         log: LogId,
         from: OffsetSpec,
     ) -> Result<Self, ClientError> {
-        let (frames, _) = client.consume_stream(log, from).await?;
+        let (frames, opened) = client.consume_stream(log, from).await?;
         Ok(Self {
             client: client.clone(),
             log,
-            from,
+            from: OffsetSpec::At(opened.start),
             frames,
         })
     }
@@ -180,12 +225,19 @@ impl FollowingFrames {
         self.log
     }
 
-    /// Returns the next frame, or `None` once the broker has ended the stream.
+    /// Returns the next frame, or `None` if the broker has shut down and no other leads.
     pub(crate) async fn next(&mut self) -> Result<Option<ReceivedFrame>, ClientError> {
         loop {
             match self.frames.next().await {
                 Err(error) if has_moved(error.code()) => {
                     (self.frames, _) = self.client.consume_stream(self.log, self.from).await?;
+                }
+                Ok(None) => {
+                    let (client, log, from) = (&self.client, self.log, self.from);
+                    match reopen(client, || client.consume_stream(log, from)).await? {
+                        Some((frames, _)) => self.frames = frames,
+                        None => return Ok(None),
+                    }
                 }
                 frame => {
                     if let Ok(Some(frame)) = &frame {
