@@ -3,11 +3,14 @@
 use bytes::BytesMut;
 use millrace_client::ErrorCode;
 use millrace_engine::config::{Config, OptionalPath, Voter, Voters};
-use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ShardId};
+use millrace_model::{
+    BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionId, ShardId, TopicId,
+};
 use millrace_net::{PeerFiles, PeerIdentity};
 use millrace_wire::{
-    MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, ReplicaOpen, ReplicaRoute, Request, Response,
-    StreamKind, encode, put_quorum_message, reset_code,
+    FollowerRecord, FollowerSaid, MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, Record as _,
+    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind, encode,
+    put_quorum_message, reset_code,
 };
 
 use crate::certificates::{Authority, Files};
@@ -167,4 +170,46 @@ async fn a_peer_that_talks_nonsense_harms_nobody() {
         );
     }
     assert_eq!(request(&two, &Request::Metrics).await, ErrorCode::None);
+}
+
+/// One of the two shards has the connection, and the other gets a forwarded stream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_routed_replica_stream_is_authorized_and_read_to_its_end() {
+    let authority = Authority::new("ours");
+    let rig = member(&authority);
+    let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
+    let ignored = FollowerRecord {
+        log: LogId {
+            topic: TopicId([7; 16]),
+            partition: PartitionId(0),
+        },
+        session: 1,
+        epoch: LeaderEpoch(1),
+        said: FollowerSaid::Unsubscribe,
+    };
+    // More than may be queued between the shards.
+    let mut records = BytesMut::new();
+    while records.len() < 512 << 10 {
+        ignored.put(&mut records);
+    }
+    records.extend_from_slice(&[0xff; 300]);
+    for shard in [0, 1].map(ShardId) {
+        let open_as = async |broker| {
+            let route = ReplicaRoute { shard };
+            let mut stream = two.open(StreamKind::ReplicaRoute, &route).await;
+            assert_eq!(stream.message::<ReplicaRoute>().await.unwrap().1, route);
+            let open = encode(StreamKind::Replicate, &replica_open(broker, CLUSTER)).unwrap();
+            stream.send.write_all(&open).await.unwrap();
+            stream
+        };
+        let code = open_as(THREE).await.refusal().await;
+        assert_eq!(code, ErrorCode::ClusterAuthorizationFailed);
+
+        let mut stream = open_as(TWO).await;
+        let (_, opened) = stream.message::<ReplicaOpened>().await.unwrap();
+        assert_eq!(opened.shard, shard);
+        stream.send.write_all(&records).await.unwrap();
+        // The owner ends the stream at the invalid bytes.
+        stream.recv.read_to_end(0).await.unwrap();
+    }
 }
