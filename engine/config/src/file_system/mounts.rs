@@ -35,7 +35,13 @@ impl MountTable {
             let (source, point) = (fields.next()?, fields.next()?);
             // A directory that is bound to itself needs no disk.
             let needs_disk = point.starts_with('/') && Path::new(source) != Path::new(point);
-            (needs_disk && !source.starts_with('#')).then(|| unescape(point).into())
+            let (kind, options) = (fields.next(), fields.next().unwrap_or_default());
+            let has = |option| options.split(',').any(|it| it == option);
+            // Cloud images list a scratch disk at /mnt even on machines that have none.
+            let is_optional = matches!(kind, Some("swap" | "ignore"))
+                || has("noauto") && !has("x-systemd.automount")
+                || point == "/mnt" && has("comment=cloudconfig");
+            (needs_disk && !is_optional && !source.starts_with('#')).then(|| unescape(point).into())
         };
         Self {
             expected: fstab.lines().filter_map(point).collect(),
@@ -170,6 +176,24 @@ mod tests {
             MountTable::parse(fstab, "").missing_mount("/disk a".as_ref()),
             None
         );
+    }
+
+    #[test]
+    fn a_line_that_promises_no_disk_is_ignored() {
+        for (rest, expected) in [
+            ("swap sw 0 0", false),
+            ("ignore defaults", false),
+            ("vfat user,noauto 0 0", false),
+            ("auto defaults,nofail,comment=cloudconfig 0 2", false),
+            ("ext4 nofail,noauto_da_alloc 0 2", true),
+            ("xfs noauto,x-systemd.automount", true),
+        ] {
+            assert_eq!(
+                is_missing(&format!("/dev/sdb /mnt {rest}"), "", "/mnt/millrace-absent"),
+                expected,
+                "{rest}"
+            );
+        }
     }
 
     #[test]
