@@ -115,6 +115,8 @@ pub struct FollowerStream {
     live: RefCell<VecDeque<Job>>,
     /// Jobs for the background reader, by [`ReadQueue`].
     slow: RefCell<[VecDeque<Job>; ReadQueue::COUNT]>,
+    /// Each partition's last session that had such a job.
+    confirmed: RefCell<HashMap<LogId, SessionId>>,
     backlogs: RefCell<Backlogs>,
     /// A completed background read that has not been sent yet.
     ready: RefCell<Option<Read>>,
@@ -131,6 +133,7 @@ impl FollowerStream {
             is_urgent: Cell::new(false),
             live: RefCell::default(),
             slow: RefCell::default(),
+            confirmed: RefCell::default(),
             backlogs: RefCell::default(),
             ready: RefCell::default(),
             partitions: RefCell::default(),
@@ -165,9 +168,13 @@ impl FollowerStream {
     }
 
     fn defer(&self, queue: ReadQueue, job: Job) {
-        if queue == ReadQueue::Throttled && !self.slow.borrow()[queue as usize].is_empty() {
-            // Confirm the subscription now. Otherwise it could time out before its turn, and start
-            // again at the end of the queue with a larger backlog.
+        let confirmed = self
+            .confirmed
+            .borrow_mut()
+            .insert(job.partition.id(), job.session);
+        if confirmed != Some(job.session) {
+            // Confirm the subscription now. Otherwise it could time out before the read ends, and
+            // start again at the end of the queue with a larger backlog.
             let message = LeaderMessage::Watermark(job.watermark);
             self.tell(job.partition.id(), job.session, message);
         }

@@ -147,6 +147,34 @@ fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
 }
 
 #[test]
+fn a_subscription_is_confirmed_before_its_first_read_from_the_disk() {
+    run(|| async {
+        let world = World::new(2, 1).await;
+        world.lose(2);
+        let leader = leader(&world).await;
+        let log = leader.partition.log();
+        // An idle log releases its recent pages.
+        let later = crate::clock::timestamp().0 + 60_000;
+        log.maintain_due(millrace_model::Timestamp(later)).await;
+        assert!(!log.is_in_tail(Offset(0)));
+        let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, 10_000));
+        let subscribe = FollowerRecord {
+            log: LOG,
+            session: 1,
+            epoch: leader.partition.leader_epoch(),
+            said: FollowerSaid::Subscribe(ReplicaPosition {
+                end: Offset(0),
+                log_start: Offset(0),
+                last_epoch: None,
+            }),
+        };
+        out.send_async(bytes(&subscribe)).await.unwrap();
+        let first: LeaderRecord = next(&mut opened::<ReplicaOpened>(&from).await, &from).await;
+        assert!(matches!(first.said, LeaderSaid::Watermark(_)));
+    });
+}
+
+#[test]
 fn subscriptions_without_end_cost_a_message_each_partition() {
     run(|| async {
         let world = World::new(2, 1).await;
