@@ -18,6 +18,9 @@ pub(crate) const START_MAGIC: u32 = u32::from_le_bytes(*b"MRS1");
 /// First bytes of each copy in a tiered log: `MRS2`. Such a copy ends with a [`StoredTier`].
 const TIERED_MAGIC: u32 = u32::from_le_bytes(*b"MRS2");
 
+/// First bytes of each copy while eviction is suspended: `MRS3`. Such a copy has one more field.
+const HELD_MAGIC: u32 = u32::from_le_bytes(*b"MRS3");
+
 /// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
 
@@ -131,12 +134,16 @@ impl StartFile {
         }
         let len = count(out.len());
         out[8..12].copy_from_slice(&len.to_le_bytes());
-        seal(
-            &mut out,
-            self.tier.map_or(START_MAGIC, |_| TIERED_MAGIC),
-            seed,
-        );
+        seal(&mut out, self.magic(), seed);
         out
+    }
+
+    const fn magic(&self) -> u32 {
+        match self.tier {
+            None => START_MAGIC,
+            Some(tier) if tier.is_held => HELD_MAGIC,
+            Some(_) => TIERED_MAGIC,
+        }
     }
 
     /// Decodes the file from the first valid copy.
@@ -155,9 +162,9 @@ impl StartFile {
             .get(..len)
             .filter(|b| b.len() >= FIXED_LEN)
             .ok_or(DecodeError::Short)?;
-        let is_tiered = copy.starts_with(&TIERED_MAGIC.to_le_bytes());
-        let magic = if is_tiered { TIERED_MAGIC } else { START_MAGIC };
-        check_seal(copy, magic, seed)?;
+        let magic = Decoder::new(copy).u32()?;
+        let is_tiered = matches!(magic, TIERED_MAGIC | HELD_MAGIC);
+        check_seal(copy, if is_tiered { magic } else { START_MAGIC }, seed)?;
         let mut from = Decoder::new(&copy[12..]);
         let life = from.u32()?;
         let optional = |value: u64| (value != NO_OFFSET).then_some(Offset(value));
@@ -179,7 +186,7 @@ impl StartFile {
             epochs,
             producers,
         });
-        Ok(Self {
+        let file = Self {
             log_start,
             truncate_to,
             deleted,
@@ -187,7 +194,12 @@ impl StartFile {
             tier: is_tiered
                 .then(|| StoredTier::decode(&mut from))
                 .transpose()?,
-        })
+        };
+        // The checksum does not cover the magic, and the versions differ by single bits.
+        match file.magic() == magic && from.remaining() == 0 {
+            true => Ok(file),
+            false => Err(DecodeError::Magic),
+        }
     }
 }
 
@@ -265,6 +277,29 @@ mod tests {
             let mut rotten = bytes.clone();
             rotten[at] ^= 0x40;
             assert_eq!(StartFile::decode(&rotten, SEED), Ok(file()), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_version_is_not_taken_for_another() {
+        let tier = |is_held| StoredTier {
+            evicted_to: Offset(9),
+            precompacted_end: Offset::ZERO,
+            head: TierState::default(),
+            is_held,
+        };
+        for (tier, magic) in [
+            (None, b"MRS1"),
+            (Some(tier(false)), b"MRS2"),
+            (Some(tier(true)), b"MRS3"),
+        ] {
+            let file = StartFile { tier, ..file() };
+            let mut bytes = file.encode(SEED);
+            assert!(bytes.starts_with(magic));
+            for version in *b"1234" {
+                bytes[3] = version;
+                assert_eq!(StartFile::decode(&bytes, SEED).as_ref(), Ok(&file));
+            }
         }
     }
 

@@ -23,8 +23,9 @@ use std::rc::{Rc, Weak};
 /// Starts a task in the background of the shard, for read-ahead.
 pub type Spawner = Rc<dyn Fn(Pin<Box<dyn Future<Output = ()>>>)>;
 
-/// Makes earlier releases reject a data directory. It must be cheap to repeat.
-pub type LayoutUpgrade = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = std::io::Result<()>>>>>;
+/// Makes earlier releases reject a data directory. It must be cheap to repeat. The argument is
+/// whether the log-start file records that eviction is suspended.
+pub type LayoutUpgrade = Rc<dyn Fn(bool) -> Pin<Box<dyn Future<Output = std::io::Result<()>>>>>;
 
 /// The result of recovering a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

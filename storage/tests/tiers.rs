@@ -246,9 +246,10 @@ fn a_damaged_log_start_file_does_not_expire_the_evicted_records() {
     assert_eq!((log.log_start(), log.local_start()), (Offset(0), local));
 }
 
-#[test]
-fn a_stored_directory_with_evicted_records_opens() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/tiered");
+fn open_stored(name: &str) -> TestLog {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/stored")
+        .join(name);
     let machine = Machine::new(1, eager());
     let disk = machine.disk.clone();
     machine.run(async move {
@@ -270,4 +271,61 @@ fn a_stored_directory_with_evicted_records_opens() {
     assert_eq!(log.tier(), head(890));
     assert!(log.local_start() > Offset(600));
     check(&machine, &log);
+    log
+}
+
+#[test]
+fn stored_directories_with_evicted_records_open() {
+    assert!(!open_stored("tiered").holds_evictions());
+    assert!(open_stored("held").holds_evictions());
+}
+
+#[test]
+fn a_hold_is_stored_only_after_its_layout_upgrade_and_never_prevents_deletion() {
+    for can_upgrade in [false, true] {
+        let (mut machine, log) = filled(eager());
+        machine
+            .storage
+            .before_tiering(std::rc::Rc::new(move |is_held| {
+                Box::pin(std::future::ready(match is_held && !can_upgrade {
+                    true => Err(std::io::Error::other("the disk is full")),
+                    false => Ok(()),
+                }))
+            }));
+        commit(&machine, &log, head(300));
+        log.hold_evictions(true);
+        machine.run(async move {
+            assert_eq!(log.store_hold().await.is_ok(), can_upgrade);
+            log.set_log_start(Offset(600)).await.unwrap();
+            assert!(log.holds_evictions());
+        });
+        let (log, _) = machine.restart();
+        assert_eq!(
+            (log.log_start(), log.holds_evictions()),
+            (Offset(600), can_upgrade)
+        );
+    }
+}
+
+#[test]
+fn maintenance_ends_while_a_producer_saturates_the_log() {
+    for has_writer in [false, true] {
+        let (machine, log) = filled(eager());
+        log.set_tier(head(900));
+        machine.run(async move {
+            let mut writer = std::pin::pin!(log.write_pending());
+            let mut maintenance = std::pin::pin!(log.maintain(now()));
+            std::future::poll_fn(|cx| {
+                assert!(
+                    log.accepted_end() < Offset(50_000),
+                    "maintenance does not end"
+                );
+                support::append(&log, log.accepted_end().0);
+                assert!(!has_writer || writer.as_mut().poll(cx).is_pending());
+                maintenance.as_mut().poll(cx)
+            })
+            .await;
+            assert!(log.written_end() > Offset(900) && log.local_start() > Offset(600));
+        });
+    }
 }

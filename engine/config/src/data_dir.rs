@@ -45,7 +45,9 @@ use files::{LOCK, lock, remove_unfinished_journals, sync_directory};
 use meta::{MAX_META_LEN, META, Meta, check_cluster, next_start, read_meta, write_meta};
 pub use placement::DirectorySet;
 pub use state::{DirectoryIndex, DirectoryState, Retirement};
-pub use upgrades::{admit_companions, admit_evictions, admit_journals, admit_transactions};
+pub use upgrades::{
+    admit_companions, admit_eviction_holds, admit_evictions, admit_journals, admit_transactions,
+};
 
 /// The subdirectory that holds the cluster metadata.
 pub const METADATA_DIR: &str = "metadata";

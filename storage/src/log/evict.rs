@@ -29,6 +29,10 @@ impl<D: Disk> Log<D> {
     pub async fn store_hold(&self) -> Result<(), ChangeError> {
         let _alone = self.shared.changes.enter().await;
         self.is_read_only()?;
+        self.shared
+            .storage
+            .raise_layout(self.holds_evictions())
+            .await?;
         self.advance_starts(self.log_start(), 0).await?;
         Ok(())
     }
@@ -162,10 +166,18 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes the log-start file, in place if the disk is full, and then publishes its starts.
-    async fn store_starts(&self, file: StartFile) -> Result<(), DiskError> {
+    async fn store_starts(&self, mut file: StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         let seed = self.shared.id.checksum_seed();
-        let is_stored = self.shared.state.borrow().tiering.stored.is_some();
+        let stored = self.shared.state.borrow().tiering.stored;
+        let is_stored = stored.is_some();
+        if let Some(tier) = file.tier.as_mut().filter(|it| it.is_held)
+            && let Err(error) = storage.raise_layout(true).await
+        {
+            // Retention must still free a full disk. A later maintenance stores the hold.
+            tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");
+            tier.is_held = stored.is_some_and(|it| it.is_held);
+        }
         if let Err(error) = storage.replace_start_file(dir, seed, &file).await {
             if !(error.is_full() && is_stored && storage.fits_start_file(dir, seed, &file).await?) {
                 return Err(error);

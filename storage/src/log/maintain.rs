@@ -4,6 +4,7 @@
 //! The broker decides when retention runs ([`Log::maintain`]). Everything else runs when it is due
 //! ([`Log::maintain_due`]).
 
+use super::last_block::LastBlock;
 use super::state::State;
 use super::{Log, Maintained};
 use crate::ChangeError;
@@ -15,11 +16,16 @@ use crate::producers::{self, Producers};
 use crate::retention::{self, Expired, SegmentFacts};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
+use crate::watch::{Pass, either};
 use millrace_model::{Offset, Timestamp};
 
 /// After this idle time, a log releases its tail pages, indexes and open files. The time is long
 /// relative to the cost of reopening a file, but short enough for an operator to observe.
 const IDLE_AFTER_MS: u64 = 5_000;
+
+/// Maintenance performs or waits for this many writes beyond the pending ones. A saturated log
+/// always has another, and would delay retention on the whole shard.
+const MAX_FURTHER_WRITES: usize = 16;
 
 /// The scope of a maintenance run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +48,7 @@ impl<D: Disk> Log<D> {
     /// Does the work that is due at `now`: flushes cached writes, seals a segment that is too old,
     /// deletes data below the log start offset, releases an idle log's memory, and retries after a
     /// full disk. This is cheap when nothing is due, and does not block appends.
+    /// Frames that arrive meanwhile may need a writer; see [`Log::wants_writer`].
     pub async fn maintain_due(&self, now: Timestamp) -> Maintained {
         self.maintain_with(now, Round::Due).await
     }
@@ -173,10 +180,11 @@ impl<D: Disk> Log<D> {
     }
 
     async fn maintain_files(&self, round: Round, done: &mut Maintained) -> Result<(), DiskError> {
-        if self.is_device_work_due(round) {
-            let _alone = self.shared.device.enter().await;
+        if self.is_device_work_due(round)
+            && let Some(alone) = self.enter_unless_saturated().await
+        {
             if !self.may_delay_write() || self.is_seal_due(round) {
-                self.drain().await;
+                self.drain_by(self.write_limit(), LastBlock::Write).await;
             } else if self.is_flush_due() {
                 self.drain_accepted().await;
             }
@@ -185,10 +193,34 @@ impl<D: Disk> Log<D> {
                 self.seal_if_due(round, done).await?;
             }
             if !self.may_delay_write() {
-                self.drain().await;
+                self.drain_by(self.write_limit(), LastBlock::Write).await;
+            }
+            drop(alone);
+            if self.wants_writer() {
+                self.shared.watch.notify();
             }
         }
         Ok(())
+    }
+
+    fn write_limit(&self) -> usize {
+        self.shared.state.borrow().appender.pending_writes() + MAX_FURTHER_WRITES
+    }
+
+    /// Takes the device gate, unless a writer keeps it. Such a log flushes and rolls as it writes.
+    async fn enter_unless_saturated(&self) -> Option<Pass> {
+        let mut pass = None;
+        let entered = async { pass = Some(self.shared.device.enter().await) };
+        let saturated = async {
+            for _ in 0..self.write_limit() {
+                let end = self.written_end();
+                while self.written_end() == end {
+                    self.shared.watch.changed().await;
+                }
+            }
+        };
+        either(entered, saturated).await;
+        pass
     }
 
     /// Deletes expired segments. A failure is harmless: the log start offset may have advanced, and

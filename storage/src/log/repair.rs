@@ -236,6 +236,18 @@ impl<D: Disk> Shared<D> {
         self.install_start_file(dir).await
     }
 
+    /// Runs the [`crate::LayoutUpgrade`], if there is one.
+    pub(crate) async fn raise_layout(&self, is_held: bool) -> Result<(), DiskError> {
+        let Some(upgrade) = self.before_tiering.borrow().clone() else {
+            return Ok(());
+        };
+        upgrade(is_held).await.map_err(|source| DiskError {
+            operation: "raise the layout version of",
+            path: self.root.clone(),
+            source,
+        })
+    }
+
     /// Writes the new log-start file under a temporary name. It has no effect until it is
     /// installed.
     pub(crate) async fn prepare_start_file(
@@ -245,13 +257,8 @@ impl<D: Disk> Shared<D> {
         content: &StartFile,
     ) -> Result<(), DiskError> {
         let new = dir.join(NEW_START_FILE);
-        let upgrade = self.before_tiering.borrow().clone();
-        if let Some(upgrade) = upgrade.filter(|_| content.tier.is_some()) {
-            upgrade().await.map_err(|source| DiskError {
-                operation: "raise the layout version of",
-                path: self.root.clone(),
-                source,
-            })?;
+        if let Some(tier) = content.tier {
+            self.raise_layout(tier.is_held).await?;
         }
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error),

@@ -22,3 +22,7 @@ pub(super) const LAYOUT_WITH_DIRECTORIES: u32 = 5;
 /// The layout version set before the first segment is evicted to an object store. Earlier releases
 /// would take the local start offset for the log start offset.
 pub(super) const LAYOUT_WITH_EVICTIONS: u32 = 6;
+
+/// The layout version set before a log first records that eviction is suspended. Earlier releases
+/// would take that `log-start` file for damaged, and resume eviction.
+pub(super) const LAYOUT_WITH_EVICTION_HOLDS: u32 = 7;

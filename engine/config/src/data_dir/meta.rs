@@ -10,7 +10,7 @@ use millrace_model::{BrokerId, ClusterId, DirectoryId};
 
 use super::error::{DataDirError, io_error};
 use super::files::{LOCK, replace_file};
-use super::layout::{FIRST_LAYOUT, LAYOUT_WITH_EVICTIONS};
+use super::layout::{FIRST_LAYOUT, LAYOUT_WITH_EVICTION_HOLDS};
 
 pub(super) const META: &str = "meta.properties";
 const NEW_META: &str = "meta.properties.new";
@@ -70,7 +70,7 @@ impl Meta {
                 .map_err(|_| damaged(format!("{key} is not a number")))
         };
         let version = number("version")?;
-        if !(FIRST_LAYOUT..=LAYOUT_WITH_EVICTIONS).contains(&version) {
+        if !(FIRST_LAYOUT..=LAYOUT_WITH_EVICTION_HOLDS).contains(&version) {
             return Err(DataDirError::Version {
                 path: path.to_owned(),
                 version,

@@ -7,7 +7,8 @@ use std::{fs, io};
 use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use super::layout::{
-    LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTIONS, LAYOUT_WITH_JOURNALS, LAYOUT_WITH_TRANSACTIONS,
+    LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTION_HOLDS, LAYOUT_WITH_EVICTIONS,
+    LAYOUT_WITH_JOURNALS, LAYOUT_WITH_TRANSACTIONS,
 };
 use super::meta::{META, Meta, write_meta};
 
@@ -48,6 +49,14 @@ pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
 /// `meta.properties` is corrupt, or an I/O error occurred.
 pub fn admit_evictions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_EVICTIONS)
+}
+
+/// Like [`admit_evictions`], and logs may also record that eviction is suspended.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_eviction_holds(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_EVICTION_HOLDS)
 }
 
 fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {

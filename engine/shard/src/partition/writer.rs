@@ -108,6 +108,8 @@ impl Partition {
                 let changed = self.log.changed();
                 self.settle();
                 changed.await;
+                // Maintenance limits its own writes.
+                self.write();
             }
         };
         or(maintenance, settling).await

@@ -17,7 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_config::data_dir::{DirectoryIndex, DirectorySet, admit_evictions};
+use millrace_config::data_dir::{
+    DirectoryIndex, DirectorySet, admit_eviction_holds, admit_evictions,
+};
 use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_net::Spinner;
@@ -48,6 +50,7 @@ pub(super) struct Directories {
     ticked: Notice,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
+    allows_eviction_holds: Cell<bool>,
 }
 
 impl Directories {
@@ -75,6 +78,7 @@ impl Directories {
             detached: RefCell::default(),
             ticked: Notice::default(),
             allows_evictions: Cell::new(false),
+            allows_eviction_holds: Cell::new(false),
         }
     }
 }
@@ -130,14 +134,22 @@ impl Shard {
         self.save_placement().await
     }
 
-    /// Durably raises the layout version so that segments may be evicted.
-    pub async fn prepare_evictions(&self) -> Result<(), Refusal> {
-        if !self.directories.allows_evictions.get() {
+    /// Durably raises the layout version so that segments may be evicted and, if `is_held`, logs
+    /// may record that eviction is suspended.
+    pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Refusal> {
+        let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match is_held {
+            true => (
+                &self.directories.allows_eviction_holds,
+                admit_eviction_holds,
+            ),
+            false => (&self.directories.allows_evictions, admit_evictions),
+        };
+        if !is_allowed.get() {
             let path = self.config().data_dir.clone();
-            blocking(move || admit_evictions(&path))
+            blocking(move || admit(&path))
                 .await
                 .map_err(storage_error)?;
-            self.directories.allows_evictions.set(true);
+            is_allowed.set(true);
         }
         Ok(())
     }

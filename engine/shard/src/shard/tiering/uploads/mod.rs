@@ -64,11 +64,11 @@ impl Shard {
     /// Makes a directory raise the layout version before it stores the state of a tiered log.
     pub(in crate::shard) fn guard_layout(self: &Rc<Self>, directory: &Directory) {
         let shard = Rc::downgrade(self);
-        directory.storage().before_tiering(Rc::new(move || {
+        directory.storage().before_tiering(Rc::new(move |is_held| {
             let shard = shard.upgrade();
             Box::pin(async move {
                 let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
-                let raised = shard.prepare_evictions().await;
+                let raised = shard.prepare_evictions(is_held).await;
                 raised.map_err(|refusal| io::Error::other(refusal.to_string()))
             })
         }));
