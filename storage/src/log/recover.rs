@@ -317,7 +317,7 @@ impl<D: Disk> Recovery<'_, D> {
         self.storage.cut(&file, end, &tail).await?;
         self.report.cut = Some(end.0);
         self.note(format!(
-            "{}: truncated at {end}; the removed data was never acknowledged",
+            "{}: truncated at {end}; the removed data was not yet durable",
             segment_name(base)
         ));
         self.last_file_len = end.block_ceil().0;

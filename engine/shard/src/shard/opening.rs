@@ -399,7 +399,7 @@ fn tell(name: &str, report: &RecoveryReport) {
         millrace_log::warn!(
             partition = name,
             bytes,
-            "truncated a torn tail that was never acknowledged"
+            "truncated a torn tail that was not yet durable"
         );
     }
     for note in &report.notes {
