@@ -6,12 +6,13 @@ use super::tls::TlsLayer;
 use crate::runtime::{Spinner, Stint};
 use crate::tls::TcpIdentity;
 use bytes::BytesMut;
-use millrace_runtime::readable;
+use millrace_runtime::{readable, sleep};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 /// Bytes of a long message to wait for per wake-up, unless fewer remain. Waking for each segment or
 /// TLS record would cost more than the read. The value is small enough never to block the sender.
@@ -19,6 +20,10 @@ const LONG_READ: usize = 64 << 10;
 
 /// Remainders shorter than this are read as they arrive.
 const SHORT_READ: usize = 16 << 10;
+
+/// The pause after a socket was reported writable but accepted nothing. io_uring completes every
+/// poll at once after the peer has shut down its sending side.
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Accepts the connections of one listening socket.
 #[derive(Debug)]
@@ -371,8 +376,12 @@ impl TcpConnection {
     pub async fn write(&self, rope: &mut Rope, len: usize) -> io::Result<()> {
         let until = rope.len().saturating_sub(len);
         let mut stint = Stint::default();
+        let mut blocked_at = None;
         while rope.len() > until {
             if !self.try_write_all(rope)? {
+                if blocked_at.replace(rope.len()) == Some(rope.len()) {
+                    sleep(WRITE_RETRY_DELAY).await;
+                }
                 self.socket.writable().await;
             }
             stint.go_on().await;
@@ -404,12 +413,31 @@ impl TcpConnection {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use std::net::TcpStream;
-    use std::time::Duration;
 
     use millrace_runtime::Kind;
     use socket2::SockRef;
 
     use super::*;
+    use crate::tcp::socket::SENDS;
+
+    #[test]
+    fn a_blocked_write_to_a_half_closed_connection_does_not_spin() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        let acceptor = TcpAcceptor::new(listener, Spinner::new(Duration::ZERO)).unwrap();
+        let sends = async {
+            let connection = acceptor.accept().await.unwrap();
+            let mut rope = Rope::default();
+            rope.extend(vec![bytes::Bytes::from(vec![0; 1 << 20]); 64]);
+            let before = SENDS.get();
+            let write = async { connection.write(&mut rope, usize::MAX).await.unwrap() };
+            futures_lite::future::or(sleep(10 * WRITE_RETRY_DELAY), write).await;
+            SENDS.get() - before
+        };
+        let sends = millrace_runtime::run(Kind::Uring, sends).unwrap();
+        assert!(sends < 100, "{sends}");
+    }
 
     #[test]
     fn who_is_reset_before_it_is_accepted_is_passed_over() {
