@@ -179,6 +179,7 @@ pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
                     error,
                     "cannot create a journal; logs continue to write directly"
                 );
+                journaling.end_file_wait();
                 sleep(MAKE_AGAIN).await;
                 journaling.not_opened();
             }

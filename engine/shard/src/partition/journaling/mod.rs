@@ -28,7 +28,7 @@ use crate::notice::{Notice, Notified};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
-use policy::{Decisions, FASTER_FROM, Policy};
+use policy::{Decisions, FASTER_FROM, Policy, SMALL_WRITE};
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
 const MOST_JOINING: usize = 64;
@@ -42,6 +42,14 @@ const REPORT_RUNS: u32 = 16;
 
 /// Destaging is not postponed once a log has waited this long.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(5);
+
+/// The journal is activated if a new log has waited this long for a permit, and this many logs are
+/// still waiting.
+const BACKLOG_WAIT: Duration = Duration::from_millis(100);
+const BACKLOG_LOGS: usize = 16;
+
+/// How long new logs then wait for the journal file. Their own writes would delay its creation.
+const MAX_FILE_WAIT: Duration = Duration::from_secs(2);
 
 /// The state of the journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +71,9 @@ pub struct Journaling {
     unreported_runs: Cell<u32>,
     file: Cell<File>,
     wanted: Notice,
+    /// The time until which new logs wait for the file. They do so at most once.
+    file_deadline: Cell<Option<Instant>>,
+    file_wait_ended: Notice,
     has_writer: Cell<bool>,
     joined: Notice,
     /// Start time of a journal write whose duration the policy has yet to learn.
@@ -96,6 +107,8 @@ impl Journaling {
             unreported_runs: Cell::new(0),
             file: Cell::new(file),
             wanted: Notice::default(),
+            file_deadline: Cell::new(None),
+            file_wait_ended: Notice::default(),
             has_writer: Cell::new(false),
             joined: Notice::default(),
             unreported_write: Cell::new(None),
@@ -122,6 +135,32 @@ impl Journaling {
     /// Records that the storage has opened the journal.
     pub fn opened(&self) {
         self.file.set(File::Open);
+        self.end_file_wait();
+    }
+
+    /// Wakes the new logs that wait for the journal file.
+    pub(crate) fn end_file_wait(&self) {
+        self.file_deadline.set(Some(millrace_runtime::now()));
+        self.file_wait_ended.notify();
+    }
+
+    /// Returns how much longer new logs wait for the journal file, if they do.
+    fn file_wait(&self) -> Option<Duration> {
+        let deadline = self.file_deadline.get().filter(|_| self.is_wanted())?;
+        let left = deadline.saturating_duration_since(millrace_runtime::now());
+        (!left.is_zero()).then_some(left)
+    }
+
+    /// Records that a new log with `len` bytes got the permit that it requested at `since`.
+    fn note_new_log(&self, since: Instant, len: usize) {
+        let now = millrace_runtime::now();
+        if now - since >= BACKLOG_WAIT && self.turns.waiters() >= BACKLOG_LOGS && len < SMALL_WRITE
+        {
+            self.report(|policy| policy.new_logs_queue(now));
+            if self.file_deadline.get().is_none() {
+                self.file_deadline.set(Some(now + MAX_FILE_WAIT));
+            }
+        }
     }
 
     /// Records that the journal could not be created. It may be requested again.

@@ -125,8 +125,13 @@ impl Partition {
             });
         }
         let turn = async {
+            let since = creates_file.then(millrace_runtime::now);
+            let permit = journaling.turns.acquire(1).await.ok();
+            if let Some(since) = since {
+                journaling.note_new_log(since, self.log.volatile_bytes());
+            }
             Some(WritePermit {
-                permit: journaling.turns.acquire(1).await.ok(),
+                permit,
                 is_for_one_write: true,
             })
         };
@@ -147,16 +152,27 @@ impl Partition {
         or(turn, others).await
     }
 
-    /// Returns whether the log is joining the journal and should not write meanwhile. Creating its
-    /// first segment would take about as long as joining.
+    /// Returns whether the log is joining the journal or waits for its file, and should not write
+    /// meanwhile. Creating its first segment would take about as long as joining.
     pub(in crate::partition) fn joins_first(&self) -> bool {
-        self.member.standing.get() == JournalMembership::Joining && self.is_new()
+        self.is_new()
+            && (self.member.standing.get() == JournalMembership::Joining
+                || self.directory().journaling.file_wait().is_some())
     }
 
     /// Resolves when [`Partition::joins_first`] no longer holds.
     pub(in crate::partition) async fn joined(&self) {
         while self.joins_first() {
-            self.log.changed().await;
+            let journaling = &self.directory().journaling;
+            if self.member.standing.get() == JournalMembership::Joining {
+                self.log.changed().await;
+            } else if let Some(left) = journaling.file_wait() {
+                or(
+                    journaling.file_wait_ended.notified(),
+                    millrace_runtime::sleep(left),
+                )
+                .await;
+            }
         }
     }
 

@@ -33,7 +33,7 @@ const FOLLOWED_PART: u64 = 10;
 
 /// Writes below this length are shared even if the device has IOPS to spare. Padding makes them
 /// about as large as two copies of their data.
-const SMALL_WRITE: usize = 8 << 10;
+pub(super) const SMALL_WRITE: usize = 8 << 10;
 
 /// Logs share writes if more than one in `OVERLAPPING_PART` direct writes is small and begins during
 /// another, and at least `OVERLAPS` do so in most slots.
@@ -196,6 +196,16 @@ impl Policy {
         let overlaps = self.mode == JournalUse::Auto && self.writing > 0 && len < SMALL_WRITE;
         self.slot.overlaps += u32::from(overlaps);
         self.writing += 1;
+    }
+
+    /// Records that many new logs with small batches are queueing to create their first segment.
+    pub(super) fn new_logs_queue(&mut self, now: Instant) {
+        self.pass_to(now);
+        self.sharing.get_or_insert(Activation {
+            operations: USUAL_OPERATIONS,
+            quiet: 0,
+            slots_left: None,
+        });
     }
 
     /// Records that a log stops writing directly.
@@ -631,6 +641,18 @@ mod tests {
             }
             assert_eq!(world.policy.wants_journal(), is_kept);
         }
+    }
+
+    #[test]
+    fn queued_new_logs_activate_the_journal_until_the_load_is_low() {
+        let mut world = World::new(JournalUse::Auto);
+        world.policy.new_logs_queue(world.now);
+        assert!(world.policy.wants_journal() && !world.policy.is_short());
+        for _ in 0..=QUIET_SLOTS {
+            world.now += SLOT;
+            world.journal_write(Duration::ZERO);
+        }
+        assert!(!world.policy.wants_journal());
     }
 
     #[test]

@@ -187,7 +187,7 @@ fn as_text(file: &str, found: &Finding) -> String {
             "{:>12}  end     next offset {next}: {stop}{}",
             position.0,
             if *torn {
-                "; followed by the remains of a write that was never acknowledged"
+                "; followed by the remains of a write that was not yet durable"
             } else {
                 ""
             }

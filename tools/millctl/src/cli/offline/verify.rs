@@ -104,7 +104,7 @@ fn text(verified: &[Verified]) -> String {
     let row = |log: &Verified| {
         let state = match (log.problems.len(), log.torn_tail) {
             (0, false) => "whole".into(),
-            (0, true) => "whole, with remains of a write that was never acknowledged".into(),
+            (0, true) => "whole, with remains of a write that was not yet durable".into(),
             (1, _) => "1 problem".into(),
             (problems, _) => format!("{problems} problems"),
         };
