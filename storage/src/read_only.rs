@@ -60,7 +60,7 @@ pub enum Finding {
         /// The number of idempotent producers in the snapshot.
         producers: usize,
     },
-    /// The end of the last segment's valid data. Any data after it was never acknowledged, and the
+    /// The end of the last segment's valid data. Any data after it was not yet durable, and the
     /// broker truncates it at its next start.
     End {
         /// The position in the segment.

@@ -44,7 +44,7 @@ pub(crate) enum Truncation {
 pub(crate) enum Decision {
     /// The segment ends cleanly; nothing to do.
     Keep,
-    /// The tail was never acknowledged and is truncated.
+    /// The tail was not yet durable and is truncated.
     Cut,
     /// All data is present; only the footer must be rebuilt.
     Reseal,

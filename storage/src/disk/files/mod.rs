@@ -10,11 +10,12 @@
 //! This module does not retry. It reports a failed operation, and the log decides what to do.
 
 mod probe;
+mod shared_sync;
 #[cfg(test)]
 mod tests;
 
 use std::cell::RefCell;
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -29,13 +30,14 @@ use super::{
 };
 
 pub use self::probe::{DirectIo, probe};
+use self::shared_sync::SharedSync;
 
 /// A shard's file-backed disk. Clones share state.
 #[derive(Clone)]
 pub struct FileDisk {
     caching: Caching,
     /// Directories that this disk has made durable, including all their ancestors.
-    durable: Rc<RefCell<HashSet<PathBuf>>>,
+    durable: Rc<RefCell<HashMap<PathBuf, Rc<SharedSync>>>>,
     queue: Option<IoQueue>,
 }
 
@@ -146,13 +148,25 @@ impl Disk for FileDisk {
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         let owned = path.to_owned();
         let parent = path.parent().map(Path::to_owned).unwrap_or_default();
-        let known = self.durable.borrow().contains(&parent);
-        let made = blocking_in(self.queue.as_ref(), move || {
-            create_durable_dirs(&owned, known)
-        })
-        .await;
-        made.map_err(|source| error("create directory", path, source))?;
-        self.durable.borrow_mut().insert(parent);
+        let known = self.durable.borrow().get(&parent).cloned();
+        let queue = self.queue.as_ref();
+        let failed = |source| error("create directory", path, source);
+        if let Some(syncs) = known {
+            let is_new = blocking_in(queue, move || create_dir(&owned))
+                .await
+                .map_err(failed)?;
+            let owned = path.to_owned();
+            let sync = blocking_in(queue, move || sync_parent(&owned));
+            return syncs
+                .run(sync)
+                .await
+                .or_else(|source| allow_unreadable(source, is_new))
+                .map_err(failed);
+        }
+        blocking_in(queue, move || create_durable_dirs(&owned))
+            .await
+            .map_err(failed)?;
+        self.durable.borrow_mut().entry(parent).or_default();
         Ok(())
     }
 
@@ -177,7 +191,7 @@ impl Disk for FileDisk {
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         self.durable
             .borrow_mut()
-            .retain(|dir| !dir.starts_with(path));
+            .retain(|dir, _| !dir.starts_with(path));
         let owned = path.to_owned();
         match blocking_in(self.queue.as_ref(), move || fs::remove_dir_all(owned)).await {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -338,28 +352,37 @@ async fn blocking_in<T: Send + 'static>(
 
 /// Creates missing directories from the top down and makes every entry on the path durable. This
 /// includes existing entries, because the process that created them may have exited before syncing.
-/// If the parent is known to be durable, only one device flush is needed.
-fn create_durable_dirs(path: &Path, is_parent_durable: bool) -> io::Result<()> {
-    let dirs = path.ancestors().filter(|dir| dir.file_name().is_some());
-    let dirs: Vec<&Path> = match is_parent_durable {
-        true => dirs.take(1).collect(),
-        false => dirs.collect(),
-    };
+fn create_durable_dirs(path: &Path) -> io::Result<()> {
+    let dirs: Vec<&Path> = path
+        .ancestors()
+        .filter(|dir| dir.file_name().is_some())
+        .collect();
     for dir in dirs.into_iter().rev() {
-        let made = match fs::create_dir(dir) {
-            Err(_) if dir.is_dir() => false,
-            made => made.map(|()| true)?,
-        };
-        let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let synced =
-            fs::File::open(parent.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all());
-        match synced {
-            // An existing system directory that this process is not allowed to read.
-            Err(source) if !made && source.kind() == io::ErrorKind::PermissionDenied => {}
-            synced => synced?,
-        }
+        let is_new = create_dir(dir)?;
+        sync_parent(dir).or_else(|source| allow_unreadable(source, is_new))?;
     }
     Ok(())
+}
+
+/// Creates a directory unless it exists. Returns whether it is new.
+fn create_dir(dir: &Path) -> io::Result<bool> {
+    match fs::create_dir(dir) {
+        Err(_) if dir.is_dir() => Ok(false),
+        made => made.map(|()| true),
+    }
+}
+
+fn sync_parent(dir: &Path) -> io::Result<()> {
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    fs::File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Ignores the failed sync of an existing entry in a directory that this process may not read.
+fn allow_unreadable(source: io::Error, is_new: bool) -> io::Result<()> {
+    match !is_new && source.kind() == io::ErrorKind::PermissionDenied {
+        true => Ok(()),
+        false => Err(source),
+    }
 }
 
 /// Lists a directory, sorted by name. Millrace creates only UTF-8 names; invalid bytes in other
