@@ -130,13 +130,15 @@ impl Consumer {
                 return setting.ledger.note(Err(Violation(why)));
             }
         };
+        // A restarted replica can report a lower high watermark than the partition has reached.
+        let reached = setting.ledger.committed_end(*partition);
         for taken in &fetched.records {
             setting.ledger.read(*partition, taken.offset, taken.sent);
         }
         setting.note(setting.transactions.take(
             *partition,
             self.view,
-            position.high_watermark,
+            position.high_watermark.max(reached),
             &fetched,
         ));
         position.next = fetched.next;

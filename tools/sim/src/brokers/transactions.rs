@@ -70,8 +70,8 @@ struct Transaction {
 /// The records that consumers received from one partition.
 #[derive(Default)]
 struct Partition {
-    /// The records that the `read_committed` consumer received, each with the high watermark of its
-    /// response.
+    /// The records that the `read_committed` consumer received, each with the highest high
+    /// watermark that the partition was known to have reached by then.
     committed: BTreeMap<u64, (ConsumedRecord, u64)>,
     /// That consumer's position.
     end: u64,
