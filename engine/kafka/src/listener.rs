@@ -32,6 +32,9 @@ pub use usage::ListenerUsage;
 /// the backlog, so an immediate retry would be a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long clients wait in the backlog of a broker that has not joined its cluster.
+const MAX_JOIN_WAIT: Duration = Duration::from_secs(10);
+
 /// Maximum delay before closing a connection whose address exceeds its connection rate.
 const LONGEST_REFUSAL: Duration = Duration::from_secs(1);
 
@@ -160,7 +163,11 @@ impl Connections {
 async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcceptor) {
     // Kafka clients treat metadata as complete and a failed login as final, so they wait in the
     // backlog until the broker has joined the cluster and has its users, ACLs and token keys.
-    or(until_secured(&shard), shard.draining().wait()).await;
+    let secured = async {
+        or(shard.joined().wait(), close_waiting_clients(&acceptor)).await;
+        until_secured(&shard).await;
+    };
+    or(secured, shard.draining().wait()).await;
     let mut stint = Stint::default();
     loop {
         stint.go_on().await;
@@ -185,6 +192,19 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
                 sleep(ACCEPT_PAUSE).await;
             }
             None => return,
+        }
+    }
+}
+
+/// Closes all connections after [`MAX_JOIN_WAIT`], so that their clients try another broker. Never
+/// returns.
+async fn close_waiting_clients(acceptor: &TcpAcceptor) {
+    sleep(MAX_JOIN_WAIT).await;
+    let mut stint = Stint::default();
+    loop {
+        stint.go_on().await;
+        if stint.awaiting(acceptor.accept()).await.is_err() {
+            sleep(ACCEPT_PAUSE).await;
         }
     }
 }
