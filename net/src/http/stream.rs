@@ -1,6 +1,7 @@
 //! Adapts the executor's TCP streams, with or without TLS, and its timers to hyper's traits.
 
 use crate::runtime::ThreadBound;
+use crate::tcp::WRITE_RETRY_DELAY;
 use crate::tls::{TcpIdentity, is_brokers};
 use bytes::Bytes;
 use futures_lite::future::poll_fn;
@@ -37,6 +38,8 @@ struct Socket {
     /// The idle timeout.
     timeout: Duration,
     gives_up: Sleep,
+    /// Delays the next wait for writability after a wake-up without progress.
+    write_retry: Option<Sleep>,
 }
 
 impl HyperStream {
@@ -81,6 +84,7 @@ impl Socket {
             stream,
             timeout,
             gives_up: millrace_runtime::sleep(timeout),
+            write_retry: None,
         })
     }
 
@@ -157,7 +161,7 @@ impl Socket {
         cx: &mut Context<'_>,
         once: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
-        self.poll_moved(cx, |this| &mut this.readable, once)
+        self.poll_moved(cx, |this, cx| Pin::new(&mut this.readable).poll(cx), once)
     }
 
     fn poll_out(
@@ -165,14 +169,26 @@ impl Socket {
         cx: &mut Context<'_>,
         once: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
-        self.poll_moved(cx, |this| &mut this.writable, once)
+        let written = ready!(self.poll_moved(cx, Self::poll_writable, once));
+        self.write_retry = None;
+        Poll::Ready(written)
+    }
+
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(delay) = &mut self.write_retry {
+            ready!(Pin::new(delay).poll(cx));
+            self.write_retry = None;
+        }
+        ready!(Pin::new(&mut self.writable).poll(cx));
+        self.write_retry = Some(millrace_runtime::sleep(WRITE_RETRY_DELAY));
+        Poll::Ready(())
     }
 
     /// Runs the I/O operation `once`, waiting on `wait` whenever it would block.
     fn poll_moved(
         &mut self,
         cx: &mut Context<'_>,
-        wait: impl Fn(&mut Self) -> &mut Ready,
+        wait: impl Fn(&mut Self, &mut Context<'_>) -> Poll<()>,
         mut once: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         loop {
@@ -182,7 +198,7 @@ impl Socket {
                     if Pin::new(&mut self.gives_up).poll(cx).is_ready() {
                         return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                     }
-                    ready!(Pin::new(wait(self)).poll(cx));
+                    ready!(wait(self, cx));
                 }
                 moved => {
                     self.gives_up = millrace_runtime::sleep(self.timeout);

@@ -23,7 +23,7 @@ const SHORT_READ: usize = 16 << 10;
 
 /// The pause after a socket was reported writable but accepted nothing. io_uring completes every
 /// poll at once after the peer has shut down its sending side.
-const WRITE_RETRY_DELAY: Duration = Duration::from_millis(10);
+pub(crate) const WRITE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Accepts the connections of one listening socket.
 #[derive(Debug)]

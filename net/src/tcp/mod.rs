@@ -15,6 +15,7 @@ mod simulated;
 mod socket;
 mod tls;
 
+pub(crate) use connection::WRITE_RETRY_DELAY;
 pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};
 pub use rope::Rope;
