@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_kafka::MetadataResponse;
+use millrace_model::TopicId;
 use millrace_wire::{ClusterDescription, MetadataCopy};
 
 use crate::trace::{Violation, ensure};
@@ -22,8 +23,9 @@ pub(super) struct MetadataChecker {
 
 #[derive(Default)]
 struct State {
-    /// The leader and the time it was first reported, by topic, partition and leader epoch.
-    leaders: BTreeMap<(String, i32, i32), (i32, Duration)>,
+    /// The leader and the time it was first reported, by topic, partition and leader epoch. A
+    /// late CreateTopics request can reuse the name of a deleted topic, so the key includes the id.
+    leaders: BTreeMap<(String, TopicId, i32, i32), (i32, Duration)>,
     /// The metadata quorum's leader, by term.
     controllers: BTreeMap<u64, u32>,
     /// The metadata's fingerprint after each metadata record.
@@ -44,7 +46,7 @@ impl MetadataChecker {
     pub(super) fn is_led_later(&self, topic: &str, epoch: i32, by: Duration) -> bool {
         let state = self.state.borrow();
         let mut leaders = state.leaders.iter();
-        leaders.any(|((of, _, other), (_, heard))| of == topic && *other > epoch && *heard <= by)
+        leaders.any(|((of, _, _, other), (_, heard))| of == topic && *other > epoch && *heard <= by)
     }
 
     pub(super) fn violation(&self) -> Option<Violation> {
@@ -63,14 +65,14 @@ impl MetadataChecker {
             let name = topic.name.as_deref().unwrap_or_default();
             for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
                 let (index, epoch) = (partition.partition_index, partition.leader_epoch);
-                self.leads(name, index, epoch, partition.leader_id);
+                self.leads(name, topic.topic_id, index, epoch, partition.leader_id);
             }
         }
     }
 
     /// Checks a report that `leader` leads a partition in an epoch.
-    pub(super) fn leads(&self, topic: &str, partition: i32, epoch: i32, leader: i32) {
-        let key = (topic.to_owned(), partition, epoch);
+    pub(super) fn leads(&self, topic: &str, id: TopicId, partition: i32, epoch: i32, leader: i32) {
+        let key = (topic.to_owned(), id, partition, epoch);
         let heard = (leader, self.age.get());
         let (known, _) = *self.state.borrow_mut().leaders.entry(key).or_insert(heard);
         self.note(match known == leader {

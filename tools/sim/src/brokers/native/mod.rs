@@ -177,7 +177,7 @@ impl Client {
         let (broker, epoch) = (leader.broker?, leader.epoch.0);
         let number = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
         self.told
-            .leads(topic, partition, number(epoch), number(broker.0));
+            .leads(topic, known.id, partition, number(epoch), number(broker.0));
         let log = LogId {
             topic: known.id,
             partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
