@@ -1,6 +1,6 @@
 //! Passes batches to the shards that own their partitions, and their results back.
 //!
-//! Batches have typed mailboxes, which saves an allocation for each. These wake nobody: the round's
+//! Batches have typed mailboxes, which saves an allocation for each. These wake no task: the round's
 //! message in the [`Exchange`] announces them. The owners add their results to the request's
 //! countdown, and the last one reports to the request's shard.
 //!

@@ -1,11 +1,21 @@
 //! Raises the cluster's feature level when a feature is first used.
 
 use millrace_replication::Refusal;
-use millrace_replication::cluster::Command;
+use millrace_replication::cluster::{Command, FEATURE_LEVELS};
 
 use super::Shard;
 
 impl Shard {
+    /// Returns a feature level that every broker supports. The cluster's own level rises only when
+    /// a feature is first used, so it can be lower.
+    pub(super) fn supported_feature_level(&self) -> u16 {
+        let (cluster, latest) = (self.metadata.cluster(), FEATURE_LEVELS.most);
+        match cluster.check_feature_level(latest) {
+            Ok(()) => latest,
+            Err(_) => cluster.feature_level(),
+        }
+    }
+
     /// Raises the feature level to `level`, unless it is already that high. Brokers that do not
     /// support the level cannot join the cluster afterwards.
     ///

@@ -90,9 +90,7 @@ impl Shard {
                 }
             }),
             feature_level: Box::new(move || {
-                shard
-                    .upgrade()
-                    .map_or(0, |it| it.metadata.cluster().feature_level())
+                shard.upgrade().map_or(0, |it| it.supported_feature_level())
             }),
             propose: Box::new(move |command| {
                 let controller = controller.clone();

@@ -63,7 +63,7 @@ pub struct ReplicaContextParts {
     pub propose: Propose,
     /// Returns a partition's display name.
     pub name_of: Box<dyn Fn(LogId) -> Rc<str>>,
-    /// Returns the cluster's feature level.
+    /// Returns a feature level that every broker supports.
     pub(crate) feature_level: Box<dyn Fn() -> u16>,
 }
 
