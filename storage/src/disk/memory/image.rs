@@ -207,10 +207,18 @@ impl Image {
         }
     }
 
-    /// Flips one bit in both the readable and the durable content, if the byte exists.
+    /// Flips one bit, if the byte exists. Completed writes that are not durable are damaged too,
+    /// because otherwise a sync or a crash would repair the bit.
     pub(super) fn flip(&mut self, byte: usize, bit: u8) {
         self.readable.flip(byte, bit);
         self.durable.flip(byte, bit);
+        for change in self.changes.iter_mut().filter(|change| !change.in_flight()) {
+            if let ChangeKind::Write { pos, bytes, .. } = &mut change.kind
+                && let Some(within) = byte.checked_sub(*pos)
+            {
+                bytes.flip(within, bit);
+            }
+        }
     }
 
     fn push(&mut self, kind: ChangeKind) -> Stamp {
@@ -490,6 +498,16 @@ mod tests {
         );
         image.sync(image.sync_point());
         assert_eq!(crashes(&image), [[2, 2, 2, 1, 1, 1, 1, 1]]);
+    }
+
+    #[test]
+    fn a_crash_after_a_sync_does_not_repair_a_flipped_bit() {
+        let mut image = Image::default();
+        write(&mut image, BLOCK_LEN, 1, false);
+        image.flip(BLOCK_LEN + 5, 3);
+        image.sync(image.sync_point());
+        let after = image.crash(&mut fastrand::Rng::with_seed(7));
+        assert_eq!(after.readable().to_vec(), image.readable().to_vec());
     }
 
     #[test]
