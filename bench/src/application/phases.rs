@@ -9,6 +9,9 @@ use crate::options::Load;
 /// How long the run waits for acknowledgements after the schedule, and then for consumers.
 const GRACE: Duration = Duration::from_secs(15);
 
+/// How long a run that ends early waits for consumers, which may have been paused until then.
+const STOPPED_GRACE: Duration = Duration::from_secs(3);
+
 /// How long the run waits for any record, or for a backlog to shrink.
 const STALL: Duration = Duration::from_secs(60);
 
@@ -75,13 +78,14 @@ impl<'a> Phases<'a> {
         self.phase == Phase::Over
     }
 
-    /// Ends the schedule early.
+    /// Ends the schedule early. Repeated calls have no further effect.
     pub(super) fn stop(&mut self, now: Duration, reason: &'static str) {
         self.failure.get_or_insert(reason);
         self.control.end = Some(self.control.end.map_or(now, |end| end.min(now)));
         self.phase = match self.phase {
             Phase::Building | Phase::Draining { .. } | Phase::Producing => Phase::Producing,
-            Phase::CatchingUp { .. } | Phase::Reading | Phase::Over => Phase::Over,
+            Phase::CatchingUp { .. } => self.phase,
+            Phase::Reading | Phase::Over => Phase::Over,
         };
     }
 
@@ -98,6 +102,7 @@ impl<'a> Phases<'a> {
         let (lag, from) = (status.lag(self.plan.groups), self.plan.window.from);
         let seconds = now.saturating_sub(from).as_secs_f64();
         let is_overdue = self.control.end.is_some_and(|end| now > end + GRACE);
+        let grace = self.failure.map_or(GRACE, |_| STOPPED_GRACE);
         match self.phase {
             Phase::Building if now >= from && lag >= self.backlog_records => {
                 self.backlog = Some(Backlog {
@@ -132,7 +137,7 @@ impl<'a> Phases<'a> {
             Phase::Producing if status.producers == 0 || is_overdue => {
                 self.phase = Phase::CatchingUp { since: now }
             }
-            Phase::CatchingUp { since } if lag == 0 || now > since + GRACE => {
+            Phase::CatchingUp { since } if lag == 0 || now > since + grace => {
                 self.phase = Phase::Over
             }
             Phase::Reading if self.has_read_all(status) => self.phase = Phase::Over,
@@ -196,6 +201,23 @@ mod tests {
             Some(Duration::from_secs(15))
         );
         assert_eq!(phases.backlog.unwrap().drain_seconds, Some(3.0));
+    }
+
+    #[test]
+    fn consumers_get_time_to_finish_after_an_interrupt() {
+        let (plan, load) = Plan::parse(LINE);
+        let mut phases = Phases::new(&plan, &load);
+        let status = Status {
+            all_acked: 100,
+            ..Status::default()
+        };
+        let over_at = (10..60).find(|second| {
+            let now = Duration::from_secs(*second);
+            phases.stop(now, "interrupted");
+            phases.advance(now, &status);
+            phases.is_over()
+        });
+        assert_eq!(over_at, Some(14));
     }
 
     #[test]
