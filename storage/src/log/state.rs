@@ -1,28 +1,24 @@
 //! A log's state and its synchronous operations: accepting frames, rolling back failed ones, and
 //! maintaining the cursors. Does no I/O.
 
+mod append;
+
 use super::last_block::BoundaryFrame;
 use super::relocate::Writes;
-use super::sent::{ProducerInput, TransactionMode};
 use super::tiers::Tiering;
+use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
 use crate::journal::LogProgress;
 use crate::lost_file::Lost;
 use crate::planted::{Planted, is_planted};
-use crate::producers::{ProducerShare, Producers, Verdict};
-use crate::replica_run::{ReplicaError, ReplicaRun};
-use crate::scan::FrameSummary;
-use crate::segment::{Closing, Segment, Stage};
+use crate::producers::{ProducerShare, Producers};
+use crate::segment::Segment;
 use crate::space::Space;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::storage::Shared;
-use crate::{AppendError, Appended, Latch};
 use millrace_model::LeaderEpochs;
-use millrace_model::{
-    FRAME_HEADER_LEN, Frame, LeaderEpoch, MAX_FRAME_LEN, Offset, ProduceLimits, ProducedFrame,
-    Timestamp, TopicSettings,
-};
+use millrace_model::{LeaderEpoch, Offset, ProduceLimits, Timestamp, TopicSettings};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -265,237 +261,6 @@ impl<D: Disk> State<D> {
         self.needs_repair = false;
         (self.unsynced_bytes, self.unsynced_since) = (0, None);
         (self.boundary, self.deferred) = (None, None);
-    }
-
-    /// See [`crate::Log::append`] and [`crate::Log::append_batch`].
-    pub(crate) fn append(
-        &mut self,
-        now: Timestamp,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
-    ) -> Result<Appended, AppendError> {
-        self.pass_to(now);
-        let len = sent.frame_len();
-        self.admit(len)?;
-        if self.is_roll_due(len) {
-            let judged = self.judge(len, sent, terms);
-            self.appender.unstage();
-            if let Some(known) = judged? {
-                return Ok(known);
-            }
-            self.close_segment();
-        }
-        let accepted = self.accept(len, sent, terms);
-        self.appender.unstage();
-        if self.latch == Some(Latch::Full) && accepted.as_ref().is_ok_and(|a| !a.duplicate) {
-            self.latch = None;
-        }
-        accepted
-    }
-
-    /// Checks whether the log can currently accept a frame of this length.
-    pub(super) fn admit(&self, len: usize) -> Result<(), AppendError> {
-        match &self.latch {
-            Some(Latch::Full) if self.told >= self.probe_at => {}
-            Some(latch) => return Err(latch.clone().into()),
-            None => {}
-        }
-        if self.truncating.is_some() {
-            return Err(AppendError::Truncating);
-        }
-        if !(FRAME_HEADER_LEN..=MAX_FRAME_LEN).contains(&len) {
-            return Err(AppendError::Length(len));
-        }
-        if !self.has_room(len) {
-            return Err(AppendError::Overloaded(self.appender.pending_bytes()));
-        }
-        Ok(())
-    }
-
-    /// Whether `len` more bytes fit within the pending limit. A single pending frame is always
-    /// allowed.
-    pub(crate) fn has_room(&self, len: usize) -> bool {
-        let pending = self.appender.pending_bytes();
-        pending == 0 || pending + len <= self.pending_limit
-    }
-
-    /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.
-    fn judge(
-        &mut self,
-        len: usize,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
-    ) -> Result<Option<Appended>, AppendError> {
-        let room = self.appender.stage(len);
-        let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        recognise(&self.producers, &self.producer_share, &frame, terms)
-    }
-
-    pub(super) fn is_roll_due(&self, len: usize) -> bool {
-        let Some(last) = self
-            .segments
-            .back()
-            .filter(|s| matches!(s.stage, Stage::Open))
-        else {
-            return false;
-        };
-        let end = self
-            .appender
-            .accepted()
-            .position
-            .plus(FRAME_HEADER_LEN + len);
-        last.end > last.base && (end.0 > self.settings.segment_bytes || self.is_aged(last))
-    }
-
-    /// Whether a segment has reached the maximum age of an active segment.
-    pub(crate) fn is_aged(&self, segment: &Segment) -> bool {
-        let age = self.clock.0.saturating_sub(segment.created.0);
-        u64::try_from(age).is_ok_and(|age| age >= self.segment_age_ms())
-    }
-
-    /// Returns the maximum age of the active segment: `segment.ms`, or the maximum compaction lag
-    /// if that is lower and the topic is compacted.
-    pub(crate) fn segment_age_ms(&self) -> u64 {
-        let settings = &self.settings;
-        match settings.cleanup_policy.compacts() {
-            true => settings.segment_ms.min(settings.max_compaction_lag_ms),
-            false => settings.segment_ms,
-        }
-    }
-
-    /// Closes the active segment, so that the next frame starts a new one.
-    pub(crate) fn close_segment(&mut self) {
-        self.appender.begin_segment();
-        let Some(last) = self
-            .segments
-            .back_mut()
-            .filter(|s| matches!(s.stage, Stage::Open))
-        else {
-            return;
-        };
-        last.close(Closing::new(&self.epochs, &self.producers));
-    }
-
-    /// Copies the frame into the append buffer, validates it there, and assigns its offset.
-    fn accept(
-        &mut self,
-        len: usize,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
-    ) -> Result<Appended, AppendError> {
-        let place = self.appender.accepted().clone();
-        let room = self.appender.stage(len);
-        let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        if let Some(known) = recognise(&self.producers, &self.producer_share, &frame, terms)? {
-            return Ok(known);
-        }
-        let frame = FrameSummary::of(&frame.assign(place.offset, self.epoch, self.clock));
-        self.take(&frame);
-        Ok(Appended {
-            base_offset: frame.base,
-            next_offset: frame.next,
-            append_timestamp: frame.append_timestamp,
-            duplicate: false,
-            producer: frame.producer.map(|batch| batch.stamp()),
-        })
-    }
-
-    /// See [`crate::Log::append_replica`].
-    pub(crate) fn append_replica(
-        &mut self,
-        now: Timestamp,
-        run: &ReplicaRun,
-    ) -> Result<(), ReplicaError> {
-        self.pass_to(now);
-        self.admit(run.len())?;
-        self.producers.release_all();
-        let mut frames = run.frames();
-        while let Some(len) = frames.next_len() {
-            let accepted = self.accept_replica(len, |room| frames.copy(room));
-            self.appender.unstage();
-            accepted?;
-            frames.pass(len);
-        }
-        if self.latch == Some(Latch::Full) {
-            self.latch = None;
-        }
-        Ok(())
-    }
-
-    /// Accepts a leader's frame unchanged if it starts at the log end.
-    pub(super) fn accept_replica(
-        &mut self,
-        len: usize,
-        copy: impl Fn(&mut [u8]),
-    ) -> Result<(), ReplicaError> {
-        let mut frame = self.stage_replica(len, &copy)?;
-        if self.is_roll_due(len) {
-            self.appender.unstage();
-            self.close_segment();
-            frame = self.stage_replica(len, &copy)?;
-        }
-        if is_planted(Planted::ForgottenSequences) {
-            frame.producer = None;
-        }
-        if self.settings.cleanup_policy.compacts()
-            && frame.base.plus(frame.records.into()) < frame.next
-        {
-            self.tiering.copied_compacted_end = frame.next;
-        }
-        self.take(&frame);
-        Ok(())
-    }
-
-    /// Copies a leader's frame into the append buffer and validates it there.
-    fn stage_replica(
-        &mut self,
-        len: usize,
-        copy: impl Fn(&mut [u8]),
-    ) -> Result<FrameSummary, ReplicaError> {
-        let expected = self.appender.accepted().offset;
-        let room = self.appender.stage(len);
-        copy(room);
-        let frame = FrameSummary::of(&Frame::check_stored(room, self.seed)?);
-        if frame.base != expected {
-            let found = frame.base;
-            return Err(ReplicaError::Gap { expected, found });
-        }
-        match self.epochs.latest() {
-            Some(latest) if frame.epoch < latest => Err(ReplicaError::Epoch {
-                epoch: frame.epoch,
-                latest,
-            }),
-            _ => Ok(frame),
-        }
-    }
-
-    /// Accepts the staged frame.
-    pub(super) fn take(&mut self, frame: &FrameSummary) {
-        let place = self.appender.accepted().segment;
-        let placed = self.appender.commit(frame.len, frame.next);
-        self.note_boundary(frame, placed);
-        if self.segments.back().is_none_or(|last| last.base != place) {
-            self.segments.push_back(Segment::new(place, self.clock));
-        }
-        let segment = self
-            .segments
-            .back_mut()
-            .expect("a missing entry was just pushed");
-        if let Some(at) = placed.write_at {
-            segment.add_write(at);
-            self.buffered_since = self.told;
-        }
-        segment.add_frame(placed.frame_at, frame);
-        self.epochs.assign(frame.epoch, frame.base);
-        if let Some(aborted) = self.producers.follow(frame) {
-            segment.add_aborted(aborted);
-        }
-        self.producer_share.set(self.producers.len());
-        self.in_use_since = Some(self.clock);
-        self.unsynced_since.get_or_insert(self.told);
-        if self.caches_little() {
-            self.appender.expose();
-        }
     }
 
     /// Handles a full disk: rolls back unacknowledged frames and rejects appends for a while.
@@ -800,28 +565,4 @@ impl<D: Disk> State<D> {
 /// Returns `time` plus `ms`, saturating.
 fn later(time: Timestamp, ms: i64) -> Timestamp {
     Timestamp(time.0.saturating_add(ms))
-}
-
-/// Returns the original append if the frame is a duplicate from an idempotent producer. Rejects a
-/// new producer if `share` has no room for it.
-fn recognise(
-    producers: &Producers,
-    share: &ProducerShare,
-    frame: &ProducedFrame<'_>,
-    terms: TransactionMode,
-) -> Result<Option<Appended>, AppendError> {
-    let Some(batch) = FrameSummary::producer_of(frame.batch()) else {
-        return Ok(None);
-    };
-    Ok(match producers.check(&batch, terms.guard())? {
-        Verdict::Append if producers.contains(batch.id) => None,
-        Verdict::Append => share.admit(batch.id).map(|()| None)?,
-        Verdict::Duplicate(known) => Some(Appended {
-            base_offset: known.base,
-            next_offset: known.next,
-            append_timestamp: known.appended,
-            duplicate: true,
-            producer: Some(batch.stamp()),
-        }),
-    })
 }
