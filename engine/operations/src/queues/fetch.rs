@@ -212,19 +212,12 @@ impl Delivery {
             }
             self.visiting.clone_from(&logs);
             let sent = visit.clone();
-            let result = shard
-                .on(owner, move |owner| Box::pin(sent.run(owner, logs)))
+            let (rest, found) = shard
+                .call(owner, move |owner| Box::pin(sent.run(owner, logs)))
                 .await;
-            let visited = std::mem::take(&mut self.visiting).into_iter();
-            match result {
-                Ok((rest, found)) => {
-                    visit = rest;
-                    found.into_iter().for_each(|it| self.add(it));
-                }
-                Err(refusal) => {
-                    visited.for_each(|log| self.add(PartitionRecords::failed(log, refusal.code)))
-                }
-            }
+            self.visiting.clear();
+            visit = rest;
+            found.into_iter().for_each(|it| self.add(it));
         }
         visit.len
     }

@@ -270,9 +270,7 @@ where
                 .map(|(log, it)| within(TIMEOUT, begin(&owner, log, it)));
             join::all(begun.collect::<Vec<_>>(), usize::MAX)
         };
-        let results = shard.on(owner, work).await;
-        let results = results.unwrap_or_else(|it| places.iter().map(|_| Err(it.clone())).collect());
-        places.into_iter().zip(results)
+        places.into_iter().zip(shard.call(owner, work).await)
     });
     let mut results: Vec<_> = join::all(calls, usize::MAX)
         .await

@@ -225,10 +225,8 @@ impl Consumer {
                 };
                 owner.pace().for_each(logs, visit).await;
             };
-            shard.service::<Queues>().defer(Box::new(move |shard| {
-                let task = Rc::clone(shard);
-                shard.spawn(async move { drop(task.on(owner, work).await) });
-            }));
+            let start = move |owner: &Rc<Shard>| owner.run_or_spawn(work(Rc::clone(owner)));
+            shard.exchange().post(owner, start);
         }
     }
 

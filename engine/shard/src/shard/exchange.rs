@@ -23,7 +23,7 @@ use millrace_runtime::{across, wake_together};
 use super::Shard;
 use super::mailbox::{Mailbox, Outbox, RETAINED_ITEMS};
 use super::mesh::Work;
-use super::port::Ports;
+use super::port::{Port, Ports};
 use crate::join::immediately;
 use crate::metrics::Counter;
 
@@ -123,6 +123,29 @@ impl Shard {
     /// Returns the data path to other shards.
     pub fn exchange(&self) -> &Rc<Exchange> {
         &self.exchange
+    }
+
+    /// Like [`Shard::on`], but for the data path: the request and its result travel in rounds, and
+    /// `work` gets a task only if it has to wait.
+    pub async fn call<T, F>(
+        self: &Rc<Self>,
+        shard: ShardId,
+        work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+    ) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        if shard == self.id() {
+            return work(Rc::clone(self)).await;
+        }
+        let port = Port::new(self);
+        let reply = port.address();
+        self.exchange.post(shard, move |shard| {
+            let (work, exchange) = (work(Rc::clone(shard)), Rc::clone(&shard.exchange));
+            shard.run_or_spawn(async move { reply.send(&exchange, work.await) });
+        });
+        port.receive().await
     }
 
     /// Runs `work` now. It gets a task only if it has to wait.
