@@ -551,3 +551,32 @@ fn a_batch_that_is_sent_again_is_recognised_and_one_that_is_refused_leaves_no_tr
     assert_eq!(log.accepted_end(), Offset(10));
     assert!(!log.wants_writer());
 }
+
+#[test]
+fn earlier_frames_are_written_while_a_producer_saturates_the_log() {
+    for has_writer in [false, true] {
+        let machine = Machine::new(1, small());
+        let (log, _) = machine.open();
+        support::append(&log, 0);
+        machine.run(async move {
+            support::saturate(&log, has_writer, log.write_accepted()).await;
+            assert!(log.written_end() >= Offset(20));
+        });
+    }
+}
+
+#[test]
+fn cached_records_are_deleted_while_a_producer_saturates_the_log() {
+    for has_writer in [false, true] {
+        let mut settings = small();
+        settings.write_caching = true;
+        let machine = Machine::new(1, settings);
+        let (log, _) = machine.open();
+        machine.fill(&log, 1);
+        assert!(log.durable_end() < Offset(10));
+        machine.run(async move {
+            let start = support::saturate(&log, has_writer, log.set_log_start(Offset(10))).await;
+            assert_eq!(start.unwrap(), Offset(10));
+        });
+    }
+}

@@ -313,18 +313,7 @@ fn maintenance_ends_while_a_producer_saturates_the_log() {
         let (machine, log) = filled(eager());
         log.set_tier(head(900));
         machine.run(async move {
-            let mut writer = std::pin::pin!(log.write_pending());
-            let mut maintenance = std::pin::pin!(log.maintain(now()));
-            std::future::poll_fn(|cx| {
-                assert!(
-                    log.accepted_end() < Offset(50_000),
-                    "maintenance does not end"
-                );
-                support::append(&log, log.accepted_end().0);
-                assert!(!has_writer || writer.as_mut().poll(cx).is_pending());
-                maintenance.as_mut().poll(cx)
-            })
-            .await;
+            support::saturate(&log, has_writer, log.maintain(now())).await;
             assert!(log.written_end() > Offset(900) && log.local_start() > Offset(600));
         });
     }

@@ -55,7 +55,7 @@ impl<D: Disk> Log<D> {
         if self.written_end() >= end {
             return;
         }
-        self.drain_accepted().await;
+        self.drain_accepted(LastBlock::MayDefer).await;
         if self.is_latched() {
             return;
         }
@@ -76,12 +76,6 @@ impl<D: Disk> Log<D> {
         if let Err(error) = synced {
             self.on_error(&error);
         }
-    }
-
-    /// Writes the frames that are pending now. The caller holds the device gate.
-    pub(super) async fn drain_accepted(&self) {
-        let writes = self.shared.state.borrow().appender.pending_writes();
-        self.drain_by(writes, LastBlock::MayDefer).await;
     }
 }
 

@@ -149,7 +149,7 @@ impl<D: Disk> Log<D> {
             to <= self.ack_end() && !is_hasty && !is_planted(Planted::CachedNotDeleted);
         if self.in_log_end() < to && is_acknowledged {
             // The new start is acknowledged but not yet durable in the log's own files.
-            self.flush().await?;
+            self.flush_to(to).await?;
         }
         let _alone = self.shared.changes.enter().await;
         self.is_read_only()?;
@@ -186,7 +186,7 @@ impl<D: Disk> Log<D> {
             if !self.may_delay_write() || self.is_seal_due(round) {
                 self.drain_by(self.write_limit(), LastBlock::Write).await;
             } else if self.is_flush_due() {
-                self.drain_accepted().await;
+                self.drain_accepted(LastBlock::MayDefer).await;
             }
             if self.latched().is_none() {
                 self.flush_if_due(done).await?;

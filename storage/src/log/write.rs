@@ -10,6 +10,7 @@ use crate::files::Use;
 use crate::frames::Run;
 use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
+use crate::watch::{Pass, either};
 use millrace_model::Offset;
 
 /// The maximum bytes between two syncs of a log that [writes in bulk](Log::write_in_bulk). This
@@ -36,6 +37,35 @@ impl<D: Disk> Log<D> {
     pub async fn write_next(&self) {
         let _alone = self.shared.device.enter().await;
         self.drain_by(1, LastBlock::Write).await;
+    }
+
+    /// Writes the frames that were accepted before the call, or waits for the task that writes them.
+    /// Later frames may still be pending on return, so it ends even if the log is saturated.
+    pub async fn write_accepted(&self) {
+        let end = self.accepted_end();
+        if let Some(_alone) = self.enter_unless(|| self.written_end() >= end).await {
+            self.drain_accepted(LastBlock::Write).await;
+        }
+    }
+
+    /// Takes the device gate, unless its holder does the caller's work first. The writer of a
+    /// saturated log never releases the gate.
+    async fn enter_unless(&self, is_done: impl Fn() -> bool) -> Option<Pass> {
+        let mut pass = None;
+        let entered = async { pass = Some(self.shared.device.enter().await) };
+        let done = async {
+            while !is_done() {
+                self.shared.watch.changed().await;
+            }
+        };
+        either(entered, done).await;
+        pass
+    }
+
+    /// Writes the frames that are pending now. The caller holds the device gate.
+    pub(super) async fn drain_accepted(&self, last_block: LastBlock) {
+        let writes = self.shared.state.borrow().appender.pending_writes();
+        self.drain_by(writes, last_block).await;
     }
 
     /// Writes until nothing is pending. The caller holds the device gate.
@@ -227,11 +257,24 @@ impl<D: Disk> Log<D> {
     pub async fn flush(&self) -> Result<(), crate::ChangeError> {
         let _alone = self.shared.device.enter().await;
         self.drain().await;
-        let latched = self.latched();
-        if let Some(latch) = latched {
+        self.sync_to(self.accepted_end()).await
+    }
+
+    /// Like [`Log::flush`], but for the frames below `end`, so it ends even if the log is saturated.
+    pub(super) async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
+        let Some(_alone) = self.enter_unless(|| self.in_log_end() >= end).await else {
+            return Ok(());
+        };
+        self.drain_accepted(LastBlock::Write).await;
+        // Includes the later frames that were just written, because no writer would sync them.
+        self.sync_to(end.max(self.written_end())).await
+    }
+
+    async fn sync_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
+        if let Some(latch) = self.latched() {
             return Err(latch.into());
         }
-        if self.in_log_end() < self.accepted_end() {
+        if self.in_log_end() < end {
             self.sync_written()
                 .await
                 .inspect_err(|error| self.on_error(error))?;

@@ -189,3 +189,19 @@ pub fn records_in(mut bytes: &[u8]) -> Vec<(u64, Vec<u8>)> {
 pub fn expected(range: std::ops::Range<u64>) -> Vec<(u64, Vec<u8>)> {
     range.map(|offset| (offset, value(offset))).collect()
 }
+
+/// Runs `work` while the log always has another frame to write, and optionally a task that writes it.
+pub async fn saturate<T>(
+    log: &Log<MemoryDisk>,
+    has_writer: bool,
+    work: impl Future<Output = T>,
+) -> T {
+    let (mut writer, mut work) = (std::pin::pin!(log.write_pending()), std::pin::pin!(work));
+    std::future::poll_fn(|cx| {
+        assert!(log.accepted_end() < Offset(50_000), "the work does not end");
+        append(log, log.accepted_end().0);
+        assert!(!has_writer || writer.as_mut().poll(cx).is_pending());
+        work.as_mut().poll(cx)
+    })
+    .await
+}

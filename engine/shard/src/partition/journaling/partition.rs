@@ -255,7 +255,7 @@ impl Partition {
 
     /// Writes the log's journaled batches to its own files.
     pub(crate) async fn destage(&self) {
-        self.write_to_log(None, self.log.write_pending()).await;
+        self.write_to_log(None, self.log.write_accepted()).await;
         self.write();
         self.note_held();
     }
