@@ -568,8 +568,12 @@ fn earlier_frames_are_written_while_a_producer_saturates_the_log() {
 #[test]
 fn cached_records_are_deleted_while_a_producer_saturates_the_log() {
     for has_writer in [false, true] {
-        let mut settings = small();
-        settings.write_caching = true;
+        let settings = TopicSettings {
+            write_caching: true,
+            flush_bytes: 1 << 30,
+            segment_bytes: 1 << 30,
+            ..small()
+        };
         let machine = Machine::new(1, settings);
         let (log, _) = machine.open();
         machine.fill(&log, 1);
@@ -577,6 +581,20 @@ fn cached_records_are_deleted_while_a_producer_saturates_the_log() {
         machine.run(async move {
             let start = support::saturate(&log, has_writer, log.set_log_start(Offset(10))).await;
             assert_eq!(start.unwrap(), Offset(10));
+        });
+    }
+}
+
+#[test]
+fn a_repair_ends_while_a_producer_saturates_the_log() {
+    for has_writer in [false, true] {
+        let machine = Machine::new(1, small());
+        let (log, _) = machine.open();
+        machine.run(async move {
+            let lost = support::saturate(&log, has_writer, log.skip_damage(&[])).await;
+            assert_eq!(lost.unwrap(), []);
+            support::append(&log, log.accepted_end().0);
+            assert!(log.has_room(1));
         });
     }
 }

@@ -177,10 +177,7 @@ pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Refusal> 
 
 /// Deletes the records before a committed checkpoint.
 pub(crate) async fn advance_log_start(partition: Rc<Partition>, start: Offset) {
-    let moved = partition.log().set_log_start(start).await;
-    // Resume writing: moving the log start may have occupied the device while batches were appended.
-    partition.settle();
-    partition.write();
+    let moved = partition.set_log_start(start).await;
     if let Err(error) = moved {
         // The next checkpoint tries again.
         millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset to a checkpoint");

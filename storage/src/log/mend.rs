@@ -50,6 +50,7 @@ impl<D: Disk> Log<D> {
     /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
     /// latches the log. On a full disk nothing is changed.
     pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<Lost>, ChangeError> {
+        let draining = DrainRequest::new(self);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
         let _ = self.vouch().await;
@@ -70,6 +71,7 @@ impl<D: Disk> Log<D> {
             all
         };
         self.begin_mending(|end| end).await?;
+        drop(draining);
         let unprepared = self.shared.ahead.enter().await;
         let mending = RepairPlan {
             suspects,
@@ -198,5 +200,22 @@ impl<D: Disk> Log<D> {
         })?;
         // Damage that could not be repaired keeps the log latched.
         self.latched().map_or(Ok(()), |latch| Err(latch.into()))
+    }
+}
+
+/// Holds back appends while it exists, so that the writer of a saturated log finishes.
+struct DrainRequest<'a, D: Disk>(&'a Log<D>);
+
+impl<'a, D: Disk> DrainRequest<'a, D> {
+    fn new(log: &'a Log<D>) -> Self {
+        log.shared.state.borrow_mut().drain_requests += 1;
+        Self(log)
+    }
+}
+
+impl<D: Disk> Drop for DrainRequest<'_, D> {
+    fn drop(&mut self) {
+        self.0.shared.state.borrow_mut().drain_requests -= 1;
+        self.0.shared.watch.notify();
     }
 }

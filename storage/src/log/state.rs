@@ -106,6 +106,10 @@ pub(crate) struct State<D: Disk> {
     pub(crate) streams_writes: bool,
     /// See [`crate::Log::write_in_bulk`].
     pub(crate) writes_in_bulk: bool,
+    /// A flush waits for the writer, which syncs each write until this offset is durable.
+    pub(super) flush_end: Offset,
+    /// The tasks that wait for the writer to finish. Meanwhile, only one frame may be pending.
+    pub(super) drain_requests: u32,
     /// The end of the frames in log or journal writes that cannot run out of space.
     pub(crate) sure_end: Offset,
     /// The size of the unsynced writes. `unsynced_since` is the caller's time of the oldest one.
@@ -176,6 +180,8 @@ impl<D: Disk> State<D> {
             acked_floor: recovered.appender.durable(),
             streams_writes: false,
             writes_in_bulk: false,
+            flush_end: Offset::ZERO,
+            drain_requests: 0,
             sure_end: Offset::ZERO,
             appender: recovered.appender,
             segments: recovered.segments,
@@ -261,6 +267,7 @@ impl<D: Disk> State<D> {
         self.needs_repair = false;
         (self.unsynced_bytes, self.unsynced_since) = (0, None);
         (self.boundary, self.deferred) = (None, None);
+        self.flush_end = Offset::ZERO;
     }
 
     /// Handles a full disk: rolls back unacknowledged frames and rejects appends for a while.

@@ -206,8 +206,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Syncs if the unsynced data has reached its limit or, for bulk writes, nothing more is
-    /// pending.
+    /// Syncs if the unsynced data has reached its limit, a flush waits for it or, for bulk writes,
+    /// nothing more is pending.
     async fn flush_if_full(&self) -> Result<(), DiskError> {
         let is_due = {
             let state = self.shared.state.borrow();
@@ -215,7 +215,7 @@ impl<D: Disk> Log<D> {
                 true => state.has_enough_to_flush(),
                 false => state.unsynced_bytes >= BULK_BYTES || !state.appender.has_pending(),
             };
-            state.has_unsynced_writes() && is_due
+            state.has_unsynced_writes() && (is_due || state.appender.in_log() < state.flush_end)
         };
         if is_due {
             self.sync_written().await?;
@@ -261,7 +261,15 @@ impl<D: Disk> Log<D> {
     }
 
     /// Like [`Log::flush`], but for the frames below `end`, so it ends even if the log is saturated.
-    pub(super) async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
+    /// Later frames may need a writer on return; see [`Log::wants_writer`].
+    ///
+    /// # Errors
+    /// Same as [`Log::flush`].
+    pub async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
+        if self.shared.device.is_taken() {
+            let mut state = self.shared.state.borrow_mut();
+            state.flush_end = state.flush_end.max(end);
+        }
         let Some(_alone) = self.enter_unless(|| self.in_log_end() >= end).await else {
             return Ok(());
         };

@@ -197,10 +197,16 @@ pub async fn saturate<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let (mut writer, mut work) = (std::pin::pin!(log.write_pending()), std::pin::pin!(work));
+    let mut is_writing = has_writer;
     std::future::poll_fn(|cx| {
         assert!(log.accepted_end() < Offset(50_000), "the work does not end");
-        append(log, log.accepted_end().0);
-        assert!(!has_writer || writer.as_mut().poll(cx).is_pending());
+        let is_accepted = log
+            .append(now(), &[frame(log.accepted_end().0, None)])
+            .is_ok();
+        if is_writing && writer.as_mut().poll(cx).is_ready() {
+            assert!(!is_accepted, "the log is not saturated");
+            is_writing = false;
+        }
         work.as_mut().poll(cx)
     })
     .await

@@ -30,10 +30,7 @@ impl Partition {
         }
         self.cursor_released(to).await?;
         let from = self.log.log_start();
-        let log_start = self.log.set_log_start(to).await;
-        // Frames may have been appended while the deletion occupied the device.
-        self.settle();
-        self.write();
+        let log_start = self.set_log_start(to).await;
         let log_start = log_start.map_err(|error| self.refusal(error.code(), error))?;
         if log_start > from {
             millrace_log::info!(

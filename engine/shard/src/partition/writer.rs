@@ -5,8 +5,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_model::Offset;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
+use millrace_storage::ChangeError;
 
 use super::Partition;
 use super::device::Writes;
@@ -98,6 +100,25 @@ impl Partition {
         or(writing, settling).await;
         self.settle();
         self.note_written(&writes, own_write.as_ref());
+    }
+
+    /// Makes the frames that were accepted before the call durable in the log's own files.
+    pub async fn flush(&self) -> Result<(), ChangeError> {
+        self.occupy_device(self.log.flush_to(self.log.accepted_end()))
+            .await
+    }
+
+    /// Durably advances the log start offset, and returns it.
+    pub async fn set_log_start(&self, to: Offset) -> Result<Offset, ChangeError> {
+        self.occupy_device(self.log.set_log_start(to)).await
+    }
+
+    /// Runs work that may take the writer's place, and resumes writing as soon as it is free.
+    async fn occupy_device<T>(&self, work: impl Future<Output = T>) -> T {
+        let result = self.settle_during(work).await;
+        self.settle();
+        self.write();
+        result
     }
 
     /// Runs log maintenance and settles frames as it progresses. Maintenance writes the frames that

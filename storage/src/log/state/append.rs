@@ -61,7 +61,7 @@ impl<D: Disk> State<D> {
     /// allowed.
     pub(crate) fn has_room(&self, len: usize) -> bool {
         let pending = self.appender.pending_bytes();
-        pending == 0 || pending + len <= self.pending_limit
+        pending == 0 || (pending + len <= self.pending_limit && self.drain_requests == 0)
     }
 
     /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.

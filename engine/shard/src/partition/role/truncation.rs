@@ -108,7 +108,7 @@ impl Partition {
             return;
         };
         let moving = async move {
-            while let Err(error) = partition.log.set_log_start(to).await {
+            while let Err(error) = partition.set_log_start(to).await {
                 millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
                 let is_full = partition.log.latched() == Some(Latch::Full);
                 if !is_full || partition.ended.raised().is_some() {
@@ -116,8 +116,6 @@ impl Partition {
                 }
                 sleep(CUT_AGAIN).await;
             }
-            partition.settle();
-            partition.write();
         };
         let moving = named(Work::Retention.on(self.id), moving);
         spawn(Class::CatchUp, moving).detach();

@@ -166,9 +166,7 @@ async fn raise_log_start(
         return Ok(());
     }
     partition.check_leads().map_err(log_failure)?;
-    let moved = partition.log().set_log_start(to).await;
-    partition.settle();
-    partition.write();
+    let moved = partition.set_log_start(to).await;
     moved.map_err(log_failure)?;
     millrace_log::info!(
         partition = partition.name(),
