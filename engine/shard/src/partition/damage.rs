@@ -8,15 +8,16 @@
 //!
 //! An eligible replica that is offline also has all acknowledged records. The last in-sync replica
 //! therefore keeps leading without skipping anything until that replica is in sync again or turns
-//! out to lack the same records (`other_copies.rs`). This is not possible if recovery found the
-//! damage, because such a log cannot be led until it is repaired.
+//! out to lack the same records (`other_copies.rs`). If recovery found the damage, the log cannot
+//! be led until it is repaired, so the eligible replica takes over instead (`handover.rs`).
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use millrace_model::{BrokerId, Companion, ErrorCode, LogId, Offset};
+use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
+use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ReadError;
 
@@ -96,8 +97,21 @@ impl Partition {
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
     fn awaits_other_copy(&self) -> bool {
         self.repair.remedy() == Remedy::Skip
-            && !self.is_damaged()
-            && self.repair.awaits_other_copy()
+            && match self.is_damaged() {
+                true => self.repair.handover.borrow().is_possible(),
+                false => self.repair.awaits_other_copy(),
+            }
+    }
+
+    /// Returns an in-sync set that lets this leader resign, if its log waits for a handover.
+    pub(super) fn propose_successor(&self, epoch: BrokerEpoch) -> Option<Proposal> {
+        if !self.is_damaged() || !self.awaits_other_copy() {
+            return None;
+        }
+        self.repair
+            .handover
+            .borrow_mut()
+            .propose(self.context.broker, epoch)
     }
 
     /// Records that a follower requested the damaged records, which shows that it has no copy of

@@ -20,6 +20,7 @@ mod device;
 mod directory;
 mod dirty;
 mod frame_memory;
+mod handover;
 mod held_back;
 mod journaling;
 mod linger;

@@ -8,6 +8,7 @@ use millrace_model::BrokerId;
 use millrace_replication::cluster;
 use millrace_replication::partition::Assignment;
 
+use super::handover::Handover;
 use super::other_copies::OtherCopies;
 
 /// The repair that applies to a replica if its log is damaged, and whether it is in progress.
@@ -16,6 +17,7 @@ pub(super) struct RepairState {
     remedy: Cell<Remedy>,
     is_running: Cell<bool>,
     other_copies: RefCell<OtherCopies>,
+    pub(super) handover: RefCell<Handover>,
 }
 
 impl RepairState {
@@ -24,6 +26,7 @@ impl RepairState {
             remedy: Cell::new(Remedy::Leave),
             is_running: Cell::new(false),
             other_copies: RefCell::default(),
+            handover: RefCell::default(),
         }
     }
 
@@ -38,6 +41,7 @@ impl RepairState {
         self.other_copies
             .borrow_mut()
             .assign(me, &state.replicas, &state.eligible);
+        self.handover.borrow_mut().assign(state);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(me, &assignment.in_sync, is_alone);
         // An eligible replica must not truncate: if elected before it has caught up, it would make

@@ -344,7 +344,13 @@ async fn recover(
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
             tell(&name, &report);
-            if log.has_damage() && shard.has_the_only_copy(id) {
+            let has_eligible = || {
+                shard
+                    .metadata
+                    .partition(id)
+                    .is_ok_and(|it| !it.eligible.is_empty())
+            };
+            if log.has_damage() && shard.has_the_only_copy(id) && !has_eligible() {
                 skip_damage(&name, &log).await;
             }
             shard.check_mounted(&directory).await?;

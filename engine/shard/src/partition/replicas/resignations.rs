@@ -88,7 +88,7 @@ impl Resignations {
             match self.proposals.resign(broker_epoch, batch.clone()).await {
                 Ok(CommandResult::Partitions(outcomes)) => {
                     for (resignation, outcome) in batch.iter().zip(outcomes) {
-                        self.decided(*resignation, outcome.code);
+                        self.decided(*resignation, outcome.code, broker_epoch);
                     }
                 }
                 // A newer incarnation is replacing this broker.
@@ -124,7 +124,7 @@ impl Resignations {
             .collect()
     }
 
-    fn decided(&self, resignation: Resignation, code: ErrorCode) {
+    fn decided(&self, resignation: Resignation, code: ErrorCode, broker_epoch: BrokerEpoch) {
         let log = resignation.log;
         let mut all = self.wanted.borrow_mut();
         let wanted = all.get_mut(&log);
@@ -136,6 +136,14 @@ impl Resignations {
         if code != ErrorCode::EligibleLeadersNotAvailable {
             millrace_log::warn!(partition = name, ?code, "resigned as leader");
             all.remove(&log);
+            return;
+        }
+        if let Some(proposal) = partition
+            .as_ref()
+            .and_then(|it| it.propose_successor(broker_epoch))
+        {
+            self.proposals.add(&wanted.partition, log, proposal);
+            wanted.at = millrace_runtime::now() + AGAIN;
             return;
         }
         wanted.at = millrace_runtime::now() + NOBODY_ELSE;

@@ -163,6 +163,7 @@ impl Partition {
         let in_sync = assignment.in_sync.contains(&self.context.broker);
         let was_in_sync = self.role.in_sync.replace(in_sync);
         if !alone {
+            self.repair.handover.borrow_mut().update_brokers(&standings);
             self.input(Input::Standings(standings));
         }
         self.hear(Input::Assigned(assignment));
@@ -181,6 +182,7 @@ impl Partition {
     /// Applies changed broker states.
     pub fn standings(&self, standings: &BTreeMap<BrokerId, BrokerStatus>) {
         if !self.is_alone() {
+            self.repair.handover.borrow_mut().update_brokers(standings);
             self.hear(Input::Standings(standings.clone()));
         }
     }
@@ -196,6 +198,7 @@ impl Partition {
     /// Restarts the state machine if it had failed.
     pub(super) fn repaired(&self) {
         if self.role.failed.replace(false) {
+            self.repair.handover.borrow_mut().finish();
             let ends = self.ends();
             self.role.told.set(ends);
             let view = LogView::new(ends, self.log.leader_epochs());

@@ -210,3 +210,51 @@ fn a_replica_that_may_be_elected_is_not_cut() {
         assert!(leader.bytes().await == world.broker(2).bytes().await);
     });
 }
+
+/// Flips a bit in a broker's first segment, and lets the recovery after a truncation find it.
+async fn damage_and_recover(world: &World, n: usize) {
+    world.damage_trailer(n);
+    world.damage(n);
+    let partition = &world.broker(n).partition;
+    let last = Offset(world.broker(n).end() - 10);
+    partition.log().truncate(last).await.unwrap_err();
+    assert!(partition.is_damaged());
+    partition.see_to_damage();
+}
+
+#[test]
+fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_damage() {
+    run(|| async {
+        let world = World::new(2, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        let fates = Rc::<Outcomes>::default();
+        fill(&world, &leader, &fates).await;
+        world.lose(2);
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+        damage_and_recover(&world, 1).await;
+        millrace_runtime::sleep(Duration::from_millis(300)).await;
+        assert_eq!(leader.partition.log().lost(), []);
+        world.find_again(2);
+        until("the other leads", || world.leader() == Some(2)).await;
+        comes_back(&world, &fates).await;
+    });
+}
+
+#[test]
+fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
+    run(|| async {
+        let world = World::new(3, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        world.lose(3);
+        fill(&world, &leader, &Rc::default()).await;
+        world.lose(2);
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+        damage_and_recover(&world, 2).await;
+        damage_and_recover(&world, 1).await;
+        world.find_again(2);
+        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
+        until("it leads again", || leader.partition.is_leader()).await;
+    });
+}

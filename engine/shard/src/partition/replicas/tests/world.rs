@@ -417,12 +417,21 @@ impl World {
 
     /// Flips a bit in the first batch on a broker's disk.
     pub(super) fn damage(&self, n: usize) {
+        self.flip(n, |_| 200);
+    }
+
+    /// Flips a bit in the trailer of a broker's first segment, so that recovery scans the segment.
+    pub(super) fn damage_trailer(&self, n: usize) {
+        self.flip(n, |len| len - 1);
+    }
+
+    fn flip(&self, n: usize, position: impl Fn(usize) -> usize) {
         let logs = self.dir.path().join(n.to_string()).join("logs");
         let segment = logs.join(LOG.to_string()).join("00000000000000000000.log");
-        let mut bytes = std::fs::read(&segment).unwrap();
-        bytes[200] ^= 1;
+        let bytes = std::fs::read(&segment).unwrap();
+        let at = position(bytes.len());
         let file = std::fs::File::options().write(true).open(segment).unwrap();
-        std::os::unix::fs::FileExt::write_all_at(&file, &bytes[200..201], 200).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&file, &[bytes[at] ^ 1], at as u64).unwrap();
     }
 
     /// Makes a broker's disk full until the returned guard is dropped.
