@@ -115,12 +115,17 @@ impl<D: Disk> Recovery<'_, D> {
         n: usize,
         (epochs, _): &ReplayState,
     ) -> Result<(), DiskError> {
-        if self.mending.is_none() || self.start.truncate_to.is_some() {
+        if self.mending.is_none() {
             return Ok(());
         }
         let (base, latest) = (self.segments[n].base, epochs.latest().unwrap_or_default());
         let mut before = None;
         while let Some(damage) = self.find_damage(n, latest).await? {
+            let is_truncated = |to| damage.offsets.start >= to || damage.offsets.end > to;
+            if self.start.truncate_to.is_some_and(is_truncated) {
+                // The interrupted truncation may have caused it, and needs a frame boundary.
+                return Ok(());
+            }
             if before >= Some(damage.bytes.start) {
                 // No progress was made. Stop, and let the scan latch the log.
                 return Ok(());
