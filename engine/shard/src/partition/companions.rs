@@ -101,7 +101,7 @@ impl Partition {
     }
 
     /// Returns each log of the partition, or `None` for one that is not open.
-    fn all_logs(&self) -> impl Iterator<Item = Option<Rc<Self>>> {
+    pub(super) fn all_logs(&self) -> impl Iterator<Item = Option<Rc<Self>>> {
         let logs = self.companions.get().logs(self.id);
         logs.map(|log| self.context.sharing_logs.find(log))
     }

@@ -103,8 +103,17 @@ impl Partition {
             }
     }
 
-    /// Returns an in-sync set that lets this leader resign, if its log waits for a handover.
+    /// Returns an in-sync set that lets this leader resign, if a log of the partition waits for a
+    /// handover. The logs share one resignation, and each records the attempt.
     pub(super) fn propose_successor(&self, epoch: BrokerEpoch) -> Option<Proposal> {
+        let mut proposal = self.own_proposal(epoch);
+        for log in self.all_logs().flatten() {
+            proposal = log.own_proposal(epoch).or(proposal);
+        }
+        proposal
+    }
+
+    fn own_proposal(&self, epoch: BrokerEpoch) -> Option<Proposal> {
         if !self.is_damaged() || !self.awaits_other_copy() {
             return None;
         }

@@ -22,8 +22,12 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    pub(super) fn assign(&mut self, state: &cluster::Partition) {
+    pub(super) fn assign(&mut self, state: &cluster::Partition, min_in_sync: usize) {
         self.eligible = state.eligible.iter().map(|id| (*id, None)).collect();
+        if state.replicas.len() <= min_in_sync {
+            // A damaged replica of such a partition truncates its log while it is still eligible.
+            self.eligible.clear();
+        }
         (self.leader_epoch, self.partition_epoch) = (state.leader_epoch, state.partition_epoch);
     }
 
@@ -40,18 +44,24 @@ impl Handover {
         self.proposed.clear();
     }
 
-    /// Returns the in-sync set of this leader and a successor, if one is online.
+    /// Returns the in-sync set of this leader and all successors that are online, if there are any.
     pub(super) fn propose(&mut self, leader: BrokerId, epoch: BrokerEpoch) -> Option<Proposal> {
-        let successor = self
+        let online = self
             .candidates()
-            .find_map(|(id, epoch)| Some((id, epoch?)))?;
-        self.proposed.insert(successor.0, self.leader_epoch);
+            .filter_map(|(id, epoch)| Some((id, epoch?)));
+        let mut in_sync: BTreeMap<_, _> = online.collect();
+        if in_sync.is_empty() {
+            return None;
+        }
+        self.proposed
+            .extend(in_sync.keys().map(|id| (*id, self.leader_epoch)));
+        in_sync.insert(leader, epoch);
         Some(Proposal {
             // The state machine numbers its proposals from 1, so it ignores the response.
             id: ProposalId(0),
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
-            in_sync: [(leader, epoch), successor].into(),
+            in_sync,
         })
     }
 

@@ -41,7 +41,7 @@ impl RepairState {
         self.other_copies
             .borrow_mut()
             .assign(me, &state.replicas, &state.eligible);
-        self.handover.borrow_mut().assign(state);
+        self.handover.borrow_mut().assign(state, min_in_sync);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(me, &assignment.in_sync, is_alone);
         // An eligible replica must not truncate: if elected before it has caught up, it would make

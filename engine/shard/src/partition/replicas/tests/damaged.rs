@@ -225,11 +225,11 @@ async fn damage_and_recover(world: &World, n: usize) {
 #[test]
 fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_damage() {
     run(|| async {
-        let world = World::new(2, 2).await;
+        let world = World::new(3, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        fill(&world, &leader, &fates).await;
+        world.lose(3);
+        fill(&world, &leader, &Rc::default()).await;
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 1).await;
@@ -237,7 +237,25 @@ fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_dama
         assert_eq!(leader.partition.log().lost(), []);
         world.find_again(2);
         until("the other leads", || world.leader() == Some(2)).await;
-        comes_back(&world, &fates).await;
+        world.find_again(3);
+        until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
+        assert_eq!(leader.partition.log().lost(), []);
+        assert_eq!(leader.end(), BATCHES * 10);
+        assert!(leader.bytes().await == world.broker(2).bytes().await);
+    });
+}
+
+#[test]
+fn there_is_no_handover_to_a_replica_that_may_have_truncated_while_eligible() {
+    run(|| async {
+        let world = World::new(2, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        fill(&world, &leader, &Rc::default()).await;
+        world.lose(2);
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+        damage_and_recover(&world, 1).await;
+        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
     });
 }
 
