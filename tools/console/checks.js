@@ -11,7 +11,7 @@ export const text = async (page, where = 'main') => (await page.locator(where).f
 /** Waits until the page says this. */
 export async function says(page, what, where = 'main') {
   await page.locator(where).filter({ hasText: what }).first().waitFor({ timeout: 15_000 }).catch(async () => {
-    throw new Error(`${page.url()} does not say ${what}, but: ${(await text(page, where).catch(() => 'nothing')).slice(0, 1500)}`)
+    throw new Error(`${page.url()} does not say ${what}, but: ${(await page.locator(where).allInnerTexts().catch(() => [])).join(' | ').replace(/\s+/g, ' ').slice(0, 1500)}`)
   })
 }
 

@@ -194,7 +194,8 @@ export const withOperations = [
       const base = cluster.url(1)
       cluster.millctl('topic create orders --partitions 4')
       await produce(kafka(cluster.brokers[0].kafka), 'orders', Array.from({ length: 400 }, (_, index) => ({ partition: index % 4, value: 'x'.repeat(1000) })))
-      cluster.millctl('consume orders --group slow --count 1')
+      // A consumer would also commit the start offset of every partition that it has opened.
+      cluster.millctl('group reset-offsets slow --topic orders:0 --to-offset 1 --execute')
       const page = await open(new URL(base).origin)
       await page.goto(`${base}groups`)
       await says(page, /slow.*399.*3 partitions not read yet/, 'tr')
