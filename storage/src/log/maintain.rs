@@ -16,7 +16,7 @@ use crate::producers::{self, Producers};
 use crate::retention::{self, Expired, SegmentFacts};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
-use crate::watch::{Pass, either};
+use crate::watch::Pass;
 use millrace_model::{Offset, Timestamp};
 
 /// After this idle time, a log releases its tail pages, indexes and open files. The time is long
@@ -209,18 +209,13 @@ impl<D: Disk> Log<D> {
 
     /// Takes the device gate, unless a writer keeps it. Such a log flushes and rolls as it writes.
     async fn enter_unless_saturated(&self) -> Option<Pass> {
-        let mut pass = None;
-        let entered = async { pass = Some(self.shared.device.enter().await) };
-        let saturated = async {
-            for _ in 0..self.write_limit() {
-                let end = self.written_end();
-                while self.written_end() == end {
-                    self.shared.watch.changed().await;
-                }
-            }
-        };
-        either(entered, saturated).await;
-        pass
+        let (mut end, mut writes_left) = (self.written_end(), self.write_limit());
+        self.enter_unless(|| {
+            let before = std::mem::replace(&mut end, self.written_end());
+            writes_left -= usize::from(before != end);
+            writes_left == 0
+        })
+        .await
     }
 
     /// Deletes expired segments. A failure is harmless: the log start offset may have advanced, and

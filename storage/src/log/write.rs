@@ -50,7 +50,7 @@ impl<D: Disk> Log<D> {
 
     /// Takes the device gate, unless its holder does the caller's work first. The writer of a
     /// saturated log never releases the gate.
-    async fn enter_unless(&self, is_done: impl Fn() -> bool) -> Option<Pass> {
+    pub(super) async fn enter_unless(&self, mut is_done: impl FnMut() -> bool) -> Option<Pass> {
         let mut pass = None;
         let entered = async { pass = Some(self.shared.device.enter().await) };
         let done = async {
