@@ -132,6 +132,34 @@ fn a_reader_finds_damage_in_a_sealed_segment_and_what_is_behind_it_stays() {
 }
 
 #[test]
+fn damage_is_skipped_up_to_the_offset_of_an_unfinished_truncation() {
+    for (frames, lost_to) in [(3..4, 40), (3..5, 50), (3..8, 50), (3..20, 50)] {
+        let mut machine = Machine::new(1, TopicSettings::default());
+        let (log, _) = machine.open();
+        machine.fill(&log, 20);
+        let path = segments(&machine)[0].0.clone();
+        for nth in frames.clone() {
+            for magic in [b"MRW1", b"MRF1"] {
+                let at = place(&machine, &path, magic, nth);
+                machine.disk.flip(&path, at + 20, 1).unwrap();
+            }
+        }
+        let truncated = machine.run(async move { log.truncate(Offset(50)).await });
+        truncated.unwrap_err();
+        let (log, _) = machine.restart();
+        let lost = skip(&machine, &log).unwrap();
+        let ranges: Vec<_> = lost.iter().map(|it| (it.from.0, it.to.0)).collect();
+        assert_eq!(ranges, [(30, lost_to)], "{frames:?}");
+        assert_eq!((log.latched(), log.accepted_end()), (None, Offset(50)));
+        machine.fill(&log, 5);
+        drop(log);
+        let (log, report) = machine.restart();
+        assert_eq!(report.damaged_at, None);
+        check(&machine, &log, &lost, 100);
+    }
+}
+
+#[test]
 fn a_missing_segment_costs_what_was_in_it() {
     let mut machine = Machine::new(3, small());
     let (log, _) = machine.open();

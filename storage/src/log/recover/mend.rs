@@ -121,11 +121,6 @@ impl<D: Disk> Recovery<'_, D> {
         let (base, latest) = (self.segments[n].base, epochs.latest().unwrap_or_default());
         let mut before = None;
         while let Some(damage) = self.find_damage(n, latest).await? {
-            let is_truncated = |to| damage.offsets.start >= to || damage.offsets.end > to;
-            if self.start.truncate_to.is_some_and(is_truncated) {
-                // The interrupted truncation may have caused it, and needs a frame boundary.
-                return Ok(());
-            }
             if before >= Some(damage.bytes.start) {
                 // No progress was made. Stop, and let the scan latch the log.
                 return Ok(());
@@ -142,7 +137,12 @@ impl<D: Disk> Recovery<'_, D> {
         n: usize,
         latest: LeaderEpoch,
     ) -> Result<Option<Damage>, DiskError> {
-        let (base, role) = (self.segments[n].base, self.role_of(n));
+        let base = self.segments[n].base;
+        let role = match self.start.truncate_to {
+            // Everything below a pending truncation was durable, and nothing above it is needed.
+            Some(to) if n + 1 == self.segments.len() => Role::Inner { next_base: to },
+            _ => self.role_of(n),
+        };
         let file = self.open(base, OpenMode::Read).await?;
         let scanned = self.storage.scan(&file, self.seed, base, None, |_, _| {});
         let scanned = scanned.await?;
