@@ -1,6 +1,7 @@
 //! Replicas whose data directory has a fault while the rest of their broker is healthy.
 //!
-//! A broker reports its own replicas. Its reports end with its epoch.
+//! A broker reports its own replicas. Its reports end with its epoch. It also reports a corrupt
+//! replica as lost, briefly, to end its eligibility before a repair.
 //!
 //! **Invariant:** an offline replica is not in sync and is never elected.
 //! **Invariant:** a lost replica is not eligible either. A broker recreates a log only in that state,

@@ -51,6 +51,11 @@ impl Partition {
         self.log.has_damage() && (self.repair.remedy() != Remedy::Skip || self.is_damaged())
     }
 
+    /// Returns whether the repair waits for the shard to give up this replica's eligibility.
+    pub(crate) fn awaits_withdrawal(&self) -> bool {
+        self.log.has_damage() && self.repair.remedy() == Remedy::Withdraw
+    }
+
     /// Repairs the log if it is damaged and a repair is possible now.
     pub(crate) fn see_to_damage(&self) {
         if self.ended.raised().is_some() {
@@ -62,9 +67,11 @@ impl Partition {
         self.note_trouble();
         // First let the state machine give up its role, if necessary.
         self.settle();
-        if self.repair.remedy() == Remedy::Leave {
+        match self.repair.remedy() {
             // Wait for the metadata to show that this replica has left.
-            return;
+            Remedy::Leave => return,
+            Remedy::Withdraw => return (self.context.withdraw)(self.id),
+            Remedy::Skip | Remedy::Copy => {}
         }
         if self.awaits_other_copy() {
             if !self.log.is_latched() {
@@ -132,7 +139,7 @@ impl Partition {
 
     async fn mend(&self) {
         match self.repair.remedy() {
-            Remedy::Leave => return,
+            Remedy::Leave | Remedy::Withdraw => return,
             Remedy::Skip if self.awaits_other_copy() => {}
             Remedy::Skip => skip_damage(self.name(), &self.log).await,
             Remedy::Copy => match self.log.cut_damage().await {

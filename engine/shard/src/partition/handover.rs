@@ -22,12 +22,8 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    pub(super) fn assign(&mut self, state: &cluster::Partition, min_in_sync: usize) {
+    pub(super) fn assign(&mut self, state: &cluster::Partition) {
         self.eligible = state.eligible.iter().map(|id| (*id, None)).collect();
-        if state.replicas.len() <= min_in_sync {
-            // A damaged replica of such a partition truncates its log while it is still eligible.
-            self.eligible.clear();
-        }
         (self.leader_epoch, self.partition_epoch) = (state.leader_epoch, state.partition_epoch);
     }
 

@@ -41,16 +41,16 @@ impl RepairState {
         self.other_copies
             .borrow_mut()
             .assign(me, &state.replicas, &state.eligible);
-        self.handover.borrow_mut().assign(state, min_in_sync);
+        self.handover.borrow_mut().assign(state);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(me, &assignment.in_sync, is_alone);
         // An eligible replica must not truncate: if elected before it has caught up, it would make
-        // the others truncate too. The exception is an in-sync set that cannot reach its minimum
-        // size, which ends the eligibility, without this replica.
-        let can_wait = assignment.leader.is_none() || assignment.replicas.len() > min_in_sync;
-        let is_counted_on = state.eligible.contains(&me) && can_wait;
+        // the others truncate too. Its eligibility ends when the in-sync set reaches its minimum size.
+        let is_eligible = state.eligible.contains(&me);
+        let is_needed = assignment.leader.is_some() && assignment.replicas.len() <= min_in_sync;
         self.remedy.set(match remedy {
-            Remedy::Copy if is_counted_on => Remedy::Leave,
+            Remedy::Copy if is_eligible && is_needed => Remedy::Withdraw,
+            Remedy::Copy if is_eligible => Remedy::Leave,
             remedy => remedy,
         });
     }
@@ -96,6 +96,9 @@ pub enum Remedy {
     Copy,
     /// Other replicas have the records, but this replica must first stop being in sync or eligible.
     Leave,
+    /// This replica must first give up its eligibility, because the in-sync set cannot reach its
+    /// minimum size without it.
+    Withdraw,
 }
 
 impl Remedy {

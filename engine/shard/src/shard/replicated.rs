@@ -82,6 +82,14 @@ impl Shard {
                     }
                 }
             }),
+            withdraw: Box::new({
+                let shard = shard.clone();
+                move |log| {
+                    if let Some(shard) = shard.upgrade() {
+                        shard.withdraw(log);
+                    }
+                }
+            }),
             name_of: Box::new({
                 let shard = shard.clone();
                 move |log| match shard.upgrade() {

@@ -284,6 +284,48 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
 }
 
 #[test]
+fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
+    // Delayed delivery adds a companion log.
+    for settings in ["", " --config delivery.delay.max.ms=60000"] {
+        let cluster = TestCluster::new();
+        let run = |words: &str| {
+            let words: Vec<_> = words.split(' ').collect();
+            let output = cluster.millctl(&words).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        run(&format!(
+            "topic create orders --config min.insync.replicas=2{settings}"
+        ));
+        run("cluster reassign orders --partition 0 --replicas 2,3");
+        // Batches of this size bypass the journal.
+        let line = "x".repeat(500_000) + "\n";
+        for _ in 0..8 {
+            cluster.produce("orders", &line);
+        }
+        cluster.kill(3);
+        cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+        cluster.kill(2);
+        let logs = fs::read_dir(cluster.place().join("broker-2/data/logs")).unwrap();
+        let segments = logs.map(|it| it.unwrap().path().join("00000000000000000000.log"));
+        let segment = segments.max_by_key(|it| it.metadata().map_or(0, |it| it.len()));
+        damage(&segment.unwrap());
+
+        let corrupt = cluster.start(2);
+        until("it waits", || {
+            corrupt.said().contains("no other in-sync replica")
+        });
+        let _eligible = cluster.start(3);
+        until("it is repaired", || {
+            corrupt.said().contains("copying them from its leader")
+        });
+        cluster.until_healthy();
+        cluster.produce("orders", "after\n");
+        assert!(cluster.read("orders") == line.repeat(8) + "after\n");
+    }
+}
+
+#[test]
 fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
     let cluster = TestCluster::new();
     cluster

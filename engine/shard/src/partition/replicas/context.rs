@@ -59,6 +59,8 @@ pub struct ReplicaContextParts {
     pub budget: MemoryBudget,
     /// Schedules maintenance of a log at a wall-clock time.
     pub(crate) wake_for: Box<dyn Fn(LogId, Timestamp)>,
+    /// Starts giving up the eligibility of a corrupt replica.
+    pub(crate) withdraw: Box<dyn Fn(LogId)>,
     /// Sends a command to the controller.
     pub propose: Propose,
     /// Returns a partition's display name.
@@ -87,6 +89,7 @@ pub struct ReplicaContext {
     pub(super) produced: AskProduced,
     pub(super) feature_level: Box<dyn Fn() -> u16>,
     wake_for: Box<dyn Fn(LogId, Timestamp)>,
+    pub(crate) withdraw: Box<dyn Fn(LogId)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     proposals: Rc<Proposals>,
     resignations: Rc<Resignations>,
@@ -124,6 +127,7 @@ impl ReplicaContext {
             produced: parts.produced,
             feature_level: parts.feature_level,
             wake_for: parts.wake_for,
+            withdraw: parts.withdraw,
             name_of: parts.name_of,
             resignations: Rc::new(Resignations::new(Rc::clone(&proposals))),
             proposals,

@@ -47,6 +47,9 @@ pub(super) struct Directories {
     unassigned: RefCell<BTreeSet<LogId>>,
     /// Logs whose work [`Shard::unless_stalled`] has left running.
     detached: RefCell<BTreeSet<LogId>>,
+    /// Corrupt logs that have had to give up their eligibility. They stay listed, because a delayed
+    /// report may need correcting.
+    withdrawn: RefCell<BTreeSet<LogId>>,
     ticked: Notice,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
@@ -76,6 +79,7 @@ impl Directories {
             saving: MemoryBudget::new(1, usize::MAX),
             unassigned: RefCell::default(),
             detached: RefCell::default(),
+            withdrawn: RefCell::default(),
             ticked: Notice::default(),
             allows_evictions: Cell::new(false),
             allows_eviction_holds: Cell::new(false),

@@ -3,9 +3,10 @@
 //!
 //! Each round compares the two and proposes the differences, so a lost or repeated command is
 //! corrected by the next round. A recreated replica passes through these steps, each durable before
-//! the next: offline, lost, placed in another directory, healthy.
+//! the next: offline, lost, placed in another directory, healthy. A corrupt replica gives up its
+//! eligibility by the same steps, but stays in its directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_config::data_dir::{DirectoryIndex, DirectoryState, Retirement};
@@ -13,6 +14,7 @@ use millrace_model::LogId;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, ReplicaFault, ReplicaReport, TIERED_STORAGE};
 
+use super::TICK;
 use crate::shard::Shard;
 
 /// Maximum number of partitions in one command, about 20 KiB of the metadata log.
@@ -23,6 +25,18 @@ const PARTITIONS_PER_COMMAND: usize = 1000;
 enum Step {
     Report(ReplicaReport),
     Recreate,
+}
+
+impl Shard {
+    /// Gives up the eligibility of a corrupt replica, for as long as its repair waits for that.
+    pub(in crate::shard) fn withdraw(self: &Rc<Self>, log: LogId) {
+        let directories = &self.directories;
+        let is_running = directories.set.is_several() || !directories.withdrawn.borrow().is_empty();
+        directories.withdrawn.borrow_mut().insert(log);
+        if !is_running {
+            self.spawn(run(Rc::clone(self)));
+        }
+    }
 }
 
 /// Runs a round whenever there is a fault and its inputs have changed. Never returns.
@@ -36,32 +50,53 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .iter()
             .map(|it| fault_of(it.state()))
             .collect();
-        let has_faults =
-            faults.iter().any(Option::is_some) || shard.metadata.cluster().has_replica_faults();
+        let withdrawing = withdrawing(&shard);
+        let has_faults = faults.iter().any(Option::is_some)
+            || !withdrawing.is_empty()
+            || shard.metadata.cluster().has_replica_faults();
         let inputs = Some((
             faults,
+            withdrawing.clone(),
             shard.metadata.cluster().applied(),
             shard.directories.set.changes(),
         ));
         if has_faults && inputs != settled {
-            match round(&shard).await {
+            match round(&shard, &withdrawing).await {
                 Ok(()) => (settled, has_warned) = (inputs, false),
                 Err(_) if has_warned => {}
                 Err(refusal) => {
-                    millrace_log::warn!(%refusal, "cannot report the state of a data directory yet");
+                    millrace_log::warn!(%refusal, "cannot report the state of a data directory or corrupt replica yet");
                     has_warned = true;
                 }
             }
         }
-        shard.directories.ticked.notified().await;
+        match shard.directories.set.is_several() {
+            true => shard.directories.ticked.notified().await,
+            false => millrace_runtime::sleep(TICK).await,
+        }
     }
 }
 
-async fn round(shard: &Rc<Shard>) -> Result<(), Refusal> {
+/// Returns the partitions whose corrupt replica must give up its eligibility.
+fn withdrawing(shard: &Shard) -> BTreeSet<LogId> {
+    let logs = shard.directories.withdrawn.borrow();
+    logs.iter()
+        .filter_map(|log| shard.open_partition(*log))
+        .filter(|it| it.awaits_withdrawal())
+        .map(|it| it.id().parent())
+        .collect()
+}
+
+async fn round(shard: &Rc<Shard>, withdrawing: &BTreeSet<LogId>) -> Result<(), Refusal> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
-    let partitions = shard.placed_partitions().await;
+    let partitions = if shard.directories.set.is_several() {
+        shard.placed_partitions().await
+    } else {
+        let logs = shard.directories.withdrawn.borrow();
+        logs.iter().map(|log| log.parent()).collect()
+    };
     let add = |log| {
-        if let Some(step) = next_step(shard, log) {
+        if let Some(step) = next_step(shard, log, withdrawing.contains(&log)) {
             steps.entry(step).or_default().push(log);
         }
     };
@@ -80,7 +115,7 @@ fn fault_of(directory: &DirectoryState) -> Option<ReplicaFault> {
     offline.or(directory.fault().map(|_| ReplicaFault::Degraded))
 }
 
-fn next_step(shard: &Shard, log: LogId) -> Option<Step> {
+fn next_step(shard: &Shard, log: LogId, withdraws: bool) -> Option<Step> {
     let (cluster, directory) = (shard.metadata.cluster(), shard.directory_of(log)?.state());
     let partition = cluster
         .partition(log)
@@ -97,6 +132,8 @@ fn next_step(shard: &Shard, log: LogId) -> Option<Step> {
         (Some(ReplicaFault::Offline), Some(Retirement::Removed)) if partition.leader.is_some() => {
             ReplicaReport::Removed
         }
+        (Some(ReplicaFault::Offline), None) if withdraws => ReplicaReport::Removed,
+        (_, None) if withdraws => ReplicaReport::Offline,
         (recorded, _) if recorded == actual => return None,
         _ => match actual {
             None => ReplicaReport::Healthy,

@@ -11,7 +11,16 @@ use super::world::{Broker, Outcomes, World, run, until};
 /// The number of ten-record batches before the corruption. It exceeds what is kept in memory.
 const BATCHES: u64 = 3_000;
 
-async fn fill(world: &World, leader: &Broker, fates: &Rc<Outcomes>) {
+/// Returns a partition with [`BATCHES`] batches on brokers 1 and 2, and its leader. A third replica
+/// is offline and empty.
+async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
+    let world = World::new(replicas, min_in_sync).await;
+    let leader = world.broker(1);
+    until("broker 1 leads", || leader.partition.is_leader()).await;
+    if replicas == 3 {
+        world.lose(3);
+    }
+    let fates = &Rc::<Outcomes>::default();
     for place in 0..BATCHES {
         leader.produce((fates, place), Acks::All, "one").unwrap();
         if place % 100 == 0 {
@@ -23,6 +32,7 @@ async fn fill(world: &World, leader: &Broker, fates: &Rc<Outcomes>) {
     })
     .await;
     assert_eq!(world.in_sync().len(), 2);
+    (world, leader)
 }
 
 /// Flips a bit in a broker's first segment, and triggers its detection with a read.
@@ -35,7 +45,8 @@ async fn damage(world: &World, n: usize) {
 }
 
 /// Produces until both replicas are in sync again, and compares them.
-async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
+async fn comes_back(world: &World) {
+    let fates = &Rc::default();
     let mut place = BATCHES;
     let is_back = || {
         let damaged = |n| world.broker(n).partition.log().has_damage();
@@ -47,6 +58,9 @@ async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
             // A broker that is not the leader rejects the batch.
             let broker = world.broker(n);
             let _ = broker.produce((fates, place * 2 + n as u64), Acks::Leader, "one");
+            if broker.partition.awaits_withdrawal() {
+                world.withdraw(&broker);
+            }
         }
         millrace_runtime::sleep(Duration::from_millis(5)).await;
     }
@@ -66,13 +80,9 @@ async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
 #[test]
 fn a_follower_copies_what_is_damaged_again() {
     run(|| async {
-        let world = World::new(2, 1).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        fill(&world, &leader, &fates).await;
+        let (world, _) = filled(2, 1).await;
         damage(&world, 2).await;
-        comes_back(&world, &fates).await;
+        comes_back(&world).await;
         assert_eq!(world.leader(), Some(1));
     });
 }
@@ -80,25 +90,17 @@ fn a_follower_copies_what_is_damaged_again() {
 #[test]
 fn a_leader_hands_over_and_copies_what_is_damaged_from_its_successor() {
     run(|| async {
-        let world = World::new(2, 1).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        fill(&world, &leader, &fates).await;
+        let (world, _) = filled(2, 1).await;
         damage(&world, 1).await;
         until("the other leads", || world.leader() == Some(2)).await;
-        comes_back(&world, &fates).await;
+        comes_back(&world).await;
     });
 }
 
 #[test]
 fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
     run(|| async {
-        let world = World::new(2, 2).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        fill(&world, &leader, &fates).await;
+        let (world, leader) = filled(2, 2).await;
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage(&world, 1).await;
@@ -106,7 +108,7 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
         assert_eq!(leader.partition.log().lost(), []);
         assert!(leader.partition.is_leader());
         world.find_again(2);
-        comes_back(&world, &fates).await;
+        comes_back(&world).await;
     });
 }
 
@@ -146,7 +148,7 @@ fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_ove
         leads_again_with_more(&world, &fates, 1).await;
         damage(&world, 1).await;
         world.find_again(2);
-        comes_back(&world, &fates).await;
+        comes_back(&world).await;
     });
 }
 
@@ -194,11 +196,7 @@ fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
 #[test]
 fn a_replica_that_may_be_elected_is_not_cut() {
     run(|| async {
-        let world = World::new(3, 2).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(3);
-        fill(&world, &leader, &Rc::default()).await;
+        let (world, leader) = filled(3, 2).await;
         damage(&world, 1).await;
         until("the other leads", || world.leader() == Some(2)).await;
         millrace_runtime::sleep(Duration::from_millis(300)).await;
@@ -225,11 +223,7 @@ async fn damage_and_recover(world: &World, n: usize) {
 #[test]
 fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_damage() {
     run(|| async {
-        let world = World::new(3, 2).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(3);
-        fill(&world, &leader, &Rc::default()).await;
+        let (world, leader) = filled(3, 2).await;
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 1).await;
@@ -246,27 +240,24 @@ fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_dama
 }
 
 #[test]
-fn there_is_no_handover_to_a_replica_that_may_have_truncated_while_eligible() {
+fn a_replica_that_the_minimum_needs_is_not_cut_before_it_has_withdrawn() {
     run(|| async {
-        let world = World::new(2, 2).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        fill(&world, &leader, &Rc::default()).await;
+        let (world, leader) = filled(2, 2).await;
+        damage(&world, 1).await;
+        until("it withdraws", || leader.partition.awaits_withdrawal()).await;
         world.lose(2);
-        millrace_runtime::sleep(Duration::from_millis(20)).await;
-        damage_and_recover(&world, 1).await;
-        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
+        until("it leads again", || leader.partition.is_leader()).await;
+        assert!(!leader.partition.awaits_withdrawal());
+        assert_eq!(leader.end(), BATCHES * 10);
+        world.find_again(2);
+        comes_back(&world).await;
     });
 }
 
 #[test]
 fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
     run(|| async {
-        let world = World::new(3, 2).await;
-        let leader = world.broker(1);
-        until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(3);
-        fill(&world, &leader, &Rc::default()).await;
+        let (world, leader) = filled(3, 2).await;
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 2).await;

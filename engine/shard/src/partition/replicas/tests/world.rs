@@ -20,7 +20,7 @@ use millrace_model::{
 };
 use millrace_net::Spinner;
 use millrace_replication::cluster::{
-    Cluster, Command, CommandResult, FEATURE_LEVELS, NewTopic, Registration,
+    Cluster, Command, CommandResult, FEATURE_LEVELS, NewTopic, Registration, ReplicaReport,
 };
 use millrace_replication::partition::{Acks, ReplicaSettings};
 use millrace_replication::quorum::Index;
@@ -250,6 +250,7 @@ impl World {
             metrics,
             budget: MemoryBudget::new(BUDGET, 100),
             wake_for: Box::new(|_, _| {}),
+            withdraw: Box::new(|_| {}),
             name_of: Box::new(|log| log.to_string().into()),
             feature_level: Box::new({
                 let level = Rc::clone(&self.level);
@@ -382,6 +383,20 @@ impl World {
         let (broker, epoch) = (found.id, found.broker_epoch);
         self.apply(&Command::Unfence { broker, epoch }).unwrap();
         self.publish();
+    }
+
+    /// Sends the reports by which a shard gives up the eligibility of a corrupt replica.
+    pub(super) fn withdraw(&self, broker: &Broker) {
+        use ReplicaReport::{Healthy, Offline, Removed};
+        for report in [Offline, Removed, Healthy] {
+            let command = Command::ReportReplicas {
+                report,
+                broker: broker.id,
+                epoch: broker.broker_epoch,
+                partitions: vec![LOG],
+            };
+            self.propose(broker.id, &command).unwrap();
+        }
     }
 
     /// Opens a stream to a broker's replica on behalf of another broker.
