@@ -24,7 +24,10 @@ const fill = (page, label, value) => page.getByLabel(label, { exact: true }).fil
 async function produce(kafka, topic, messages) {
   const producer = kafka.producer()
   await producer.connect()
-  await producer.send({ topic, messages })
+  // If one partition fails, for example on stale metadata, the client's retry can duplicate the others.
+  for (const partition of new Set(messages.map(message => message.partition))) {
+    await producer.send({ topic, messages: messages.filter(message => message.partition === partition) })
+  }
   await producer.disconnect()
 }
 

@@ -16,6 +16,8 @@ export const withStrain = [
       await broker.shell('millctl topic create shared')
       const [ann, ben] = [await open(), await open()]
       for (const page of [ann, ben]) await page.goto(`${base}topics/shared/settings?change=retention.ms`)
+      // A conflict requires that the second page has loaded the old value.
+      await ben.getByLabel('New value of retention.ms').waitFor()
       await ann.getByLabel('New value of retention.ms').fill('3 days')
       await ann.getByRole('button', { name: 'Keep shared for 3 days' }).click()
       await says(ann, 'retention.ms is changed', '.said')
@@ -89,7 +91,8 @@ export const withStrain = [
     async test({ page, base, broker }) {
       await broker.shell('millctl topic create busy --partitions 2')
       await page.goto(`${base}topics/busy`)
-      await page.getByRole('button', { name: 'Follow' }).click()
+      // The page shows "Following" before the broker has opened the stream.
+      await Promise.all([page.waitForResponse('**/topics/busy/follow'), page.getByRole('button', { name: 'Follow' }).click()])
       await says(page, 'Following')
       const lines = Array.from({ length: 5_000 }, (_, index) => `{"id":${index}}\n`).join('')
       for (let second = 0; second < 5; second += 1) await broker.shell('millctl produce busy', lines)
@@ -135,12 +138,15 @@ export const withStrain = [
         await page.goto(full.url)
         await says(page, 'Healthy')
         const much = `${'x'.repeat(1000)}\n`.repeat(20_000)
-        for (let round = 0; round < 5; round += 1) await full.shell('timeout 5 millctl produce logs', much).catch(() => {})
+        const isReported = () => page.locator('.troubles', { hasText: 'logs-0' }).isVisible()
+        // On a busy machine, a round can time out before it has written all of its records.
+        for (let round = 0; round < 5 || (round < 20 && !await isReported()); round += 1) await full.shell('timeout 5 millctl produce logs', much).catch(() => {})
         await says(page, 'logs-0', '.troubles')
         await sound(page)
         await page.goto(`${full.url}topics/logs`)
         await until(async () => await rows(page, 'Records').count() === 50, 'what is there can be read')
-        await page.clock.setSystemTime(Date.now() + 86_400_000)
+        // The day on which daylight saving time ends has 25 hours.
+        await page.clock.setSystemTime(Date.now() + 25 * 3_600_000)
         await page.reload()
         await page.locator('tr.date').first().waitFor()
         equal(await rows(page, 'Records').count(), 50, 'the records on the next day')
