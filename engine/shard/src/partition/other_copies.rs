@@ -35,6 +35,14 @@ impl OtherCopies {
         self.others.extend(others);
     }
 
+    /// Awaits replicas that may have given up their eligibility because of damage elsewhere in
+    /// their logs. The partition commits nothing without them.
+    pub(super) fn assign_withdrawn(&mut self, me: BrokerId, replicas: &[BrokerId], now: Instant) {
+        self.eligible.clear();
+        self.others = replicas.iter().copied().filter(|id| *id != me).collect();
+        self.since.get_or_insert(now);
+    }
+
     /// Records that a replica has requested the damaged records and therefore lacks them.
     pub(super) fn lacks(&mut self, replica: BrokerId, now: Instant) {
         self.eligible.retain(|id| *id != replica);

@@ -38,18 +38,23 @@ impl RepairState {
         state: &cluster::Partition,
         min_in_sync: usize,
     ) {
-        self.other_copies
-            .borrow_mut()
-            .assign(me, &state.replicas, &state.eligible);
+        let needs_all = state.replicas.len() <= min_in_sync;
+        let mut copies = self.other_copies.borrow_mut();
+        if needs_all && state.eligible.is_empty() && state.in_sync.len() < state.replicas.len() {
+            copies.assign_withdrawn(me, &state.replicas, millrace_runtime::now());
+        } else {
+            copies.assign(me, &state.replicas, &state.eligible);
+        }
         self.handover.borrow_mut().assign(state);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(me, &assignment.in_sync, is_alone);
         // An eligible replica must not truncate: if elected before it has caught up, it would make
         // the others truncate too. Its eligibility ends when the in-sync set reaches its minimum size.
         let is_eligible = state.eligible.contains(&me);
-        let is_needed = assignment.leader.is_some() && assignment.replicas.len() <= min_in_sync;
         self.remedy.set(match remedy {
-            Remedy::Copy if is_eligible && is_needed => Remedy::Withdraw,
+            // It may still be elected as the last known leader.
+            Remedy::Copy if assignment.leader.is_none() => Remedy::Leave,
+            Remedy::Copy if is_eligible && needs_all => Remedy::Withdraw,
             Remedy::Copy if is_eligible => Remedy::Leave,
             remedy => remedy,
         });

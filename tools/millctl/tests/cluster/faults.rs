@@ -283,46 +283,70 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
     assert_eq!(cluster.read("orders"), "before\nmeanwhile\n");
 }
 
+/// Writes records to brokers 2 and 3, kills broker 3 and then broker 2, and restarts broker 2 with a
+/// corrupt log. Returns that process and the records.
+fn corrupt_last_in_sync_replica(cluster: &TestCluster, options: &str) -> (Stranger, String) {
+    for command in [
+        &format!("topic create orders --config min.insync.replicas=2 {options}"),
+        "cluster reassign orders --partition 0 --replicas 2,3",
+    ] {
+        let words: Vec<_> = command.split_whitespace().collect();
+        let output = cluster.millctl(&words).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    // Batches of this size bypass the journal.
+    let line = "x".repeat(500_000) + "\n";
+    for _ in 0..7 {
+        cluster.produce("orders", &line);
+    }
+    cluster.kill(3);
+    cluster.until_health("it is missed", |_, text| {
+        text.contains("broker 3 is fenced")
+    });
+    cluster.kill(2);
+    damage_largest_log(cluster, 2);
+    let corrupt = cluster.start(2);
+    until("it waits", || {
+        corrupt.said().contains("no other in-sync replica")
+    });
+    (corrupt, line.repeat(7))
+}
+
+fn damage_largest_log(cluster: &TestCluster, broker: u32) {
+    let logs = fs::read_dir(cluster.place().join(format!("broker-{broker}/data/logs"))).unwrap();
+    let segments = logs.map(|it| it.unwrap().path().join("00000000000000000000.log"));
+    let segment = segments.max_by_key(|it| it.metadata().map_or(0, |it| it.len()));
+    damage(&segment.unwrap());
+}
+
 #[test]
 fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
     // Delayed delivery adds a companion log.
-    for settings in ["", " --config delivery.delay.max.ms=60000"] {
+    for options in ["", "--config delivery.delay.max.ms=60000"] {
         let cluster = TestCluster::new();
-        let run = |words: &str| {
-            let words: Vec<_> = words.split(' ').collect();
-            let output = cluster.millctl(&words).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
-        run(&format!(
-            "topic create orders --config min.insync.replicas=2{settings}"
-        ));
-        run("cluster reassign orders --partition 0 --replicas 2,3");
-        // Batches of this size bypass the journal.
-        let line = "x".repeat(500_000) + "\n";
-        for _ in 0..8 {
-            cluster.produce("orders", &line);
-        }
-        cluster.kill(3);
-        cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
-        cluster.kill(2);
-        let logs = fs::read_dir(cluster.place().join("broker-2/data/logs")).unwrap();
-        let segments = logs.map(|it| it.unwrap().path().join("00000000000000000000.log"));
-        let segment = segments.max_by_key(|it| it.metadata().map_or(0, |it| it.len()));
-        damage(&segment.unwrap());
-
-        let corrupt = cluster.start(2);
-        until("it waits", || {
-            corrupt.said().contains("no other in-sync replica")
-        });
+        let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options);
         let _eligible = cluster.start(3);
         until("it is repaired", || {
             corrupt.said().contains("copying them from its leader")
         });
         cluster.until_healthy();
         cluster.produce("orders", "after\n");
-        assert!(cluster.read("orders") == line.repeat(8) + "after\n");
+        assert!(cluster.read("orders") == records + "after\n");
     }
+}
+
+#[test]
+fn a_batch_that_is_corrupt_on_every_replica_is_the_only_loss() {
+    let cluster = TestCluster::new();
+    let (first, records) = corrupt_last_in_sync_replica(&cluster, "");
+    damage_largest_log(&cluster, 3);
+    let second = cluster.start(3);
+    until("one is repaired", || {
+        (first.said() + &second.said()).contains("copying them from its leader")
+    });
+    cluster.produce("orders", "after\n");
+    let (_, others) = records.split_once('\n').unwrap();
+    assert!(cluster.read("orders") == format!("{others}after\n"));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod isolation;
 mod probes;
 mod reports;
 mod stalls;
+mod withdrawals;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -14,7 +14,7 @@ use millrace_model::LogId;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, ReplicaFault, ReplicaReport, TIERED_STORAGE};
 
-use super::TICK;
+use super::{TICK, withdrawals};
 use crate::shard::Shard;
 
 /// Maximum number of partitions in one command, about 20 KiB of the metadata log.
@@ -25,18 +25,6 @@ const PARTITIONS_PER_COMMAND: usize = 1000;
 enum Step {
     Report(ReplicaReport),
     Recreate,
-}
-
-impl Shard {
-    /// Gives up the eligibility of a corrupt replica, for as long as its repair waits for that.
-    pub(in crate::shard) fn withdraw(self: &Rc<Self>, log: LogId) {
-        let directories = &self.directories;
-        let is_running = directories.set.is_several() || !directories.withdrawn.borrow().is_empty();
-        directories.withdrawn.borrow_mut().insert(log);
-        if !is_running {
-            self.spawn(run(Rc::clone(self)));
-        }
-    }
 }
 
 /// Runs a round whenever there is a fault and its inputs have changed. Never returns.
@@ -50,7 +38,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .iter()
             .map(|it| fault_of(it.state()))
             .collect();
-        let withdrawing = withdrawing(&shard);
+        let withdrawing = withdrawals::due(&shard).await;
         let has_faults = faults.iter().any(Option::is_some)
             || !withdrawing.is_empty()
             || shard.metadata.cluster().has_replica_faults();
@@ -75,16 +63,6 @@ pub(super) async fn run(shard: Rc<Shard>) {
             false => millrace_runtime::sleep(TICK).await,
         }
     }
-}
-
-/// Returns the partitions whose corrupt replica must give up its eligibility.
-fn withdrawing(shard: &Shard) -> BTreeSet<LogId> {
-    let logs = shard.directories.withdrawn.borrow();
-    logs.iter()
-        .filter_map(|log| shard.open_partition(*log))
-        .filter(|it| it.awaits_withdrawal())
-        .map(|it| it.id().parent())
-        .collect()
 }
 
 async fn round(shard: &Rc<Shard>, withdrawing: &BTreeSet<LogId>) -> Result<(), Refusal> {

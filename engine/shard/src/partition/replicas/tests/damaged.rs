@@ -255,6 +255,19 @@ fn a_replica_that_the_minimum_needs_is_not_cut_before_it_has_withdrawn() {
 }
 
 #[test]
+fn the_leader_skips_nothing_that_a_withdrawn_replica_still_has() {
+    run(|| async {
+        let (world, _) = filled(2, 2).await;
+        world.lose(2);
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+        damage(&world, 1).await;
+        world.find_again(2);
+        world.withdraw(&world.broker(2));
+        comes_back(&world).await;
+    });
+}
+
+#[test]
 fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
     run(|| async {
         let (world, leader) = filled(3, 2).await;
