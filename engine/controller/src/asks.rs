@@ -226,6 +226,7 @@ impl Core {
         match command {
             Ok(command) => {
                 let id = self.propose(pending, &command);
+                self.asks.deletions.record(&command);
                 self.asks.projection.proposed(id, command);
             }
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
@@ -235,6 +236,9 @@ impl Core {
     /// Returns the command for a request, or the reason to reject it. Returns `None` if the result
     /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
+        if let Err(refusal) = self.asks.deletions.check(request) {
+            return Some(Err(refusal));
+        }
         let guard = self.identity().access_guard;
         let plan = |cluster: &Cluster| {
             let command = cluster.plan(request.clone())?;

@@ -414,6 +414,7 @@ impl Core {
                     return;
                 }
             };
+            self.asks.deletions.record(&command);
             let outcome = self.cluster.apply(entry.index, &command);
             if command.named_founding().is_some() {
                 self.commit_founding();

@@ -51,6 +51,7 @@ mod metadata_log;
 mod outside;
 mod port_probes;
 mod projection;
+mod recent_deletions;
 mod run;
 mod snapshots;
 mod start;

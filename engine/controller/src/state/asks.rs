@@ -10,6 +10,7 @@ use millrace_replication::quorum::{Index, ProposalId};
 use super::lifecycle::OwnProposal;
 use super::replies::{Outcome, PeerReply, Reply};
 use crate::projection::Projection;
+use crate::recent_deletions::RecentDeletions;
 
 /// The origin of a change.
 #[derive(Debug)]
@@ -53,6 +54,7 @@ pub(crate) struct PendingChanges {
     /// Commands that go to the quorum together, at the end of `tend_asks`.
     pub(crate) batch: Vec<(ProposalId, Bytes)>,
     pub(crate) projection: Projection,
+    pub(crate) deletions: RecentDeletions,
     /// The last proposal that raises the feature level for the higher limits.
     pub(crate) raise: ProposalId,
 }

@@ -163,6 +163,21 @@ fn what_a_stale_image_would_refuse_is_judged_by_the_leader() {
 }
 
 #[test]
+fn a_repeated_creation_does_not_bring_back_a_deleted_topic() {
+    let world = started(1);
+    let first = leader(&world);
+    let other = other_than(&world, first);
+    let creation = |world: &_, id| request(world, other, create("orders", id, 1, 1));
+    creation(&world, 1).unwrap();
+    let name = "orders".to_owned();
+    request(&world, first, ClusterRequest::DeleteTopic { name }).unwrap();
+    assert_eq!(creation(&world, 1), Err(ErrorCode::RequestTimedOut));
+    world.cut(first);
+    assert_eq!(creation(&world, 1), Err(ErrorCode::RequestTimedOut));
+    assert_eq!(creation(&world, 2), Ok(CommandResult::Done));
+}
+
+#[test]
 fn a_dead_leader_is_replaced_and_fenced() {
     for seed in 0..20 {
         let mut world = started(seed);

@@ -224,14 +224,25 @@ pub async fn delete(
         caller.may_or_with_cluster(Operation::Delete, Resource::topic(name))?;
     }
     check_deletion(&shard.config())?;
-    let (name, id) = match (topic, known) {
+    let is_by_name = matches!(topic, TopicRef::Name(_));
+    let (name, mut id) = match (topic, known) {
         (_, Ok(known)) => (known.name, Some(known.id)),
         // Let the quorum leader decide: this shard may not know a very new topic yet.
         (TopicRef::Name(name), Err(_)) => (name.to_owned(), None),
         (TopicRef::Id(_), Err(refusal)) => return Err(refusal),
     };
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
-    change(shard, request, Intent::Make).await?;
+    if id.is_some() {
+        // The command has the ID, so a delayed copy cannot delete a later topic of the same name.
+        let command = shard.metadata().cluster().plan(request.clone())?;
+        match shard.controller().propose(command).await {
+            Err(refusal) if is_by_name && refusal.code == ErrorCode::UnknownTopicId => id = None,
+            outcome => drop(outcome?),
+        }
+    }
+    if id.is_none() {
+        change(shard, request, Intent::Make).await?;
+    }
     caller.audit_change("topic deleted", Operation::Delete, "topic", &name);
     Ok((name, id))
 }
