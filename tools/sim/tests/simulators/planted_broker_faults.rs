@@ -73,7 +73,7 @@ noticed! { Cluster:
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
     an_end_that_a_follower_tells: engine EndOfFollowerTold from 4;
     a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
-    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 9;
+    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 100;
     #[ignore = "shows in one history of 8, after two simulated minutes"]
     a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 9;
     #[ignore = "shows in one history of 30"]
