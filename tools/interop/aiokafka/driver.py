@@ -733,6 +733,8 @@ def transactions_offsets(context):
         else:
             wait(producer.commit_transaction())
             done = following
+            # This client cannot request stable offsets, and markers are written after the commit returns.
+            until(lambda done=done: wait(reader.committed(part)) == done, "the committed offset does not appear")
         turn += 1
     equal(wait(reader.committed(part)), count, "committed offset")
     wait(reader.stop())
