@@ -139,12 +139,19 @@ impl TestCluster {
 
     /// Starts a stopped broker of the cluster.
     fn start(&self, broker: u32) -> Stranger {
+        self.start_with(broker, &[])
+    }
+
+    /// Starts a stopped broker in its own directory, with additional flags.
+    fn start_with(&self, broker: u32, flags: &[&str]) -> Stranger {
         let place = self.place().join(format!("broker-{broker}"));
         let log = place.join("again.log");
         let child = Command::new(support::broker_bin())
             .arg("serve")
             .arg("--config")
             .arg(place.join("millrace.toml"))
+            .args(flags)
+            .current_dir(&place)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log).unwrap())
@@ -285,7 +292,11 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
 
 /// Writes records to brokers 2 and 3, kills broker 3 and then broker 2, and restarts broker 2 with a
 /// corrupt log. Returns that process and the records.
-fn corrupt_last_in_sync_replica(cluster: &TestCluster, options: &str) -> (Stranger, String) {
+fn corrupt_last_in_sync_replica(
+    cluster: &TestCluster,
+    options: &str,
+    flags: &[&str],
+) -> (Stranger, String) {
     for command in [
         &format!("topic create orders --config min.insync.replicas=2 {options}"),
         "cluster reassign orders --partition 0 --replicas 2,3",
@@ -305,7 +316,7 @@ fn corrupt_last_in_sync_replica(cluster: &TestCluster, options: &str) -> (Strang
     });
     cluster.kill(2);
     damage_largest_log(cluster, 2);
-    let corrupt = cluster.start(2);
+    let corrupt = cluster.start_with(2, flags);
     until("it waits", || {
         corrupt.said().contains("no other in-sync replica")
     });
@@ -321,10 +332,14 @@ fn damage_largest_log(cluster: &TestCluster, broker: u32) {
 
 #[test]
 fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
-    // Delayed delivery adds a companion log.
-    for options in ["", "--config delivery.delay.max.ms=60000"] {
+    for (options, flags) in [
+        ("", &[][..]),
+        ("", &["--data-dirs", "data,second"]),
+        // Delayed delivery adds a companion log.
+        ("--config delivery.delay.max.ms=60000", &[]),
+    ] {
         let cluster = TestCluster::new();
-        let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options);
+        let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options, flags);
         let _eligible = cluster.start(3);
         until("it is repaired", || {
             corrupt.said().contains("copying them from its leader")
@@ -338,7 +353,7 @@ fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
 #[test]
 fn a_batch_that_is_corrupt_on_every_replica_is_the_only_loss() {
     let cluster = TestCluster::new();
-    let (first, records) = corrupt_last_in_sync_replica(&cluster, "");
+    let (first, records) = corrupt_last_in_sync_replica(&cluster, "", &[]);
     damage_largest_log(&cluster, 3);
     let second = cluster.start(3);
     until("one is repaired", || {

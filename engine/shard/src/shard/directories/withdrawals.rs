@@ -1,18 +1,20 @@
 //! Selects the corrupt replicas that give up their eligibility, so that they can truncate their
 //! logs and copy them again. [`reports`] sends the commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{LogId, ShardCount};
+use millrace_model::{BrokerId, LogId, ShardCount};
+use millrace_net::task_watch::{Work, named};
+use millrace_runtime::{Class, sleep, spawn};
 use millrace_wire::{OffsetSpec, Request, Response};
 
 use super::reports;
 use crate::shard::Shard;
 
-/// Timeout for all requests to leaders in one round, which delay the reports of directory faults.
+/// Timeout for all requests to a leader in one round, which delay the reports of directory faults.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Shard {
@@ -29,27 +31,44 @@ impl Shard {
 
 /// Returns the partitions that wait for a withdrawal and whose leader serves requests. If the
 /// leader's log has failed, the corrupt replica has the only usable copy.
-pub(super) async fn due(shard: &Shard) -> BTreeSet<LogId> {
-    let mut waiting = shard.directories.withdrawn.borrow().clone();
-    waiting.retain(|log| {
-        shard
-            .open_partition(*log)
-            .is_some_and(|it| it.awaits_withdrawal())
-    });
-    let mut due = BTreeSet::new();
-    let asking = async {
-        for log in waiting.into_iter().map(LogId::parent) {
-            if ask_leader(shard, log).await.is_some() {
-                due.insert(log);
-            }
+pub(super) async fn due(shard: &Rc<Shard>) -> BTreeSet<LogId> {
+    let mut waiting: BTreeMap<BrokerId, BTreeSet<LogId>> = BTreeMap::new();
+    for &log in shard.directories.withdrawn.borrow().iter() {
+        if let Some(partition) = shard.open_partition(log)
+            && partition.awaits_withdrawal()
+            && let Ok(Some(leader)) = shard.metadata.partition(log).map(|it| it.leader)
+        {
+            waiting.entry(leader).or_default().insert(log.parent());
         }
-    };
-    or(asking, async { millrace_runtime::sleep(TIMEOUT).await }).await;
+    }
+    // Query the leaders concurrently, so that an unreachable one blocks only its own partitions.
+    let queries: Vec<_> = waiting
+        .into_iter()
+        .map(|(leader, logs)| served_by(Rc::clone(shard), leader, logs))
+        .map(|query| spawn(Class::Background, named(Work::Background, query)))
+        .collect();
+    let mut due = BTreeSet::new();
+    for query in queries {
+        due.extend(query.await);
+    }
     due
 }
 
-async fn ask_leader(shard: &Shard, log: LogId) -> Option<Response> {
-    let leader = shard.metadata.partition(log).ok()?.leader?;
+/// Returns the partitions for which `leader` answers a request before the timeout.
+async fn served_by(shard: Rc<Shard>, leader: BrokerId, logs: BTreeSet<LogId>) -> Vec<LogId> {
+    let mut served = Vec::new();
+    let asking = async {
+        for log in logs {
+            if ask_leader(&shard, leader, log).await.is_some() {
+                served.push(log);
+            }
+        }
+    };
+    or(asking, async { sleep(TIMEOUT).await }).await;
+    served
+}
+
+async fn ask_leader(shard: &Shard, leader: BrokerId, log: LogId) -> Option<Response> {
     let shards = ShardCount::new(shard.metadata.cluster().broker(leader)?.shards)?;
     let at = OffsetSpec::Earliest;
     let request = Request::ListOffset { log, at };
