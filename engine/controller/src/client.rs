@@ -103,6 +103,20 @@ impl ControllerClient {
             .await?
     }
 
+    /// Waits until every shard of this broker has applied what the quorum leader has applied.
+    ///
+    /// # Errors
+    /// No quorum leader accepts changes, as for [`Self::request`].
+    pub async fn catch_up(&self) -> Result<(), Refusal> {
+        // No topic has an empty name, so a leader of any release rejects this without a write.
+        // The rejection is withheld until this broker has reached the leader's state.
+        let name = String::new();
+        match self.request(ClusterRequest::DeleteTopic { name }).await {
+            Err(refusal) if refusal.code != ErrorCode::UnknownTopicOrPartition => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+
     /// Delivers a quorum message from an authenticated broker. `claim` is the sender's founding ID,
     /// or `None` if its version predates founding IDs. The message is dropped if the queue is full,
     /// because the protocol retransmits.

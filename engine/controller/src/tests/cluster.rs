@@ -163,6 +163,28 @@ fn what_a_stale_image_would_refuse_is_judged_by_the_leader() {
 }
 
 #[test]
+fn catching_up_shows_the_current_topic_of_a_name() {
+    let world = started(1);
+    let leads = leader(&world);
+    let other = other_than(&world, leads);
+    let id_at = |broker| image(&world, broker).topic_named("orders").unwrap().id;
+    let catch_up = || {
+        let client = world.nodes[&other].client.clone();
+        world.ask(async move { client.catch_up().await.map_err(|it| it.code) })
+    };
+    request(&world, other, create("orders", 1, 1, 1)).unwrap();
+    world.cut(other);
+    let name = "orders".to_owned();
+    request(&world, leads, ClusterRequest::DeleteTopic { name }).unwrap();
+    request(&world, leads, create("orders", 2, 1, 1)).unwrap();
+    assert_eq!(catch_up(), Err(ErrorCode::RequestTimedOut));
+    assert_ne!(id_at(other), id_at(leads));
+    world.heal();
+    assert_eq!(catch_up(), Ok(()));
+    assert_eq!(id_at(other), id_at(leads));
+}
+
+#[test]
 fn a_repeated_creation_does_not_bring_back_a_deleted_topic() {
     let world = started(1);
     let first = leader(&world);

@@ -234,7 +234,7 @@ pub(crate) async fn delete_topics(
             },
         };
         let (name, topic_id) = match &result {
-            Ok((name, id)) => (Some(name.clone()), id.unwrap_or_default()),
+            Ok((name, id)) => (Some(name.clone()), *id),
             Err(_) => (topic.name, topic.topic_id),
         };
         let (error_code, error_message) = told(result.map(drop));
@@ -262,7 +262,7 @@ async fn delete(
     context: &RequestContext,
     asked: TopicRef<'_>,
     partitions: u32,
-) -> Result<(String, Option<TopicId>), Refusal> {
+) -> Result<(String, TopicId), Refusal> {
     context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
     let deleted = topics::delete(shard, &context.caller(), asked).await?;
     context.has_changed(Intent::Make, DELETE_KNOWS_QUOTA, partitions);

@@ -204,7 +204,7 @@ pub async fn grow(
     Ok(())
 }
 
-/// Deletes a topic and its records. Returns its name, and its id if this shard knew it.
+/// Deletes a topic and its records. Returns its name and ID.
 ///
 /// # Errors
 /// The caller is not authorized, the topic does not exist or is internal, or topic deletion is
@@ -213,35 +213,29 @@ pub async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
     topic: TopicRef<'_>,
-) -> Result<(String, Option<TopicId>), Refusal> {
-    let known = names::find(shard, topic);
-    let name = match (&known, topic) {
-        (Ok(known), _) => Some(known.name.as_str()),
-        (Err(_), TopicRef::Name(name)) => Some(name),
-        (Err(_), TopicRef::Id(_)) => None,
+) -> Result<(String, TopicId), Refusal> {
+    let name = match topic {
+        TopicRef::Name(name) => Ok(name.to_owned()),
+        TopicRef::Id(_) => names::find(shard, topic).map(|known| known.name),
     };
-    if let Some(name) = name {
+    if let Ok(name) = &name {
         caller.may_or_with_cluster(Operation::Delete, Resource::topic(name))?;
     }
     check_deletion(&shard.config())?;
+    let name = name?;
     let is_by_name = matches!(topic, TopicRef::Name(_));
-    let (name, mut id) = match (topic, known) {
-        (_, Ok(known)) => (known.name, Some(known.id)),
-        // Let the quorum leader decide: this shard may not know a very new topic yet.
-        (TopicRef::Name(name), Err(_)) => (name.to_owned(), None),
-        (TopicRef::Id(_), Err(refusal)) => return Err(refusal),
-    };
-    let request = ClusterRequest::DeleteTopic { name: name.clone() };
-    if id.is_some() {
-        // The command has the ID, so a delayed copy cannot delete a later topic of the same name.
-        let command = shard.metadata().cluster().plan(request.clone())?;
-        match shard.controller().propose(command).await {
-            Err(refusal) if is_by_name && refusal.code == ErrorCode::UnknownTopicId => id = None,
-            outcome => drop(outcome?),
-        }
+    if is_by_name {
+        shard.controller().catch_up().await?;
     }
-    if id.is_none() {
-        change(shard, request, Intent::Make).await?;
+    // The command has the ID, so a delayed copy cannot delete a later topic of the same name.
+    let request = ClusterRequest::DeleteTopic { name: name.clone() };
+    let command = shard.metadata().cluster().plan(request)?;
+    let id = names::find(shard, topic)?.id;
+    if let Err(mut refusal) = shard.controller().propose(command).await {
+        if is_by_name && refusal.code == ErrorCode::UnknownTopicId {
+            refusal.code = ErrorCode::UnknownTopicOrPartition;
+        }
+        return Err(refusal);
     }
     caller.audit_change("topic deleted", Operation::Delete, "topic", &name);
     Ok((name, id))
