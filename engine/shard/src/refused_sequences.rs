@@ -10,8 +10,7 @@
 //!
 //! A batch that follows a rejected one is therefore rejected with the same error until the first is
 //! retried, unless the log can verify that it is next in sequence. If the client abandons the
-//! batch, the rejections stop by themselves: a producer has no more batches in flight than a broker
-//! remembers per producer, so no more than that are rejected.
+//! batch, the rejections stop after `MAX_BEHIND` later batches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,6 +22,10 @@ use millrace_storage::{REMEMBERED_BATCHES, is_after};
 /// Maximum number of producers tracked per shard. Most retry within 100 ms, here or on another
 /// broker.
 const MAX_PRODUCERS: usize = 1 << 16;
+
+/// Maximum number of batches that are rejected because they follow a rejected one. A producer that
+/// reconnects leaves batches on its earlier connections, so this covers four full pipelines.
+const MAX_BEHIND: usize = 4 * (REMEMBERED_BATCHES - 1);
 
 /// Time after which no batch can still be in flight behind a rejected one. A producer that
 /// continued on another broker may never return, or return only after the log has forgotten it.
@@ -98,7 +101,7 @@ impl<K: Ord> RefusedSequences<K> {
             epoch: stamp.epoch,
             sequence: stamp.base_sequence,
             code,
-            behind: REMEMBERED_BATCHES - 1,
+            behind: MAX_BEHIND,
         };
         refused.insert(key, first);
     }
@@ -191,17 +194,29 @@ mod tests {
     }
 
     #[test]
+    fn batches_from_an_earlier_connection_do_not_end_the_rejections() {
+        let refused_sequences = RefusedSequences::default();
+        refused_sequences.note((), stamp(0, 0), CODE);
+        assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
+        refused_sequences.note((), stamp(0, 0), CODE);
+        for sequence in (1..5).chain(1..5) {
+            let code = refused_sequences.refuses((), stamp(0, sequence), false);
+            assert_eq!(code, Some(CODE));
+        }
+    }
+
+    #[test]
     fn a_client_that_gives_a_batch_up_goes_on() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), CODE);
-        for sequence in 1..5 {
+        for sequence in 1..=16 {
             assert_eq!(
                 refused_sequences.refuses((), stamp(0, sequence), false),
                 Some(CODE)
             );
         }
-        assert_eq!(refused_sequences.refuses((), stamp(0, 5), false), None);
-        refused_sequences.note((), stamp(0, 6), CODE);
+        assert_eq!(refused_sequences.refuses((), stamp(0, 17), false), None);
+        refused_sequences.note((), stamp(0, 18), CODE);
         assert_eq!(refused_sequences.refuses((), stamp(1, 0), false), None);
         assert!(refused_sequences.is_empty());
     }

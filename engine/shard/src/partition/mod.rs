@@ -468,11 +468,11 @@ impl Partition {
         self.stats.refused(code);
     }
 
-    /// Builds an error whose message names the partition and, if it is full, the disk.
+    /// Builds an error whose message names the partition and, if it is the cause, the full disk.
     fn refusal(&self, code: ErrorCode, why: impl std::fmt::Display) -> Refusal {
         let name = self.name();
         let message = match self.log.trouble() {
-            Some(Trouble::Latched(Latch::Full)) => {
+            Some(Trouble::Latched(Latch::Full)) if code == ErrorCode::KafkaStorageError => {
                 let (broker, space) = (self.context.broker, self.directory().describe_space());
                 format!(
                     "{name}: the disk of broker {broker} is full ({space}); records are refused until there is room"
