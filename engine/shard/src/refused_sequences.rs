@@ -6,11 +6,11 @@
 //! makes librdkafka start a new epoch for all partitions and resend batches that another broker may
 //! have stored without acknowledging them, which creates duplicates. Alternatively, the log does
 //! not know the producer yet and accepts any sequence. The client then assumes that the rejected
-//! batch was stored, and it is lost. Kafka has both problems.
+//! batch was stored, and it is lost. Kafka 4.3 has both problems.
 //!
 //! A batch that follows a rejected one is therefore rejected with the same error until the first is
 //! retried, unless the log can verify that it is next in sequence. If the client abandons the
-//! batch, the rejections stop after `MAX_BEHIND` later batches.
+//! batch, the rejections stop once more batches have arrived than can have been in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,9 +23,13 @@ use millrace_storage::{REMEMBERED_BATCHES, is_after};
 /// broker.
 const MAX_PRODUCERS: usize = 1 << 16;
 
-/// Maximum number of batches that are rejected because they follow a rejected one. A producer that
-/// reconnects leaves batches on its earlier connections, so this covers four full pipelines.
-const MAX_BEHIND: usize = 4 * (REMEMBERED_BATCHES - 1);
+/// Maximum number of batches in flight behind one attempt. A producer that reconnects leaves that
+/// many on each earlier connection, so the attempts add up.
+const BEHIND_PER_ATTEMPT: usize = REMEMBERED_BATCHES - 1;
+
+/// Minimum number of later batches that are rejected. It covers attempts that were not counted
+/// here, such as those made before the broker knew the partition.
+const MIN_BEHIND: usize = 4 * BEHIND_PER_ATTEMPT;
 
 /// Time after which no batch can still be in flight behind a rejected one. A producer that
 /// continued on another broker may never return, or return only after the log has forgotten it.
@@ -49,6 +53,8 @@ struct RejectedBatch {
     code: ErrorCode,
     /// The number of later batches that may still be in flight.
     behind: usize,
+    /// Whether it was retried since. The entry then only keeps `behind` for another rejection.
+    is_retried: bool,
 }
 
 impl<K> Default for RefusedSequences<K> {
@@ -85,23 +91,28 @@ impl<K: Ord> RefusedSequences<K> {
         }
         let mut refused = self.refused.borrow_mut();
         let key = (partition, stamp.id);
-        let is_first = refused.get(&key).is_none_or(|known| {
-            known.epoch < stamp.epoch
+        let known = refused.get(&key).copied();
+        let is_first = known.is_none_or(|known| {
+            known.is_retried
+                || known.epoch < stamp.epoch
                 || known.epoch == stamp.epoch && !is_after(stamp.base_sequence, known.sequence)
         });
         if !is_first {
             return;
         }
-        if refused.len() >= MAX_PRODUCERS && !refused.contains_key(&key) {
+        if refused.len() >= MAX_PRODUCERS && known.is_none() {
             // A full map consists of producers that never retried.
             refused.clear();
         }
+        let same_epoch = known.filter(|known| known.epoch == stamp.epoch);
+        let outstanding = same_epoch.map_or(0, |known| known.behind);
         let first = RejectedBatch {
             at: millrace_runtime::now(),
             epoch: stamp.epoch,
             sequence: stamp.base_sequence,
             code,
-            behind: MAX_BEHIND,
+            behind: MIN_BEHIND.max(outstanding + BEHIND_PER_ATTEMPT),
+            is_retried: false,
         };
         refused.insert(key, first);
     }
@@ -121,8 +132,11 @@ impl<K: Ord> RefusedSequences<K> {
         if stamp.epoch < first.epoch || stamp.epoch == first.epoch && is_before {
             return None;
         }
-        let is_behind = stamp.epoch == first.epoch && stamp.base_sequence != first.sequence;
-        if is_behind && !in_turn && first.behind > 0 {
+        if stamp.epoch == first.epoch && stamp.base_sequence == first.sequence {
+            first.is_retried = true;
+            return None;
+        }
+        if stamp.epoch == first.epoch && !first.is_retried && !in_turn && first.behind > 0 {
             first.behind -= 1;
             return Some(first.code);
         }
@@ -173,8 +187,8 @@ mod tests {
             Some(CODE)
         );
         assert_eq!(refused_sequences.refuses("p", stamp(0, 10), false), None);
-        assert!(refused_sequences.is_empty());
         assert_eq!(refused_sequences.refuses("p", stamp(0, 20), false), None);
+        assert!(refused_sequences.is_empty());
     }
 
     #[test]
@@ -194,15 +208,31 @@ mod tests {
     }
 
     #[test]
-    fn batches_from_an_earlier_connection_do_not_end_the_rejections() {
+    fn batches_from_earlier_connections_do_not_end_the_rejections() {
+        for connections in [2, 5, 100] {
+            let refused_sequences = RefusedSequences::default();
+            for _ in 0..connections {
+                assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
+                refused_sequences.note((), stamp(0, 0), CODE);
+            }
+            for sequence in (0..connections).flat_map(|_| 1..5) {
+                let code = refused_sequences.refuses((), stamp(0, sequence), false);
+                assert_eq!(code, Some(CODE), "{connections} connections");
+            }
+        }
+    }
+
+    #[test]
+    fn a_later_rejection_replaces_a_retried_batch() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), CODE);
         assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-        refused_sequences.note((), stamp(0, 0), CODE);
-        for sequence in (1..5).chain(1..5) {
-            let code = refused_sequences.refuses((), stamp(0, sequence), false);
-            assert_eq!(code, Some(CODE));
-        }
+        refused_sequences.note((), stamp(0, 1), CODE);
+        assert_eq!(
+            refused_sequences.refuses((), stamp(0, 2), false),
+            Some(CODE)
+        );
+        assert_eq!(refused_sequences.refuses((), stamp(0, 1), false), None);
     }
 
     #[test]
