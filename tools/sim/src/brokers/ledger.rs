@@ -265,6 +265,30 @@ impl Partition {
         Ok(())
     }
 
+    /// Checks that the offsets below each record leave room for its producer's earlier records.
+    /// This detects missing records in a part of the log that was deleted unread.
+    fn audit_offsets(
+        &self,
+        partition: i32,
+        idempotent: impl Fn(u32) -> bool,
+    ) -> Result<(), Violation> {
+        let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
+        let mut required = 0;
+        for (offset, sent) in &self.at {
+            if idempotent(sent.producer) {
+                let count = counts.entry(sent.producer).or_default();
+                required += sent.number.saturating_sub(*count);
+                *count = (*count).max(sent.number + 1);
+            }
+            ensure!(
+                required <= *offset,
+                "partition {partition}: {sent:?} is at {offset}, but {required} records precede it"
+            );
+            required += 1;
+        }
+        Ok(())
+    }
+
     fn audit(
         &self,
         partition: i32,
@@ -310,6 +334,24 @@ impl Partition {
                  end offset is {end}"
             );
         }
-        Ok(())
+        self.audit_offsets(partition, idempotent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_does_not_hide_skipped_records() {
+        for (offset, is_valid) in [(6, true), (5, false)] {
+            let ledger = Ledger::default();
+            ledger.deletes(0, u64::MAX);
+            let record = |producer, number| RecordId { producer, number };
+            ledger.read(0, 0, record(1, 0));
+            ledger.read(0, offset, record(2, 5));
+            ledger.audit(0, offset + 1, |_| true);
+            assert_eq!(ledger.violation().is_none(), is_valid);
+        }
     }
 }
