@@ -78,10 +78,11 @@ fn forwarding_carries_what_the_kernel_does_not_place() {
         );
         assert_eq!(counts.dropped_full, 0);
     }
-    let sum = |count: fn(&Counts) -> u64| counts.iter().map(count).sum::<u64>();
-    assert!(sum(|counts| counts.forwarded_out) > 0, "{counts:?}");
-    assert_eq!(
-        sum(|counts| counts.forwarded_out),
-        sum(|counts| counts.forwarded_in)
-    );
+    assert!(counts.iter().any(|it| it.forwarded_out > 0), "{counts:?}");
+    // The datagrams that close the last connection may still be on their way.
+    let sum = |count: fn(Counts) -> u64| {
+        let shards = 0..usize::from(SHARDS);
+        shards.map(|shard| count(broker.counts(shard))).sum::<u64>()
+    };
+    support::until(|| (sum(|it| it.forwarded_out) == sum(|it| it.forwarded_in)).then_some(()));
 }

@@ -349,14 +349,15 @@ pub fn chunks(total: usize, chunk: usize) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Retries `ask` until it returns a value.
+/// Retries `ask` until it returns a value, and panics if it never does.
 pub fn until<T>(mut ask: impl FnMut() -> Option<T>) -> T {
-    loop {
+    for _ in 0..30_000 {
         if let Some(answer) = ask() {
             return answer;
         }
         std::thread::sleep(Duration::from_millis(10));
     }
+    panic!("the condition was never met");
 }
 
 /// Resident memory of this process in bytes.
