@@ -105,6 +105,9 @@ final class Rights {
                 program.start();
                 for (int count = 0; count < 3; count++) Security.write(producer, from, "word");
                 Suite.equal(Clients.values(Clients.take(reader, 3)), List.of("1", "2", "3"), "counts");
+                // Write implies Describe. A producer that loses both may lose the partition's leader before it sends the batch, and
+                // closing the application then waits for the delivery timeout.
+                allow(admin, onTopic(login, to, AclOperation.DESCRIBE));
                 withhold(context, admin, writes, "Write", () -> Security.write(producer, from, "word"));
             }
         } finally {
