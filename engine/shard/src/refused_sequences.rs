@@ -10,7 +10,7 @@
 //!
 //! A batch that follows a rejected one is therefore rejected with the same error until the first is
 //! retried, unless the log can verify that it is next in sequence. If the client abandons the
-//! batch, the rejections stop once more batches have arrived than can have been in flight.
+//! batch, the rejections stop once both `MIN_BEHIND` and `MIN_WAIT` are reached.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,13 +23,13 @@ use millrace_storage::{REMEMBERED_BATCHES, is_after};
 /// broker.
 const MAX_PRODUCERS: usize = 1 << 16;
 
-/// Maximum number of batches in flight behind one attempt. A producer that reconnects leaves that
-/// many on each earlier connection, so the attempts add up.
-const BEHIND_PER_ATTEMPT: usize = REMEMBERED_BATCHES - 1;
+/// Minimum number of batches that are rejected because they follow a rejected one. A producer that
+/// reconnects leaves batches on its earlier connections, so this covers four full pipelines.
+const MIN_BEHIND: usize = 4 * (REMEMBERED_BATCHES - 1);
 
-/// Minimum number of later batches that are rejected. It covers attempts that were not counted
-/// here, such as those made before the broker knew the partition.
-const MIN_BEHIND: usize = 4 * BEHIND_PER_ATTEMPT;
+/// Time after a rejection during which any number of later batches is rejected. The Java client
+/// needs longer than this for `MIN_BEHIND` retries with its default backoff.
+const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// Time after which no batch can still be in flight behind a rejected one. A producer that
 /// continued on another broker may never return, or return only after the log has forgotten it.
@@ -53,8 +53,9 @@ struct RejectedBatch {
     code: ErrorCode,
     /// The number of later batches that may still be in flight.
     behind: usize,
-    /// Whether it was retried since. The entry then only keeps `behind` for another rejection.
-    is_retried: bool,
+    /// Whether a later batch has been in sequence since. The log then contains the rejected batch,
+    /// but may still truncate it.
+    is_in_log: bool,
 }
 
 impl<K> Default for RefusedSequences<K> {
@@ -91,28 +92,29 @@ impl<K: Ord> RefusedSequences<K> {
         }
         let mut refused = self.refused.borrow_mut();
         let key = (partition, stamp.id);
-        let known = refused.get(&key).copied();
-        let is_first = known.is_none_or(|known| {
-            known.is_retried
-                || known.epoch < stamp.epoch
-                || known.epoch == stamp.epoch && !is_after(stamp.base_sequence, known.sequence)
-        });
-        if !is_first {
-            return;
-        }
-        if refused.len() >= MAX_PRODUCERS && known.is_none() {
-            // A full map consists of producers that never retried.
+        let sequence = match refused.get(&key) {
+            Some(known) if known.epoch > stamp.epoch => return,
+            Some(known)
+                if known.epoch == stamp.epoch && is_after(stamp.base_sequence, known.sequence) =>
+            {
+                if !known.is_in_log {
+                    return;
+                }
+                known.sequence
+            }
+            _ => stamp.base_sequence,
+        };
+        if refused.len() >= MAX_PRODUCERS && !refused.contains_key(&key) {
+            // A full map consists of producers that never retried on this broker.
             refused.clear();
         }
-        let same_epoch = known.filter(|known| known.epoch == stamp.epoch);
-        let outstanding = same_epoch.map_or(0, |known| known.behind);
         let first = RejectedBatch {
             at: millrace_runtime::now(),
             epoch: stamp.epoch,
-            sequence: stamp.base_sequence,
+            sequence,
             code,
-            behind: MIN_BEHIND.max(outstanding + BEHIND_PER_ATTEMPT),
-            is_retried: false,
+            behind: MIN_BEHIND,
+            is_in_log: false,
         };
         refused.insert(key, first);
     }
@@ -132,12 +134,13 @@ impl<K: Ord> RefusedSequences<K> {
         if stamp.epoch < first.epoch || stamp.epoch == first.epoch && is_before {
             return None;
         }
-        if stamp.epoch == first.epoch && stamp.base_sequence == first.sequence {
-            first.is_retried = true;
+        let is_behind = stamp.epoch == first.epoch && stamp.base_sequence != first.sequence;
+        if is_behind && in_turn {
+            first.is_in_log = true;
             return None;
         }
-        if stamp.epoch == first.epoch && !first.is_retried && !in_turn && first.behind > 0 {
-            first.behind -= 1;
+        if is_behind && (first.behind > 0 || millrace_runtime::now() < first.at + MIN_WAIT) {
+            first.behind = first.behind.saturating_sub(1);
             return Some(first.code);
         }
         refused.remove(&key);
@@ -171,6 +174,12 @@ mod tests {
         }
     }
 
+    fn set_rejection_time(refused_sequences: &RefusedSequences<()>, at: Instant) {
+        for first in refused_sequences.refused.borrow_mut().values_mut() {
+            first.at = at;
+        }
+    }
+
     #[test]
     fn what_is_behind_a_refused_batch_is_refused_until_it_comes_again() {
         let refused_sequences = RefusedSequences::default();
@@ -187,8 +196,8 @@ mod tests {
             Some(CODE)
         );
         assert_eq!(refused_sequences.refuses("p", stamp(0, 10), false), None);
-        assert_eq!(refused_sequences.refuses("p", stamp(0, 20), false), None);
         assert!(refused_sequences.is_empty());
+        assert_eq!(refused_sequences.refuses("p", stamp(0, 20), false), None);
     }
 
     #[test]
@@ -209,37 +218,29 @@ mod tests {
 
     #[test]
     fn batches_from_earlier_connections_do_not_end_the_rejections() {
-        for connections in [2, 5, 100] {
-            let refused_sequences = RefusedSequences::default();
-            for _ in 0..connections {
-                assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-                refused_sequences.note((), stamp(0, 0), CODE);
-            }
-            for sequence in (0..connections).flat_map(|_| 1..5) {
-                let code = refused_sequences.refuses((), stamp(0, sequence), false);
-                assert_eq!(code, Some(CODE), "{connections} connections");
-            }
-        }
-    }
-
-    #[test]
-    fn a_later_rejection_replaces_a_retried_batch() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), CODE);
         assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-        refused_sequences.note((), stamp(0, 1), CODE);
-        assert_eq!(
-            refused_sequences.refuses((), stamp(0, 2), false),
-            Some(CODE)
-        );
-        assert_eq!(refused_sequences.refuses((), stamp(0, 1), false), None);
+        refused_sequences.note((), stamp(0, 0), CODE);
+        set_rejection_time(&refused_sequences, Instant::now() + FORGOTTEN_AFTER);
+        for sequence in (0..100).flat_map(|_| 1..5) {
+            let code = refused_sequences.refuses((), stamp(0, sequence), false);
+            assert_eq!(code, Some(CODE));
+        }
     }
 
     #[test]
     fn a_client_that_gives_a_batch_up_goes_on() {
         let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, 0), CODE);
+        // The length of the outage does not prolong the rejections.
+        for _ in 0..100 {
+            assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
+            refused_sequences.note((), stamp(0, 0), CODE);
+        }
+        let before = Instant::now().checked_sub(MIN_WAIT);
+        set_rejection_time(&refused_sequences, before.expect("the clock began earlier"));
         for sequence in 1..=16 {
+            refused_sequences.note((), stamp(0, sequence + 1), CODE);
             assert_eq!(
                 refused_sequences.refuses((), stamp(0, sequence), false),
                 Some(CODE)
@@ -258,6 +259,29 @@ mod tests {
         assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
         assert!(!refused_sequences.is_empty());
         assert_eq!(refused_sequences.refuses((), stamp(0, 500), true), None);
+        let code = ErrorCode::ThrottlingQuotaExceeded;
+        refused_sequences.note((), stamp(0, 500), code);
+        assert_eq!(
+            refused_sequences.refuses((), stamp(0, 501), false),
+            Some(code)
+        );
+        assert_eq!(refused_sequences.refuses((), stamp(0, 500), true), None);
+        assert_eq!(refused_sequences.refuses((), stamp(0, 501), true), None);
+    }
+
+    #[test]
+    fn a_rejected_batch_stays_first_when_the_log_truncates_it() {
+        let refused_sequences = RefusedSequences::default();
+        // A former leader still has batches 0 and 1 in its log.
+        refused_sequences.note((), stamp(0, 0), CODE);
+        assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
+        refused_sequences.note((), stamp(0, 2), CODE);
+        // It truncates them and becomes the leader again.
+        for sequence in [1, 2] {
+            let code = refused_sequences.refuses((), stamp(0, sequence), false);
+            assert_eq!(code, Some(CODE));
+        }
+        assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
         assert!(refused_sequences.is_empty());
     }
 
@@ -275,9 +299,7 @@ mod tests {
         assert!(!refused_sequences.is_empty());
         let before = Instant::now().checked_sub(FORGOTTEN_AFTER);
         let before = before.expect("the clock began earlier");
-        for first in refused_sequences.refused.borrow_mut().values_mut() {
-            first.at = before;
-        }
+        set_rejection_time(&refused_sequences, before);
         refused_sequences.looked_at.set(Some(before));
         assert!(refused_sequences.is_empty());
     }
