@@ -27,9 +27,9 @@ const MAX_PRODUCERS: usize = 1 << 16;
 /// reconnects leaves batches on its earlier connections, so this covers four full pipelines.
 const MIN_BEHIND: usize = 4 * (REMEMBERED_BATCHES - 1);
 
-/// Time after a rejection during which any number of later batches is rejected. The Java client
-/// needs longer than this for `MIN_BEHIND` retries with its default backoff.
-const MIN_WAIT: Duration = Duration::from_secs(5);
+/// Time after a rejection during which any number of later batches is rejected. It is short,
+/// because a client that has abandoned the batch makes no progress during it.
+const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Time after which no batch can still be in flight behind a rejected one. A producer that
 /// continued on another broker may never return, or return only after the log has forgotten it.
@@ -46,16 +46,13 @@ pub struct RefusedSequences<K> {
 /// The first rejected batch of a producer.
 #[derive(Clone, Copy)]
 struct RejectedBatch {
-    /// The time of its latest rejection.
+    /// The time of its latest rejection, or of the latest batch in sequence behind it.
     at: Instant,
     epoch: ProducerEpoch,
     sequence: Sequence,
     code: ErrorCode,
     /// The number of later batches that may still be in flight.
     behind: usize,
-    /// Whether a later batch has been in sequence since. The log then contains the rejected batch,
-    /// but may still truncate it.
-    is_in_log: bool,
 }
 
 impl<K> Default for RefusedSequences<K> {
@@ -92,18 +89,13 @@ impl<K: Ord> RefusedSequences<K> {
         }
         let mut refused = self.refused.borrow_mut();
         let key = (partition, stamp.id);
-        let sequence = match refused.get(&key) {
-            Some(known) if known.epoch > stamp.epoch => return,
-            Some(known)
-                if known.epoch == stamp.epoch && is_after(stamp.base_sequence, known.sequence) =>
-            {
-                if !known.is_in_log {
-                    return;
-                }
-                known.sequence
-            }
-            _ => stamp.base_sequence,
-        };
+        let is_first = refused.get(&key).is_none_or(|known| {
+            known.epoch < stamp.epoch
+                || known.epoch == stamp.epoch && !is_after(stamp.base_sequence, known.sequence)
+        });
+        if !is_first {
+            return;
+        }
         if refused.len() >= MAX_PRODUCERS && !refused.contains_key(&key) {
             // A full map consists of producers that never retried on this broker.
             refused.clear();
@@ -111,10 +103,9 @@ impl<K: Ord> RefusedSequences<K> {
         let first = RejectedBatch {
             at: millrace_runtime::now(),
             epoch: stamp.epoch,
-            sequence,
+            sequence: stamp.base_sequence,
             code,
             behind: MIN_BEHIND,
-            is_in_log: false,
         };
         refused.insert(key, first);
     }
@@ -136,7 +127,7 @@ impl<K: Ord> RefusedSequences<K> {
         }
         let is_behind = stamp.epoch == first.epoch && stamp.base_sequence != first.sequence;
         if is_behind && in_turn {
-            first.is_in_log = true;
+            (first.at, first.behind) = (millrace_runtime::now(), MIN_BEHIND);
             return None;
         }
         if is_behind && (first.behind > 0 || millrace_runtime::now() < first.at + MIN_WAIT) {
@@ -145,6 +136,26 @@ impl<K: Ord> RefusedSequences<K> {
         }
         refused.remove(&key);
         None
+    }
+
+    /// Forgets the rejected batch that precedes `in_turn`, a batch that is in sequence. It is kept
+    /// while `is_uncommitted`, because the log may still truncate it.
+    pub(crate) fn forget_committed(
+        &self,
+        partition: K,
+        in_turn: ProducerStamp,
+        is_uncommitted: impl FnOnce(Sequence) -> bool,
+    ) {
+        let mut refused = self.refused.borrow_mut();
+        let key = (partition, in_turn.id);
+        let is_committed = refused.get(&key).is_some_and(|first| {
+            first.epoch == in_turn.epoch
+                && is_after(in_turn.base_sequence, first.sequence)
+                && !is_uncommitted(first.sequence)
+        });
+        if is_committed {
+            refused.remove(&key);
+        }
     }
 
     /// Removes and returns a producer's entry, so that the caller can track it under a more precise
@@ -256,17 +267,12 @@ mod tests {
     fn a_batch_in_its_turn_shows_that_another_broker_has_taken_the_refused_one() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 3), CODE);
+        refused_sequences.forget_committed((), stamp(0, 2), |_| false);
         assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
         assert!(!refused_sequences.is_empty());
+        refused_sequences.forget_committed((), stamp(0, 500), |_| false);
         assert_eq!(refused_sequences.refuses((), stamp(0, 500), true), None);
-        let code = ErrorCode::ThrottlingQuotaExceeded;
-        refused_sequences.note((), stamp(0, 500), code);
-        assert_eq!(
-            refused_sequences.refuses((), stamp(0, 501), false),
-            Some(code)
-        );
-        assert_eq!(refused_sequences.refuses((), stamp(0, 500), true), None);
-        assert_eq!(refused_sequences.refuses((), stamp(0, 501), true), None);
+        assert!(refused_sequences.is_empty());
     }
 
     #[test]
@@ -274,6 +280,7 @@ mod tests {
         let refused_sequences = RefusedSequences::default();
         // A former leader still has batches 0 and 1 in its log.
         refused_sequences.note((), stamp(0, 0), CODE);
+        refused_sequences.forget_committed((), stamp(0, 2), |first| first == Sequence(0));
         assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
         refused_sequences.note((), stamp(0, 2), CODE);
         // It truncates them and becomes the leader again.

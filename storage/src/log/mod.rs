@@ -360,6 +360,13 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().producers.is_in_turn(stamp)
     }
 
+    /// Returns the base offset of the batch with this stamp, if it is one of the producer's
+    /// remembered batches.
+    #[must_use]
+    pub fn offset_of_batch(&self, stamp: &ProducerStamp) -> Option<Offset> {
+        self.shared.state.borrow().producers.offset_of_batch(stamp)
+    }
+
     /// Whether frames are pending and no task is writing. If so, the caller should spawn
     /// [`Log::write_pending`].
     #[must_use]

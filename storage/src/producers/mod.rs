@@ -231,6 +231,15 @@ impl Producers {
                 .any(|batch| batch.first == stamp.base_sequence)
     }
 
+    /// Returns the base offset of the batch with this stamp, if it is one of the producer's
+    /// remembered batches.
+    pub(crate) fn offset_of_batch(&self, stamp: &ProducerStamp) -> Option<Offset> {
+        let known = self.known.get(&stamp.id);
+        let batches = known.filter(|known| known.epoch == stamp.epoch)?.batches();
+        let batch = batches.iter().find(|it| it.first == stamp.base_sequence)?;
+        Some(batch.base)
+    }
+
     /// Returns the stamp for the producer's next batch in this epoch.
     pub(crate) fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
         let newest = self.known.get(&id).and_then(|known| known.newest(epoch));

@@ -58,6 +58,24 @@ fn the_next_batch_and_those_remembered_are_in_their_turn() {
 }
 
 #[test]
+fn only_remembered_batches_have_an_offset() {
+    let producers = after(6);
+    for (epoch, first, offset) in [
+        (0, 50, Some(50)),
+        (0, 0, None),
+        (0, 60, None),
+        (1, 50, None),
+    ] {
+        let stamp = ProducerStamp {
+            id: ProducerId(7),
+            epoch: ProducerEpoch(epoch),
+            base_sequence: Sequence(first),
+        };
+        assert_eq!(producers.offset_of_batch(&stamp), offset.map(Offset));
+    }
+}
+
+#[test]
 fn gaps_and_overlaps_are_out_of_order() {
     let producers = after(2);
     assert_eq!(

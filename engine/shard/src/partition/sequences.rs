@@ -28,6 +28,15 @@ impl Partition {
             return Ok(());
         };
         let in_turn = self.log.is_in_turn(&stamp);
+        if in_turn {
+            refused_sequences.forget_committed(self.id, stamp, |base_sequence| {
+                let offset = self.log.offset_of_batch(&ProducerStamp {
+                    base_sequence,
+                    ..stamp
+                });
+                offset.is_some_and(|offset| offset >= self.last_high_watermark())
+            });
+        }
         match refused_sequences.refuses(self.id, stamp, in_turn) {
             Some(code) => Err(code),
             None => Ok(()),

@@ -51,10 +51,10 @@ final class Rights {
     }
 
     /**
-     * Takes a right away and waits until the broker has written down what is missing: that, or the right to know of the resource, which it
-     * implies and clients ask for first. Apache Kafka keeps another kind of list.
+     * Revokes a right and waits until the audit log reports a denial of one of `operations`. A client may be denied Describe first,
+     * which the right implies. Apache Kafka has a different audit log, which is not checked.
      */
-    private static void withhold(Suite.Context context, Admin admin, AclBinding right, String operation, Suite.Attempt needing) throws Exception {
+    private static void withhold(Suite.Context context, Admin admin, AclBinding right, List<String> operations, Suite.Attempt needing) throws Exception {
         Clients.get(admin.deleteAcls(List.of(right.toFilter())).all());
         needing.run();
         Path audit = context.secured.resolve("audit");
@@ -64,7 +64,7 @@ final class Rights {
         Suite.until(() -> {
             try (Stream<String> lines = Files.lines(audit)) {
                 return lines.filter(line -> wanted.stream().allMatch(line::contains))
-                    .anyMatch(line -> Stream.of(operation, "Describe").anyMatch(each -> line.contains("\"operation\":\"" + each + "\"")));
+                    .anyMatch(line -> operations.stream().anyMatch(each -> line.contains("\"operation\":\"" + each + "\"")));
             } catch (IOException error) {
                 throw new AssertionError(error);
             }
@@ -108,7 +108,7 @@ final class Rights {
                 // Write implies Describe. A producer that loses both may lose the partition's leader before it sends the batch, and
                 // closing the application then waits for the delivery timeout.
                 allow(admin, onTopic(login, to, AclOperation.DESCRIBE));
-                withhold(context, admin, writes, "Write", () -> Security.write(producer, from, "word"));
+                withhold(context, admin, writes, List.of("Write"), () -> Security.write(producer, from, "word"));
             }
         } finally {
             Child.remove(place);
@@ -161,7 +161,7 @@ final class Rights {
                 try (KafkaConsumer<byte[], byte[]> reader = Security.reader(context, Security.ALICE, "rights-copy", "here." + topic)) {
                     Suite.equal(Clients.values(Clients.take(reader, written.size())), written, "lines that MirrorMaker has copied");
                 }
-                withhold(context, admin, reads, "Read", () -> {});
+                withhold(context, admin, reads, List.of("Read", "Describe"), () -> {});
             }
         } finally {
             Child.remove(place);
