@@ -179,6 +179,11 @@ pub(crate) struct Trailer {
 }
 
 impl Trailer {
+    /// Returns the position of the footer from a trailer that has not been validated.
+    pub(crate) fn footer_position(block: &[u8; BLOCK_LEN]) -> u64 {
+        u64::from_le_bytes(*block[32..].first_chunk().expect("a block is longer"))
+    }
+
     /// Encodes the trailer as one device block.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
         let mut out = vec![0; SEALED_FROM];

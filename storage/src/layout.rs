@@ -48,7 +48,24 @@ pub(crate) const CLEAN_SUFFIX: &str = ".clean";
 
 /// Parses the base offset from a segment's file name.
 pub(crate) fn segment_base(name: &str) -> Option<Offset> {
-    let digits = name.strip_suffix(".log")?;
+    offset_in(name, ".log")
+}
+
+/// The suffix of an empty file that records the deletion of the segments below its offset, when the
+/// disk is too full for the log-start file.
+pub(crate) const START_MARKER_SUFFIX: &str = ".start";
+
+pub(crate) fn start_marker_name(start: Offset) -> String {
+    segment_name(start).replace(".log", START_MARKER_SUFFIX)
+}
+
+/// The checkpoint of the active segment. Every release removes files with this suffix before it
+/// writes to a log, so a checkpoint cannot become stale.
+pub(crate) const CHECKPOINT_FILE: &str = "checkpoint.clean";
+
+/// Parses a file name that consists of an offset and `suffix`.
+pub(crate) fn offset_in(name: &str, suffix: &str) -> Option<Offset> {
+    let digits = name.strip_suffix(suffix)?;
     let plain = digits.len() == OFFSET_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
     plain.then(|| digits.parse().ok()).flatten()
 }

@@ -52,8 +52,8 @@ pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, Shar
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
-    Appended, Block, CacheLoan, CopiedMove, FrameRun, Log, LogEnds, LogMove, LogStats,
-    MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, TieredStart,
+    Appended, Block, CacheLoan, CopiedMove, CopyRequest, FrameRun, Log, LogEnds, LogMove, LogStats,
+    MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, ReplicaSource, SetAside, TieredStart,
 };
 pub use lost_file::Lost;
 pub use millrace_model::EpochStart;

@@ -70,6 +70,8 @@ millrace_model::planted_faults! {
     UploadAboveDurable,
     /// Eviction removes the leader epochs of the evicted records.
     EpochsCutAtLocalStart,
+    /// Recovery takes the first remaining segment for the start of the log.
+    StartInferredFromFiles,
     /// A tiered log is compacted locally.
     TieredCompactedLocally,
 }

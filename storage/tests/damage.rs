@@ -3,6 +3,11 @@
 
 mod support;
 
+mod damage {
+    mod checkpoints;
+    mod rebuilding;
+}
+
 use millrace_model::{Offset, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::{ChangeError, Latch, Log, Lost, read_only};

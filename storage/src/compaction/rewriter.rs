@@ -87,7 +87,7 @@ impl Rewriter {
     }
 
     /// Copies a frame, changing only its delete horizon.
-    fn copy(&mut self, frame: &Frame<'_>, delete_horizon: Timestamp) {
+    pub(crate) fn copy(&mut self, frame: &Frame<'_>, delete_horizon: Timestamp) {
         let start = self.begin_frame(frame.header());
         self.out.extend_from_slice(frame.bytes());
         if frame.header().delete_horizon != delete_horizon {
@@ -106,6 +106,18 @@ impl Rewriter {
             // still query the new one.
             self.segment.add_aborted(aborted);
         }
+    }
+
+    /// Leaves room for frames that are missing, which recovery then finds as damage.
+    pub(crate) fn leave_gap(&mut self) {
+        self.close_write();
+        self.out.resize(self.out.len() + BLOCK_LEN, 0);
+    }
+
+    /// Adds a write header that confirms all offsets below `end` as durable.
+    pub(crate) fn confirm(&mut self, epoch: LeaderEpoch, end: Offset) {
+        self.close_write();
+        self.open_write(epoch, end);
     }
 
     fn add_empty(&mut self, mut empty: EmptyFrame, batches: &NewestBatches) {

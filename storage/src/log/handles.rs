@@ -62,6 +62,9 @@ impl<D: Disk> Log<D> {
             self.changed().await;
         }
         if self.is_current(key) {
+            if is_missing {
+                Box::pin(self.suspect_if_missing(key)).await;
+            }
             return opened.map(Some);
         }
         storage.files.close_use(key, Use::Read);

@@ -27,6 +27,12 @@ impl<D: Disk> Log<D> {
             }
             state.latch.take()
         };
+        let written = self.write_behind_hole().await;
+        self.shared.state.borrow_mut().latch = latch;
+        written.map(|()| true)
+    }
+
+    async fn write_behind_hole(&self) -> Result<(), DiskError> {
         self.write_all().await?;
         let bytes = self.behind_hole().await?;
         let place = self.shared.state.borrow().appender.written().clone();
@@ -48,9 +54,7 @@ impl<D: Disk> Log<D> {
         let file = self.file(place.segment, Use::WriteOnSync).await?;
         let page = self.shared.storage.page_of(&bytes);
         file.write_at(&page, place.position.block_ceil().0).await?;
-        file.sync().await?;
-        self.shared.state.borrow_mut().latch = latch;
-        Ok(true)
+        file.sync().await
     }
 
     /// Builds the block-aligned bytes to write after the log's end.

@@ -8,9 +8,10 @@ use super::last_block::LastBlock;
 use super::state::State;
 use super::{Log, Maintained};
 use crate::ChangeError;
-use crate::disk::{Disk, DiskError, File};
+use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::files::Use;
 use crate::footer::Footer;
+use crate::layout::start_marker_name;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, Expired, SegmentFacts};
@@ -18,6 +19,7 @@ use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::watch::Pass;
 use millrace_model::{Offset, Timestamp};
+use std::io::ErrorKind;
 
 /// After this idle time, a log releases its tail pages, indexes and open files. The time is long
 /// relative to the cost of reopening a file, but short enough for an operator to observe.
@@ -71,6 +73,7 @@ impl<D: Disk> Log<D> {
         }
         self.remove_expired(round, &mut done).await;
         self.maintain_tiers(round, &mut done).await;
+        self.expire_set_aside().await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
             let _ = self.vouch().await;
@@ -328,8 +331,8 @@ impl<D: Disk> Log<D> {
 
     /// Deletes the `count` oldest segments, which must be sealed, and returns how many were
     /// deleted. The log start offset is advanced durably first, then the segments are unlisted,
-    /// then their files are removed. On a full disk the start cannot be written, so the first
-    /// remaining segment defines it.
+    /// then their files are removed. On a full disk the log-start file cannot be written, so a
+    /// start marker records the deletion.
     async fn remove_oldest(&self, count: usize) -> Result<usize, DiskError> {
         // Otherwise, leftovers from compaction would appear to be the oldest segments at the next
         // open.
@@ -372,7 +375,7 @@ impl<D: Disk> Log<D> {
         self.shared.storage.disk.sync_dir(&self.shared.dir).await
     }
 
-    /// Deletes the `count` oldest segments without recording the new log start offset. The new
+    /// Deletes the `count` oldest segments without writing the log-start file. The new
     /// start is published only once the deletion is durable, because a crash before then restores
     /// the old one. Readers that find the file missing wait; see [`Log::file`]. If the deletion
     /// cannot be made durable, the start is unknown until the log is reopened.
@@ -381,7 +384,15 @@ impl<D: Disk> Log<D> {
         for _ in 0..count {
             let oldest = self.shared.state.borrow().segments.front().cloned();
             let Some(segment) = oldest else { break };
+            // Some file systems have no room even for an empty file until the segment is gone.
+            let is_marked = match self.mark_start(segment.end).await {
+                Err(error) if error.source.kind() == ErrorKind::StorageFull => false,
+                marked => marked.map(|()| true)?,
+            };
             storage.disk.remove_file(&self.path(segment.base)).await?;
+            if !is_marked && let Err(error) = self.mark_start(segment.end).await {
+                tracing::warn!(log = %self.name(), %error, "cannot record the deletion of a segment");
+            }
             storage
                 .disk
                 .sync_dir(&self.shared.dir)
@@ -396,6 +407,16 @@ impl<D: Disk> Log<D> {
             storage.cache.forget_segment(self.key_of(&segment));
         }
         Ok(())
+    }
+
+    /// Durably records that the segments below `start` may be deleted, without using a block.
+    async fn mark_start(&self, start: Offset) -> Result<(), DiskError> {
+        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        let mode = OpenMode::CreateNew(Durability::OnSync);
+        match disk.open(&dir.join(start_marker_name(start)), mode).await {
+            Err(error) if error.source.kind() != ErrorKind::AlreadyExists => Err(error),
+            _ => disk.sync_dir(dir).await,
+        }
     }
 
     /// Writes the log-start file for a log that starts at `to` without its `count` oldest segments,

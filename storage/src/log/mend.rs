@@ -1,11 +1,13 @@
 //! Repairs damage to acknowledged records. Until the repair, the log serves only the data before
 //! the damage.
 //!
+//! These are the remedies for a log that cannot be [rebuilt](Log::rebuild).
 //! If no other replica has the records, they are [skipped](Log::skip_damage). Otherwise the log is
 //! [cut](Log::cut_damage) before them and replicates them again. The caller decides, because it
 //! knows about the other replicas.
 
 use super::Log;
+use super::rebuild::{ReplicaSource, Unavailable};
 use super::recover::RepairPlan;
 use crate::disk::Disk;
 use crate::layout::segment_base;
@@ -14,6 +16,7 @@ use crate::producers::ProducerSnapshot;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::{ChangeError, Latch};
 use millrace_model::Offset;
+use std::collections::BTreeMap;
 
 impl<D: Disk> Log<D> {
     /// Whether recovery or a reader has found damage that has not been repaired yet.
@@ -50,6 +53,18 @@ impl<D: Disk> Log<D> {
     /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
     /// latches the log. On a full disk nothing is changed.
     pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<Lost>, ChangeError> {
+        self.skip_unavailable(suspects, None).await
+    }
+
+    /// Like [`Log::skip_damage`], after copying all damaged frames that `source` has.
+    ///
+    /// # Errors
+    /// Same as [`Log::skip_damage`].
+    pub async fn skip_unavailable(
+        &self,
+        suspects: &[Offset],
+        source: Option<&dyn ReplicaSource>,
+    ) -> Result<Vec<Lost>, ChangeError> {
         let draining = DrainRequest::new(self);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
@@ -73,6 +88,19 @@ impl<D: Disk> Log<D> {
         self.begin_mending(|end| end).await?;
         drop(draining);
         let unprepared = self.shared.ahead.enter().await;
+        if let Some(source) = source {
+            let mut copied = BTreeMap::new();
+            let rebuilt = self
+                .rebuild_segments(source, Unavailable::LeaveGap, &mut copied)
+                .await;
+            if let Err(error) = rebuilt {
+                if !copied.is_empty() {
+                    self.fail(&error.to_string());
+                }
+                self.end_truncating();
+                return Err(error.into());
+            }
+        }
         let mending = RepairPlan {
             suspects,
             ..RepairPlan::default()
@@ -171,7 +199,10 @@ impl<D: Disk> Log<D> {
 
     /// Writes the pending frames, then rejects appends, and reads at or above the offset that
     /// `until` computes from the log end.
-    async fn begin_mending(&self, until: impl FnOnce(Offset) -> Offset) -> Result<(), ChangeError> {
+    pub(super) async fn begin_mending(
+        &self,
+        until: impl FnOnce(Offset) -> Offset,
+    ) -> Result<(), ChangeError> {
         self.drain().await;
         {
             let mut state = self.shared.state.borrow_mut();
@@ -204,10 +235,10 @@ impl<D: Disk> Log<D> {
 }
 
 /// Holds back appends while it exists, so that the writer of a saturated log finishes.
-struct DrainRequest<'a, D: Disk>(&'a Log<D>);
+pub(super) struct DrainRequest<'a, D: Disk>(&'a Log<D>);
 
 impl<'a, D: Disk> DrainRequest<'a, D> {
-    fn new(log: &'a Log<D>) -> Self {
+    pub(super) fn new(log: &'a Log<D>) -> Self {
         log.shared.state.borrow_mut().drain_requests += 1;
         Self(log)
     }

@@ -23,7 +23,11 @@
 //! | `walk` | reads a whole segment sequentially |
 //! | `truncate` | truncates the log or empties it |
 //! | `relocate` | moves the log to another data directory |
-//! | `mend` | repairs damage |
+//! | `scrub` | validates stored blocks |
+//! | `rebuild` | replaces damaged frames with those of other replicas |
+//! | `salvage` | reads the intact frames of a log that may be damaged |
+//! | `mend` | skips or truncates damage |
+//! | `set_aside` | keeps the records that a truncation removes |
 //! | `transactions` | transactional appends, markers, the last stable offset |
 //! | `journal` | hands frames to the shard's journal and replays them |
 //! | `hole` | preserves journal records that follow missing ones |
@@ -49,14 +53,18 @@ mod maintain;
 mod mend;
 mod prepare;
 mod read;
+mod rebuild;
 mod recover;
 mod relocate;
 mod remote;
 mod repair;
 mod replace;
 mod replica;
+mod salvage;
+mod scrub;
 mod seal;
 mod sent;
+mod set_aside;
 mod state;
 mod tiers;
 mod transactions;
@@ -77,10 +85,13 @@ use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
+pub use rebuild::ReplicaSource;
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
 pub use remote::CacheLoan;
 pub use replica::LogEnds;
+pub use salvage::CopyRequest;
 use sent::{ProducerInput, TransactionMode};
+pub use set_aside::SetAside;
 use state::State;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -256,7 +267,8 @@ impl<D: Disk> Log<D> {
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
-        let (recovered, report) = recover::recover(storage, &dir, seed, now, None).await?;
+        let (recovered, report) =
+            recover::recover(storage, &dir, seed, now, settings.tiers(), None).await?;
         let written = recovered.appender.written().offset;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {

@@ -3,13 +3,15 @@
 //! Sealed segments are read from their trailers. The last segment is scanned, as is any other with
 //! an invalid trailer, or with an invalid footer that the log's state depends on.
 //! [`crate::recovery`] decides what to do where a scan stops, and this module does it. A damaged
-//! log is never written to.
+//! log is never written to, except that an empty file takes the place of a missing first segment.
 
+mod checkpoint;
 mod files;
 mod mend;
 
 use super::repair::Scanned;
 use super::seal::SegmentEnd;
+use super::set_aside::SetAside;
 use super::state::Recovered;
 use crate::Latch;
 use crate::appender::{Appender, LogPosition};
@@ -50,7 +52,7 @@ struct Recovery<'a, D: Disk> {
     /// Whether the two copies in the log-start file agree. `None` if the file is missing or
     /// unreadable.
     start_agrees: Option<bool>,
-    /// Whether the log-start file exists but is unreadable.
+    /// Whether the log-start file is unreadable, or is missing from a tiered log.
     has_lost_start: bool,
     last_file_len: u64,
     /// The start of the last write with a valid frame in the most recently scanned segment.
@@ -60,6 +62,10 @@ struct Recovery<'a, D: Disk> {
     /// The skipped ranges.
     lost: Vec<Lost>,
     has_lost_file: bool,
+    has_checkpoint: bool,
+    /// The offsets of the [start markers](crate::layout::START_MARKER_SUFFIX).
+    start_markers: Vec<Offset>,
+    set_aside: Vec<SetAside>,
     /// Whether the directory has no entries.
     is_empty: bool,
     report: RecoveryReport,
@@ -72,6 +78,7 @@ pub(crate) async fn recover<D: Disk>(
     dir: &Path,
     seed: u32,
     now: Timestamp,
+    is_tiered: bool,
     mending: Option<RepairPlan>,
 ) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
     storage.disk.create_dir_all(dir).await?;
@@ -92,6 +99,9 @@ pub(crate) async fn recover<D: Disk>(
         mending,
         lost: Vec::new(),
         has_lost_file: false,
+        has_checkpoint: false,
+        start_markers: Vec::new(),
+        set_aside: Vec::new(),
         is_empty: false,
         report: RecoveryReport::default(),
     };
@@ -101,9 +111,16 @@ pub(crate) async fn recover<D: Disk>(
     let files = recovery.read_trailers(bases).await?;
     let files = recovery.leave_out_merged(files).await?;
     let files = recovery.leave_out(files).await?;
-    let files = recovery.close_gaps(files).await?;
+    let mut files = recovery.close_gaps(files).await?;
     recovery.list_segments(&files);
-    let state = recovery.replay().await?;
+    let mut state = recovery.replay().await?;
+    if let Some(base) = recovery.missing_start(is_tiered) {
+        files.insert(0, recovery.create_placeholder(base).await?);
+        recovery.segments.clear();
+        recovery.damage = None;
+        recovery.list_segments(&files);
+        state = recovery.replay().await?;
+    }
     recovery.finish(state).await
 }
 
@@ -134,6 +151,9 @@ impl<D: Disk> Recovery<'_, D> {
 
     /// Rebuilds the state at the log end, scanning segments as necessary.
     async fn replay(&mut self) -> Result<ReplayState, DiskError> {
+        if let Some(state) = self.resume_checkpoint().await? {
+            return Ok(state);
+        }
         let mut footers = self.needed_footers().await?;
         let mut state = Some(self.state_at_first()?);
         let mut n = 0;
@@ -405,6 +425,7 @@ impl<D: Disk> Recovery<'_, D> {
             has_lost_life: self.has_lost_start && self.mending.is_none(),
             latch: self.damage,
             lost: self.lost,
+            set_aside: self.set_aside,
             space: Space::of_file(self.last_file_len),
         };
         self.report

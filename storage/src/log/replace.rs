@@ -11,11 +11,12 @@ use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
 use millrace_model::Offset;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// The write size in bytes.
-const WRITE_LEN: usize = 1 << 20;
+pub(super) const WRITE_LEN: usize = 1 << 20;
 
 impl<D: Disk> Log<D> {
     /// Compacts the first of `sources`, and as many following ones as fit in `segment.bytes`, into
@@ -28,13 +29,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<usize, Halt> {
         let name = self.shared.dir.join(clean_name(sources[0].base));
         let disk = &self.shared.storage.disk;
-        // Remove any leftover from an earlier attempt.
-        match disk.remove_file(&name).await {
-            Err(error) if !error.is_not_found() => return Err(error.into()),
-            _ => {}
-        }
-        let mode = OpenMode::CreateNew(Durability::OnSync);
-        let file = disk.open(&name, mode).await?;
+        let file = self.create_temporary(&name).await?;
         let written = match self.write_new(&file, sources, work).await {
             Ok((count, segment, removed)) => {
                 drop(file);
@@ -57,6 +52,18 @@ impl<D: Disk> Log<D> {
         done.bytes_after += segment.bytes();
         done.records_removed += removed;
         Ok(count)
+    }
+
+    /// Creates a file in place of any leftover from an earlier attempt.
+    pub(super) async fn create_temporary(&self, path: &Path) -> Result<D::File, DiskError> {
+        let disk = &self.shared.storage.disk;
+        match disk.remove_file(path).await {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => {
+                disk.open(path, OpenMode::CreateNew(Durability::OnSync))
+                    .await
+            }
+        }
     }
 
     /// Writes, seals and syncs the new segment. Returns the number of sources used, the segment,
@@ -127,7 +134,7 @@ impl<D: Disk> Log<D> {
         Ok((count, segment, removed))
     }
 
-    async fn write_blocks(
+    pub(super) async fn write_blocks(
         &self,
         file: &D::File,
         (at, blocks): (Position, Vec<u8>),

@@ -80,6 +80,10 @@ impl SegmentEnd {
         file.sync().await
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     pub(super) const fn stage(&self) -> Stage {
         Stage::Sealed {
             footer_at: self.footer_at,
@@ -183,6 +187,19 @@ impl<D: Disk> Log<D> {
         let from = self.shared.dir.join(&spare.name);
         self.shared.storage.disk.rename(&from, path).await?;
         Ok(spare.len)
+    }
+
+    /// Removes the files that are kept for reuse, so that other logs can use their space.
+    pub async fn release_spares(&self) {
+        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
+        let spares = std::mem::take(&mut self.shared.state.borrow_mut().spares);
+        for Spare { name, len } in spares {
+            storage.recycled_bytes.update(|it| it.saturating_sub(len));
+            // The next recovery removes a file that remains.
+            if storage.disk.remove_file(&dir.join(name)).await.is_ok() {
+                let _ = storage.disk.sync_dir(dir).await;
+            }
+        }
     }
 
     /// Keeps a deleted segment's file for reuse, or removes it.

@@ -5,6 +5,7 @@ mod append;
 
 use super::last_block::BoundaryFrame;
 use super::relocate::Writes;
+use super::set_aside::SetAside;
 use super::tiers::Tiering;
 use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
@@ -12,6 +13,7 @@ use crate::disk::Disk;
 use crate::journal::LogProgress;
 use crate::lost_file::Lost;
 use crate::planted::{Planted, is_planted};
+use crate::position::Position;
 use crate::producers::{ProducerShare, Producers};
 use crate::segment::Segment;
 use crate::space::Space;
@@ -72,6 +74,9 @@ pub(crate) struct State<D: Disk> {
     pub(crate) suspects: Vec<Offset>,
     /// Records that were damaged and are skipped.
     pub(crate) lost: Vec<Lost>,
+    pub(super) set_aside: Vec<SetAside>,
+    /// The segment, offset and position at which the last read of a damaged log's files ended.
+    pub(super) salvage_cursor: Option<(Offset, Offset, Position)>,
     /// The clock when the log was opened.
     opened: Timestamp,
     /// Whether a write failed on a full disk, so that its remains must be truncated before the next
@@ -150,6 +155,7 @@ pub(crate) struct Recovered<D: Disk> {
     pub(crate) life: u32,
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,
+    pub(crate) set_aside: Vec<SetAside>,
     pub(crate) lost: Vec<Lost>,
     pub(crate) space: Space,
 }
@@ -197,6 +203,8 @@ impl<D: Disk> State<D> {
             has_hole: false,
             suspects: Vec::new(),
             lost: recovered.lost,
+            set_aside: recovered.set_aside,
+            salvage_cursor: None,
             opened: now,
             needs_repair: false,
             probe_at: now,
@@ -257,6 +265,7 @@ impl<D: Disk> State<D> {
         self.life = recovered.life;
         self.has_lost_life = recovered.has_lost_life;
         self.has_hole = false;
+        self.salvage_cursor = None;
         self.merged = Vec::new();
         (self.suspects, self.lost) = (Vec::new(), recovered.lost);
         if !matches!(self.latch, Some(Latch::Failed(_))) {

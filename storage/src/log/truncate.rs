@@ -234,7 +234,15 @@ impl<D: Disk> Log<D> {
             (state.seed, state.clock)
         };
         let is_mending = mending.is_some();
-        let (recovered, _) = recover(&shared.storage, &shared.dir, seed, now, mending).await?;
+        let (recovered, _) = recover(
+            &shared.storage,
+            &shared.dir,
+            seed,
+            now,
+            self.settings().tiers(),
+            mending,
+        )
+        .await?;
         shared
             .storage
             .cache

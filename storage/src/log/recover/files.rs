@@ -2,13 +2,15 @@
 //! leftovers from compaction, truncation and retention.
 
 use super::Recovery;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Trailer;
 use crate::layout::{
-    CLEAN_SUFFIX, DAMAGED_SUFFIX, LOST_FILE, NEW_LOST_FILE, NEW_START_FILE, START_FILE,
-    segment_base, segment_name,
+    CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, LOST_FILE, NEW_LOST_FILE, NEW_START_FILE,
+    START_FILE, START_MARKER_SUFFIX, offset_in, segment_base, segment_name, start_marker_name,
 };
 use crate::log::seal::SPARE_SUFFIX;
+use crate::log::set_aside::SetAside;
+use crate::planted::{Planted, is_planted};
 use crate::segment::{Segment, Stage};
 use millrace_model::{Offset, Timestamp};
 
@@ -26,6 +28,15 @@ impl<D: Disk> Recovery<'_, D> {
         self.is_empty = entries.is_empty();
         for entry in entries {
             let path = self.dir.join(&entry.name);
+            if let Some(start) = offset_in(&entry.name, START_MARKER_SUFFIX) {
+                self.start_markers.push(start);
+                continue;
+            }
+            if let Some(file) = SetAside::parse(&entry.name) {
+                self.set_aside.push(file);
+                continue;
+            }
+            self.has_checkpoint |= entry.name == CHECKPOINT_FILE;
             match segment_base(&entry.name) {
                 Some(base) if !entry.is_dir => bases.push(base),
                 _ if entry.name == START_FILE || entry.name.ends_with(DAMAGED_SUFFIX) => {}
@@ -130,6 +141,40 @@ impl<D: Disk> Recovery<'_, D> {
         let before = &files[live - 1].trailer;
         let leads_up = before.is_some_and(|trailer| trailer.next == base);
         live - usize::from(leads_up)
+    }
+
+    /// Returns the recorded start of the log if the first segment begins above it. Neither a request
+    /// nor retention has then deleted the records in between.
+    pub(super) fn missing_start(&mut self, is_tiered: bool) -> Option<Offset> {
+        let first = self.segments.front().map(|segment| segment.base);
+        let stale = self.start_markers.iter().filter(|it| Some(**it) != first);
+        let stale = stale.map(|it| self.dir.join(start_marker_name(*it)));
+        self.obsolete.extend(stale);
+        let markers = self.start_markers.iter().filter(|it| Some(**it) <= first);
+        let recorded = self.start.local_start().max(self.log_start_seen);
+        let recorded = markers.copied().fold(recorded, Offset::max);
+        let first = first.filter(|first| *first > recorded)?;
+        self.has_lost_start |= is_tiered && self.start_agrees.is_none();
+        let tier = self.start.tier.filter(|tier| !tier.is_held);
+        let is_in_bucket = tier.is_some_and(|tier| tier.head.end >= first);
+        // A lost log-start file may have recorded the deletion.
+        let is_explained = is_in_bucket || self.has_lost_start;
+        (!is_explained && !is_planted(Planted::StartInferredFromFiles)).then_some(recorded)
+    }
+
+    /// Creates an empty file for a missing segment, which is then handled like a damaged one.
+    pub(super) async fn create_placeholder(
+        &mut self,
+        base: Offset,
+    ) -> Result<SegmentFile, DiskError> {
+        self.open(base, OpenMode::CreateNew(Durability::OnSync))
+            .await?;
+        self.storage.disk.sync_dir(self.dir).await?;
+        self.note(format!("the segment with offset {base} is missing"));
+        Ok(SegmentFile {
+            base,
+            trailer: None,
+        })
     }
 
     /// Builds the segment list from the trailers. A segment without a valid trailer is listed as

@@ -76,14 +76,7 @@ impl<D: Disk> Recovery<'_, D> {
             if let Some(base) = end.map(|trailer| trailer.next)
                 && base < file.base
             {
-                let path = self.dir.join(segment_name(base));
-                let mode = OpenMode::CreateNew(Durability::OnSync);
-                self.storage.disk.open(&path, mode).await?;
-                self.storage.disk.sync_dir(self.dir).await?;
-                whole.push(SegmentFile {
-                    base,
-                    trailer: None,
-                });
+                whole.push(self.create_placeholder(base).await?);
             }
             whole.push(file);
         }

@@ -1,0 +1,351 @@
+//! Rebuilds a damaged segment from its intact frames and other replicas' copies of the rest.
+//!
+//! The new segment is written beside the old one and renamed over it, so a crash leaves one of the
+//! two. It has no footer, which recovery adds.
+//!
+//! **Invariant:** a rebuilt segment has every intact frame of the old one that was durable.
+
+use super::Log;
+use super::mend::DrainRequest;
+use super::replace::WRITE_LEN;
+use super::salvage::CopyRequest;
+use crate::compaction::{RewriteContext, Rewriter};
+use crate::disk::{Disk, DiskError, File};
+use crate::layout::clean_name;
+use crate::segment::Segment;
+use crate::{ChangeError, Latch};
+use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// The other replicas of a log.
+pub trait ReplicaSource {
+    /// Returns the first result of [`Log::read_copy`] on another replica that is not empty.
+    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>>;
+}
+
+/// What to do about frames that no replica supplies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unavailable {
+    /// Leave the segment unchanged.
+    Abort,
+    /// Copy the other frames. The caller skips the remaining damage.
+    LeaveGap,
+}
+
+impl<D: Disk> Log<D> {
+    /// Replaces the known damage with frames from `source`. Returns the number of bytes copied, or
+    /// `None` if no segment could be completed. Recovery can find further damage afterwards.
+    ///
+    /// # Errors
+    /// Same as [`Log::skip_damage`].
+    pub async fn rebuild(&self, source: &dyn ReplicaSource) -> Result<Option<u64>, ChangeError> {
+        let draining = DrainRequest::new(self);
+        // A latched log is reported below.
+        let _ = self.vouch().await;
+        if self.keep_hole().await? {
+            self.shared.state.borrow_mut().has_hole = false;
+        }
+        let _alone = (
+            self.without_compaction().await,
+            self.shared.device.enter().await,
+            self.shared.changes.enter().await,
+        );
+        self.begin_mending(|end| end).await?;
+        drop(draining);
+        let _unprepared = self.shared.ahead.enter().await;
+        let mut copied = BTreeMap::new();
+        let rebuilt = self
+            .rebuild_segments(source, Unavailable::Abort, &mut copied)
+            .await;
+        if copied.is_empty() {
+            self.end_truncating();
+            return Ok(rebuilt.map(|()| None)?);
+        }
+        let (before, suspects) = (self.latched(), self.shared.state.borrow().suspects.clone());
+        if let Err(error) = self.recover_anew(None).await {
+            // The indexes in memory no longer describe the files.
+            self.fail(&error.to_string());
+            self.end_truncating();
+            return Err(error.into());
+        }
+        for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
+            self.suspect(base);
+        }
+        let offset = |latch| match latch {
+            Some(Latch::Damaged { offset, .. }) => Some(offset),
+            _ => None,
+        };
+        let is_stuck = offset(self.latched()).is_some_and(|it| Some(it) <= offset(before));
+        Ok((!is_stuck).then(|| copied.values().sum()))
+    }
+
+    /// Rebuilds the damaged segments' files, and records the bytes copied for each. The caller must
+    /// hold all gates, and rerun recovery if there are any.
+    pub(super) async fn rebuild_segments(
+        &self,
+        source: &dyn ReplicaSource,
+        unavailable: Unavailable,
+        copied: &mut BTreeMap<Offset, u64>,
+    ) -> Result<(), DiskError> {
+        self.remove_merged().await?;
+        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        // The active segment comes first: recovery would stop a working log at damage there.
+        for (base, end) in self.damaged_segments().await?.into_iter().rev() {
+            let temporary = dir.join(clean_name(base));
+            let file = self.create_temporary(&temporary).await?;
+            let built = SegmentBuilder::new(self, source, unavailable, file, base)
+                .build(end)
+                .await;
+            let Ok(Some((first, bytes))) = built else {
+                // Recovery removes a file that remains.
+                let _ = disk.remove_file(&temporary).await;
+                built?;
+                match unavailable {
+                    Unavailable::Abort => break,
+                    Unavailable::LeaveGap => continue,
+                }
+            };
+            disk.rename(&temporary, &self.path(first)).await?;
+            copied.insert(base, bytes);
+            disk.sync_dir(dir).await?;
+            if first < base {
+                disk.remove_file(&self.path(base)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the base and end offsets of the damaged or missing segments.
+    async fn damaged_segments(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
+        let (mut damaged, last, place) = {
+            let state = self.shared.state.borrow();
+            let suspects = state.suspects.iter().filter_map(|it| state.segment(*it));
+            let damaged: BTreeMap<_, _> = suspects.map(|it| (it.base, it.end)).collect();
+            (
+                damaged,
+                state.segments.back().cloned(),
+                state.appender.written().segment,
+            )
+        };
+        if matches!(self.latched(), Some(Latch::Damaged { .. })) {
+            let end = match self
+                .segment_files()
+                .await?
+                .into_iter()
+                .find(|it| *it > place)
+            {
+                Some(next) => next,
+                None => self.end_of_last_file(place).await?,
+            };
+            damaged.extend((end > place).then_some((place, end)));
+        } else if let Some(last) = last.filter(|it| !it.is_sealed() && it.end > it.base) {
+            let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
+            let file = self.file(last.base, crate::files::Use::Read).await?;
+            let scanned = storage
+                .scan(&file, seed, last.base, None, |_, _| {})
+                .await?;
+            if scanned.scanner.expected() < last.end {
+                damaged.insert(last.base, last.end);
+            }
+        }
+        Ok(damaged)
+    }
+
+    /// Returns the end of the last segment: its confirmed offsets, and the frames that follow them
+    /// without a gap. Anything later belongs to a torn write.
+    async fn end_of_last_file(&self, base: Offset) -> Result<Offset, DiskError> {
+        let (mut frames, mut end) = (self.intact_frames(base).await?, base);
+        while let Some(header) = frames.next().await?.map(|it| *it.header()) {
+            if header.base_offset <= end.max(frames.confirmed) {
+                end = header.next_offset();
+            }
+        }
+        Ok(end.max(frames.confirmed))
+    }
+}
+
+/// Writes the new file of one segment.
+struct SegmentBuilder<'a, D: Disk> {
+    log: &'a Log<D>,
+    source: &'a dyn ReplicaSource,
+    unavailable: Unavailable,
+    file: D::File,
+    rewriter: Rewriter,
+    base: Offset,
+    next: Offset,
+    /// The header of the last frame that was added.
+    previous: Option<FrameHeader>,
+    copied: u64,
+}
+
+impl<'a, D: Disk> SegmentBuilder<'a, D> {
+    fn new(
+        log: &'a Log<D>,
+        source: &'a dyn ReplicaSource,
+        unavailable: Unavailable,
+        file: D::File,
+        base: Offset,
+    ) -> Self {
+        let state = log.shared.state.borrow();
+        let context = RewriteContext {
+            seed: state.seed,
+            log_start: state.log_start,
+            now: state.clock,
+        };
+        let rewriter = Rewriter::new(
+            &Segment::new(Offset::ZERO, state.clock),
+            context,
+            Arc::default(),
+        );
+        Self {
+            log,
+            source,
+            unavailable,
+            file,
+            rewriter,
+            base,
+            next: base,
+            previous: None,
+            copied: 0,
+        }
+    }
+
+    /// Returns the file's base offset and the bytes copied, or `None` if it is no improvement.
+    async fn build(mut self, end: Offset) -> Result<Option<(Offset, u64)>, DiskError> {
+        let mut frames = self.log.intact_frames(self.base).await?;
+        while let Some(frame) = frames.next().await? {
+            let header = frame.header();
+            if header.base_offset < self.next || header.next_offset() > end {
+                continue;
+            }
+            if !self
+                .fill_to(header.base_offset, Some(header.leader_epoch))
+                .await?
+            {
+                return Ok(None);
+            }
+            self.add(&frame).await?;
+        }
+        let mut later = self.log.intact_frames(end).await?;
+        let following = later.next().await?.map(|it| *it.header());
+        let following = following
+            .filter(|it| it.base_offset == end)
+            .map(|it| it.leader_epoch);
+        if !self.fill_to(end, following).await?
+            || self.unavailable == Unavailable::LeaveGap && self.copied == 0
+        {
+            return Ok(None);
+        }
+        self.rewriter
+            .confirm(self.last_epoch().unwrap_or_default(), end);
+        let (_, blocks, _) = self.rewriter.finish();
+        self.log.write_blocks(&self.file, blocks).await?;
+        self.file.sync().await?;
+        Ok(Some((self.base, self.copied)))
+    }
+
+    /// Copies the frames up to `end`, where a frame of the epoch `following` begins. Returns whether
+    /// the segment can continue.
+    async fn fill_to(
+        &mut self,
+        end: Offset,
+        following: Option<LeaderEpoch>,
+    ) -> Result<bool, DiskError> {
+        while self.next < end {
+            let (start, last) = (self.next, Offset(end.0 - 1));
+            let upper = self.log.epoch_at(last).map(|epoch| (last, epoch));
+            let upper = upper.or(following.map(|epoch| (end, epoch)));
+            let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
+            let request = CopyRequest {
+                offsets: start..end,
+                anchor: upper.or(lower),
+            };
+            let copy = self.source.read(request).await;
+            self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
+                .await?;
+            if self.next == start {
+                self.rewriter.leave_gap();
+                self.next = end;
+                return Ok(self.unavailable == Unavailable::LeaveGap);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds another replica's frames for as long as they continue the segment.
+    async fn add_copy(
+        &mut self,
+        mut copy: &[u8],
+        end: Offset,
+        max_epoch: Option<LeaderEpoch>,
+    ) -> Result<(), DiskError> {
+        let seed = self.log.shared.id.checksum_seed();
+        while let Ok(frame) = Frame::check_stored(copy, seed) {
+            copy = &copy[frame.len()..];
+            let header = *frame.header();
+            let (base, next, epoch) = (
+                header.base_offset,
+                header.next_offset(),
+                header.leader_epoch,
+            );
+            let is_in_order =
+                self.last_epoch() <= Some(epoch) && max_epoch.is_none_or(|max| epoch <= max);
+            if !is_in_order
+                || !(base..next.min(end)).contains(&self.next)
+                || self.may_revive_keys(&header)
+            {
+                break;
+            }
+            // The log start offset can be inside a batch.
+            let begins_log = self.previous.is_none() && self.next == self.log.ends().stored;
+            if next <= end && (base == self.next || begins_log) {
+                self.base = self.base.min(base);
+                self.add(&frame).await?;
+            } else if header.record_count == 0 {
+                // Replicas merge compacted frames independently.
+                let part = EmptyFrame {
+                    next: next.min(end),
+                    ..EmptyFrame::of(&frame).cut(self.next)
+                };
+                let part = part.encode(seed);
+                self.add(&Frame::check_stored(&part, seed).expect("the frame was just built"))
+                    .await?;
+            } else {
+                break;
+            }
+            self.copied += frame.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Returns whether either replica may have removed a tombstone from this frame on, so that
+    /// mixing their frames could bring back a deleted key. That is accepted only to avoid a loss.
+    fn may_revive_keys(&self, header: &FrameHeader) -> bool {
+        let state = self.log.shared.state.borrow();
+        let appended = match header.record_count {
+            // A merged frame has the time of its last part.
+            0 => self.previous.map_or(Timestamp(0), |it| it.append_timestamp),
+            _ => header.append_timestamp,
+        };
+        self.unavailable == Unavailable::Abort
+            && state.settings.cleanup_policy.compacts()
+            && state.clock.0.abs_diff(appended.0) >= state.settings.delete_retention_ms
+    }
+
+    async fn add(&mut self, frame: &Frame<'_>) -> Result<(), DiskError> {
+        let header = *frame.header();
+        self.rewriter.copy(frame, header.delete_horizon);
+        (self.next, self.previous) = (header.next_offset(), Some(header));
+        match self.rewriter.take(WRITE_LEN) {
+            Some(blocks) => self.log.write_blocks(&self.file, blocks).await,
+            None => Ok(()),
+        }
+    }
+
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        let before = || self.log.epoch_at(Offset(self.next.0.checked_sub(1)?));
+        self.previous.map(|it| it.leader_epoch).or_else(before)
+    }
+}

@@ -1,0 +1,136 @@
+//! The checkpoint of the active segment, which spares recovery its scan after a clean shutdown.
+//!
+//! The file has the footer and trailer that would seal the segment. It is only a cache: recovery
+//! scans the segment unless the file is valid and the segment ends where it says.
+
+use super::{Recovery, ReplayState};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
+use crate::files::Use;
+use crate::footer::{Footer, Trailer};
+use crate::layout::CHECKPOINT_FILE;
+use crate::log::Log;
+use crate::log::seal::SegmentEnd;
+use crate::scan::{Item, Scanner, Step};
+use crate::segment::{Closing, Segment, Stage};
+use crate::space::Space;
+use crate::start_file::MAX_START_FILE_LEN;
+use millrace_model::FRAME_HEADER_LEN;
+use std::rc::Rc;
+
+/// A smaller segment is scanned with one read, so it gets no checkpoint.
+const MIN_SEGMENT_LEN: u64 = 128 << 10;
+
+impl<D: Disk> Log<D> {
+    /// Prepares a [vouched](Log::vouch) log for a quick recovery. It accepts no appends afterwards.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the next recovery then scans the active segment.
+    pub async fn checkpoint(&self) -> Result<(), DiskError> {
+        let _alone = (
+            self.shared.device.enter().await,
+            self.shared.ahead.enter().await,
+        );
+        let (base, len, end) = {
+            let mut state = self.shared.state.borrow_mut();
+            let is_sound =
+                state.latch.is_none() && state.suspects.is_empty() && !state.needs_repair;
+            let is_complete = |it: &&Segment| {
+                matches!(it.stage, Stage::Open) && it.has_file && it.end == state.appender.in_log()
+            };
+            let last = state.segments.back().filter(is_complete).cloned();
+            let Some(mut last) = last.filter(|_| is_sound) else {
+                return Ok(());
+            };
+            state.truncating = Some(last.end);
+            // An active segment is never compacted, so the trailer's field is free.
+            last.compacted_to = last.complete_from;
+            let len = last.data_end.plus(FRAME_HEADER_LEN).block_ceil().0;
+            let end = (len > MIN_SEGMENT_LEN).then(|| {
+                let index = last.index.as_deref().cloned().unwrap_or_default();
+                let closing = Closing::new(&state.epochs, &state.producers);
+                SegmentEnd::new(&last, index, &closing, state.clock, state.seed)
+            });
+            (last.base, len, end)
+        };
+        let storage = &self.shared.storage;
+        if let Some(end) = end {
+            let path = self.shared.dir.join(CHECKPOINT_FILE);
+            let file = storage
+                .disk
+                .open(&path, OpenMode::CreateNew(Durability::OnSync))
+                .await?;
+            return file.write_at(&storage.page_of(end.bytes()), 0).await;
+        }
+        // A scan also reads the space that was prepared for further writes.
+        let file = self.file(base, Use::WriteOnSync).await?;
+        if file.len().await? > MIN_SEGMENT_LEN {
+            file.truncate(len).await?;
+            self.shared.state.borrow_mut().space = Space::of_file(len);
+        }
+        Ok(())
+    }
+}
+
+impl<D: Disk> Recovery<'_, D> {
+    /// Takes the active segment and the state at its end from the checkpoint, if that applies.
+    pub(super) async fn resume_checkpoint(&mut self) -> Result<Option<ReplayState>, DiskError> {
+        let is_changing = self.mending.is_some() || self.start.truncate_to.is_some();
+        let active = self.segments.iter().position(|it| !it.is_sealed());
+        let Some(n) = active.filter(|n| n + 1 == self.segments.len()) else {
+            return Ok(None);
+        };
+        if !self.has_checkpoint || is_changing {
+            return Ok(None);
+        }
+        let Some((segment, state)) = self.read_checkpoint(&self.segments[n]).await else {
+            return Ok(None);
+        };
+        // The last frame must be followed by the header that confirms it, and by nothing else.
+        let file = self.open(segment.base, OpenMode::Read).await?;
+        let page = file
+            .read_at(segment.data_end.block_floor().0, 2 * BLOCK_LEN)
+            .await?;
+        let rest = page
+            .as_ref()
+            .get(segment.data_end.in_block()..)
+            .unwrap_or_default();
+        let mut scanner = Scanner::inside(self.seed, segment.data_end, segment.end);
+        let Step::Item(_, Item::Write(header)) = scanner.step(rest, true) else {
+            return Ok(None);
+        };
+        let following = scanner.step(&rest[FRAME_HEADER_LEN..], true);
+        if header.frames_len > 0 || !matches!(following, Step::Stop(_)) {
+            return Ok(None);
+        }
+        self.log_start_seen = header.log_start;
+        self.last_file_len = file.len().await?;
+        self.segments[n] = segment;
+        Ok(Some(state))
+    }
+
+    async fn read_checkpoint(&self, active: &Segment) -> Option<(Segment, ReplayState)> {
+        let path = self.dir.join(CHECKPOINT_FILE);
+        let file = self.storage.disk.open(&path, OpenMode::Read).await.ok()?;
+        let len = file.len().await.ok()?.min(MAX_START_FILE_LEN);
+        let page = file
+            .read_at(0, (len as usize).next_multiple_of(BLOCK_LEN))
+            .await
+            .ok()?;
+        let (footer, trailer) = page.as_ref().split_last_chunk::<BLOCK_LEN>()?;
+        let sealed_len = Trailer::footer_position(trailer).checked_add(len)?;
+        let trailer = Trailer::decode(trailer, self.seed, active.base, sealed_len).ok()?;
+        let mut footer = Footer::decode(footer, self.seed, active.base, trailer.next).ok()?;
+        let producers = footer.producers().ok()?;
+        footer.index.transactions.close(None);
+        let segment = Segment {
+            end: trailer.next,
+            data_end: trailer.data_end,
+            max_timestamp: trailer.max_timestamp,
+            index: Some(Rc::new(footer.index)),
+            created: trailer.created,
+            complete_from: trailer.compacted_to,
+            ..active.clone()
+        };
+        Some((segment, (footer.epochs, producers)))
+    }
+}

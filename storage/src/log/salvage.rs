@@ -1,0 +1,214 @@
+//! Reads the intact frames of a log that may be damaged, for its own repair or another replica's.
+//!
+//! **Invariant:** these reads take no gate, so two replicas can repair each other concurrently.
+
+use super::Log;
+use crate::disk::{Disk, DiskError, File, OpenMode};
+use crate::layout::segment_base;
+use crate::position::Position;
+use crate::{Latch, ReadError, frames};
+use millrace_model::{
+    FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset, WriteHeader,
+};
+use std::ops::Range;
+
+/// The size of a file read, and of a copy unless its only frame is larger.
+pub(super) const READ_LEN: usize = 1 << 20;
+
+/// A replica's request for frames that it lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyRequest {
+    /// The missing offsets.
+    pub offsets: Range<Offset>,
+    /// An offset beside them and its leader epoch. Logs that share it are equal up to there.
+    pub anchor: Option<(Offset, LeaderEpoch)>,
+}
+
+/// A cursor over the valid frames of a segment file, which passes over everything else.
+pub(super) struct IntactFrames<D: Disk> {
+    /// `None` once the file has ended, or if it is missing.
+    file: Option<D::File>,
+    seed: u32,
+    window: Vec<u8>,
+    window_at: Position,
+    position: Position,
+    /// Frames that end at or below this offset are ignored, such as those of a recycled file.
+    expected: Offset,
+    /// The highest durable end in the write headers so far.
+    pub(super) confirmed: Offset,
+}
+
+impl<D: Disk> IntactFrames<D> {
+    pub(super) async fn next(&mut self) -> Result<Option<Frame<'_>>, DiskError> {
+        while self.fill(FRAME_HEADER_LEN).await? {
+            let mut step = FRAME_ALIGN;
+            if self.rest().starts_with(&WriteHeader::MAGIC.to_le_bytes())
+                && let Ok(write) = WriteHeader::parse(self.rest(), self.seed)
+            {
+                self.confirmed = self.confirmed.max(write.durable_end);
+            } else if self.rest().starts_with(&FrameHeader::MAGIC.to_le_bytes())
+                && let Ok(header) = FrameHeader::parse(self.rest(), self.seed)
+                && self.fill(header.len()).await?
+            {
+                // The records of a frame are never searched, because they can imitate frames.
+                step = header.len();
+                if header.next_offset() > self.expected
+                    && Frame::check_stored(self.rest(), self.seed).is_ok()
+                {
+                    let start = self.position.since(self.window_at);
+                    self.position = self.position.plus(step);
+                    self.expected = header.next_offset();
+                    return Ok(Frame::check_stored(&self.window[start..], self.seed).ok());
+                }
+            }
+            self.position = self.position.plus(step);
+        }
+        Ok(None)
+    }
+
+    /// Reads until `len` bytes are available. Returns `false` if the file ends first.
+    async fn fill(&mut self, len: usize) -> Result<bool, DiskError> {
+        while self.rest().len() < len {
+            let Some(file) = &self.file else {
+                return Ok(false);
+            };
+            let page = file
+                .read_at(self.window_at.plus(self.window.len()).0, READ_LEN)
+                .await?;
+            let passed = self.position.since(self.window_at).min(self.window.len());
+            self.window.drain(..passed);
+            self.window_at = self.window_at.plus(passed);
+            self.window.extend_from_slice(page.as_ref());
+            self.file.take_if(|_| page.as_ref().len() < READ_LEN);
+        }
+        Ok(true)
+    }
+
+    fn rest(&self) -> &[u8] {
+        self.window
+            .get(self.position.since(self.window_at)..)
+            .unwrap_or_default()
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns consecutive frames from the one that contains the first requested offset, even from
+    /// beyond damage. The result is empty if this log lacks that frame or has another history.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the log may have the frames.
+    pub async fn read_copy(&self, request: &CopyRequest) -> Result<Vec<u8>, DiskError> {
+        let Range { start, end } = request.offsets;
+        if self.lost_at(start).is_some() {
+            return Ok(Vec::new());
+        }
+        let end = end.min(self.shared.state.borrow().next_lost(start));
+        let copy = self.read_intact(start..end).await?;
+        let Some((anchor, epoch)) = request.anchor.filter(|_| !copy.is_empty()) else {
+            return Ok(copy);
+        };
+        let matches = self.first_epoch(&copy) == Some(epoch)
+            || match self.epoch_at(anchor) {
+                Some(known) => known == epoch,
+                None => {
+                    let anchor = anchor..Offset(anchor.0.saturating_add(1));
+                    self.first_epoch(&self.read_intact(anchor).await?) == Some(epoch)
+                }
+            };
+        Ok(if matches { copy } else { Vec::new() })
+    }
+
+    /// Returns the leader epoch of an offset that recovery has reached.
+    pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let state = self.shared.state.borrow();
+        let found = state
+            .epochs
+            .starts()
+            .iter()
+            .rfind(|it| it.start <= offset)?;
+        (offset < state.ack_end()).then_some(found.epoch)
+    }
+
+    /// Lists the segment files, including those beyond the damage at which recovery stopped.
+    pub(super) async fn segment_files(&self) -> Result<Vec<Offset>, DiskError> {
+        let entries = self.shared.storage.disk.list(&self.shared.dir).await?;
+        Ok(entries
+            .iter()
+            .filter_map(|it| segment_base(&it.name))
+            .collect())
+    }
+
+    pub(super) async fn intact_frames(&self, base: Offset) -> Result<IntactFrames<D>, DiskError> {
+        let file = match self
+            .shared
+            .storage
+            .disk
+            .open(&self.path(base), OpenMode::Read)
+            .await
+        {
+            Err(error) if error.is_not_found() => None,
+            file => Some(file?),
+        };
+        Ok(IntactFrames {
+            file,
+            seed: self.shared.id.checksum_seed(),
+            window: Vec::new(),
+            window_at: Position::ZERO,
+            position: Position::ZERO,
+            expected: base,
+            confirmed: base,
+        })
+    }
+
+    async fn read_intact(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
+        let end = self.ack_end();
+        if self.has_damage() && offsets.start < self.written_end()
+            || matches!(self.latched(), Some(Latch::Damaged { .. })) && offsets.start >= end
+        {
+            return self.read_from_file(offsets).await;
+        }
+        let runs = match self.read_for_replica(offsets.start, READ_LEN, end).await {
+            Err(ReadError::Disk(error)) => return Err(error),
+            Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
+            runs => runs.unwrap_or_default(),
+        };
+        let seed = self.shared.id.checksum_seed();
+        let is_wanted =
+            |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
+        let all = runs.iter().flat_map(|run| frames::each(run.as_bytes()));
+        Ok(all.take_while(is_wanted).collect::<Vec<_>>().concat())
+    }
+
+    async fn read_from_file(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        let Some(base) = self
+            .segment_files()
+            .await?
+            .into_iter()
+            .rfind(|it| *it <= next)
+        else {
+            return Ok(copy);
+        };
+        let mut frames = self.intact_frames(base).await?;
+        frames.expected = next;
+        let cursor = self.shared.state.borrow().salvage_cursor;
+        if let Some((.., position)) = cursor.filter(|it| (it.0, it.1) == (base, next)) {
+            (frames.window_at, frames.position) = (position.block_floor(), position);
+        }
+        while next < offsets.end
+            && let Some(frame) = frames.next().await?
+            && frame.header().base_offset <= next
+            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
+        {
+            copy.extend_from_slice(frame.bytes());
+            next = frame.header().next_offset();
+            self.shared.state.borrow_mut().salvage_cursor = Some((base, next, frames.position));
+        }
+        Ok(copy)
+    }
+
+    fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
+        let header = FrameHeader::parse(frames, self.shared.id.checksum_seed());
+        header.ok().map(|it| it.leader_epoch)
+    }
+}

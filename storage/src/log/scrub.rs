@@ -1,0 +1,51 @@
+//! Finds damage before a reader needs the data.
+
+use super::Log;
+use super::load::STRETCH_LEN;
+use crate::ReadError;
+use crate::disk::Disk;
+use crate::files::SegmentKey;
+use crate::layout::segment_base;
+use millrace_model::Offset;
+
+impl<D: Disk> Log<D> {
+    /// Reads and validates the next blocks from `from` on, bypassing the caches. Returns the offset
+    /// after them and their size, or `None` at the end of the files.
+    ///
+    /// # Errors
+    /// [`ReadError`]. After corruption, [`Log::has_damage`] returns true.
+    pub async fn scrub(&self, from: Offset) -> Result<Option<(Offset, usize)>, ReadError> {
+        let from = from.max(self.local_start());
+        // The index and the file are released when the log is idle again.
+        self.shared.state.borrow_mut().was_read = true;
+        self.ensure_index(from).await?;
+        let Some(first) = self.place(from) else {
+            return Ok((from < self.local_start()).then_some((from, 0)));
+        };
+        let blocks = self.extended(first, STRETCH_LEN);
+        Ok(match self.load(&blocks).await? {
+            Some(stretch) => {
+                let end = stretch.runs.last().map(|run| run.next);
+                end.filter(|end| *end > from).map(|end| (end, blocks.len()))
+            }
+            // The segment was replaced or removed in the meantime.
+            None => Some((from, 0)),
+        })
+    }
+
+    /// Marks a segment as damaged if its file is gone while a later one exists. Without later
+    /// files, the disk may only be unmounted.
+    pub(super) async fn suspect_if_missing(&self, key: SegmentKey) {
+        let entries = self.shared.storage.disk.list(&self.shared.dir).await;
+        let mut bases = entries
+            .iter()
+            .flatten()
+            .filter_map(|it| segment_base(&it.name));
+        let is_missing = bases.find(|base| *base >= key.base) > Some(key.base);
+        let is_stable = self.shared.state.borrow().truncating.is_none() && !self.is_latched();
+        if is_missing && is_stable && self.is_current(key) && self.suspect(key.base) {
+            let path = self.path(key.base);
+            tracing::error!(log = %self.name(), path = %path.display(), "a segment is missing");
+        }
+    }
+}

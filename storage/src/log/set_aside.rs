@@ -1,0 +1,135 @@
+//! Keeps a copy of the records that a follower is about to truncate.
+//!
+//! They are normally uncommitted. After an unclean election, or if the leader's disk has lost data,
+//! they may be the last copy of acknowledged records. A file has the frames, followed by zeros.
+
+use super::Log;
+use super::salvage::READ_LEN;
+use crate::ReadError;
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
+use crate::position::Position;
+use millrace_model::{LeaderEpoch, Offset};
+
+/// The name of an unfinished file, which recovery removes.
+const TEMPORARY_FILE: &str = "set-aside.clean";
+
+/// A file with truncated records in a log's directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetAside {
+    /// The first offset.
+    pub from: Offset,
+    /// The offset after the last record.
+    pub to: Offset,
+    /// The leader epoch of the last record.
+    pub epoch: LeaderEpoch,
+    /// Whether there is evidence that records were committed. Only an operator removes such a file.
+    /// Others expire when the log start offset passes them.
+    pub is_committed: bool,
+}
+
+impl SetAside {
+    /// Parses a file name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let mut parts = name.split(['-', '.']);
+        let file = Self {
+            from: parts.next()?.parse().ok()?,
+            to: parts.next()?.parse().ok()?,
+            epoch: LeaderEpoch(parts.next()?.parse().ok()?),
+            is_committed: parts.next()? == "committed",
+        };
+        (file.name() == name && file.from < file.to).then_some(file)
+    }
+
+    /// Returns the file name.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let kind = if self.is_committed {
+            "committed"
+        } else {
+            "truncated"
+        };
+        format!("{}-{}-{}.{kind}", self.from, self.to, self.epoch)
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Durably copies the intact local records from `from` on, if there are any.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn set_aside(
+        &self,
+        from: Offset,
+        is_committed: bool,
+    ) -> Result<Option<SetAside>, DiskError> {
+        let kept = SetAside {
+            from: from.max(self.local_start()),
+            to: self.ack_end(),
+            epoch: self.leader_epochs().latest().unwrap_or_default(),
+            is_committed,
+        };
+        if kept.from >= kept.to || self.set_aside_files().contains(&kept) {
+            return Ok(None);
+        }
+        let _alone = self.shared.changes.enter().await;
+        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        let temporary = dir.join(TEMPORARY_FILE);
+        let file = self.create_temporary(&temporary).await?;
+        if let Err(error) = self.write_set_aside(&file, kept).await {
+            let _ = disk.remove_file(&temporary).await;
+            return Err(error);
+        }
+        disk.rename(&temporary, &dir.join(kept.name())).await?;
+        disk.sync_dir(dir).await?;
+        self.shared.state.borrow_mut().set_aside.push(kept);
+        Ok(Some(kept))
+    }
+
+    /// Returns the log's files of truncated records.
+    #[must_use]
+    pub fn set_aside_files(&self) -> Vec<SetAside> {
+        self.shared.state.borrow().set_aside.clone()
+    }
+
+    pub(super) async fn expire_set_aside(&self) {
+        for file in self.set_aside_files() {
+            if !file.is_committed && file.to <= self.log_start() {
+                self.shared
+                    .state
+                    .borrow_mut()
+                    .set_aside
+                    .retain(|it| *it != file);
+                // A file that remains is listed again when the log is next opened.
+                let path = self.shared.dir.join(file.name());
+                let _ = self.shared.storage.disk.remove_file(&path).await;
+            }
+        }
+    }
+
+    async fn write_set_aside(&self, file: &D::File, kept: SetAside) -> Result<(), DiskError> {
+        let (mut next, mut at, mut pending) = (kept.from, Position::ZERO, Vec::new());
+        while next < kept.to {
+            let runs = match self.read_for_replica(next, READ_LEN, kept.to).await {
+                Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
+                runs => runs.unwrap_or_default(),
+            };
+            let next_block = || self.behind(&self.place(next)?);
+            let next_segment = || Some(self.shared.state.borrow().segment_of(next)?.end);
+            let end = runs
+                .last()
+                .map(|run| run.next)
+                .or_else(next_block)
+                .or_else(next_segment);
+            next = end.filter(|end| *end > next).unwrap_or(kept.to);
+            runs.iter()
+                .for_each(|run| pending.extend_from_slice(run.as_bytes()));
+            let len = pending.len() - pending.len() % BLOCK_LEN;
+            self.write_blocks(file, (at, pending.drain(..len).collect()))
+                .await?;
+            at = at.plus(len);
+        }
+        self.write_blocks(file, (at, pending)).await?;
+        file.sync().await
+    }
+}

@@ -1,0 +1,63 @@
+//! Recovers the active segment from its checkpoint, unless either has changed.
+
+use millrace_model::TopicSettings;
+use millrace_storage::disk::{Disk, Durability, File, OpenMode};
+
+use crate::support::{Machine, frame, now, stamp};
+use crate::{FRAME, check, place, segments};
+
+const FRAMES: u64 = 300;
+const END: u64 = (FRAMES + 1) * FRAME;
+
+/// Returns a machine with a closed log, whose last batch is idempotent.
+fn closed() -> Machine {
+    let machine = Machine::new(1, TopicSettings::default());
+    let (log, _) = machine.open();
+    machine.fill(&log, FRAMES);
+    log.append(now(), &[frame(END - FRAME, Some(stamp(0, 0)))])
+        .unwrap();
+    machine.run(async move {
+        log.vouch().await.unwrap();
+        log.checkpoint().await.unwrap();
+    });
+    machine
+}
+
+#[test]
+fn a_clean_restart_scans_nothing_and_keeps_the_producers() {
+    let mut machine = closed();
+    let (log, report) = machine.open();
+    assert_eq!(report.scanned, 0);
+    let retried = log.append(now(), &[frame(END - FRAME, Some(stamp(0, 0)))]);
+    assert!(retried.unwrap().duplicate);
+    machine.fill(&log, 1);
+    check(&machine, &log, &[], END + FRAME);
+    drop(log);
+    let (log, report) = machine.restart();
+    assert!(report.scanned > 0);
+    check(&machine, &log, &[], END + FRAME);
+}
+
+#[test]
+fn a_damaged_checkpoint_is_ignored() {
+    for byte in [0, 60, 4096, 4096 + 39] {
+        let machine = closed();
+        let path = segments(&machine)[0].0.with_file_name("checkpoint.clean");
+        machine.disk.flip(&path, byte, 7).unwrap();
+        let (log, report) = machine.open();
+        assert!(report.scanned > 0);
+        check(&machine, &log, &[], END);
+    }
+}
+
+#[test]
+fn a_checkpoint_does_not_hide_a_shortened_segment() {
+    let machine = closed();
+    let (disk, path) = (machine.disk.clone(), segments(&machine).remove(0).0);
+    let len = place(&machine, &path, b"MRW1", 200);
+    machine.run(async move {
+        let file = disk.open(&path, OpenMode::Write(Durability::OnSync)).await;
+        file.unwrap().truncate(len).await.unwrap();
+    });
+    check(&machine, &machine.open().0, &[], 200 * FRAME);
+}

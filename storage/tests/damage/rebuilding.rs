@@ -1,0 +1,123 @@
+//! Repairs a log from another replica's frames.
+
+use std::pin::Pin;
+
+use millrace_model::{LeaderEpoch, Offset};
+use millrace_storage::disk::Disk;
+use millrace_storage::{CopyRequest, ReplicaSource};
+
+use crate::support::{Machine, small};
+use crate::{MemoryLog, check, place, segments, skip};
+
+const FRAMES: u64 = 100;
+const END: u64 = FRAMES * crate::FRAME;
+
+struct Source(MemoryLog);
+
+impl ReplicaSource for Source {
+    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+        Box::pin(async move { self.0.read_copy(&request).await.unwrap() })
+    }
+}
+
+fn filled(seed: u64, epoch: u32) -> (Machine, MemoryLog) {
+    let machine = Machine::new(seed, small());
+    let (log, _) = machine.open();
+    log.begin_epoch(LeaderEpoch(epoch)).unwrap();
+    machine.fill(&log, FRAMES);
+    (machine, log)
+}
+
+fn flip(machine: &Machine, segment: usize, frame: usize) {
+    let path = &segments(machine)[segment].0;
+    machine
+        .disk
+        .flip(path, place(machine, path, b"MRF1", frame) + 100, 0)
+        .unwrap();
+}
+
+fn remove_first_segment(machine: &Machine) {
+    let (disk, path) = (machine.disk.clone(), segments(machine).remove(0).0);
+    machine.run(async move {
+        disk.remove_file(&path).await.unwrap();
+        disk.sync_dir(path.parent().unwrap()).await.unwrap();
+    });
+}
+
+/// Scrubs and rebuilds the whole log. Returns the bytes copied, or `None` if damage remains.
+async fn repair(log: MemoryLog, source: MemoryLog) -> Option<u64> {
+    let (mut next, mut copied) = (Offset::ZERO, 0);
+    loop {
+        match log.scrub(next).await {
+            _ if log.has_damage() => {
+                copied += log.rebuild(&Source(source.clone())).await.ok()??
+            }
+            Ok(Some((end, _))) => next = end,
+            Ok(None) => return Some(copied),
+            Err(_) => return None,
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_copies_one_frame() {
+    let ((mut machine, _), (_other, source)) = (filled(1, 1), filled(2, 1));
+    let path = segments(&machine).remove(1).0;
+    let frame_len = place(&machine, &path, b"MRW1", 4) - place(&machine, &path, b"MRF1", 3);
+    flip(&machine, 1, 3);
+    let (log, _) = machine.restart();
+    assert_eq!(machine.run(repair(log.clone(), source)), Some(frame_len));
+    check(&machine, &log, &[], END);
+}
+
+#[test]
+fn frames_of_another_history_are_not_copied() {
+    for epoch in [1, 3] {
+        let ((mut machine, _), (_other, source)) = (filled(1, 2), filled(2, epoch));
+        flip(&machine, 1, 0);
+        let (log, _) = machine.restart();
+        assert_eq!(machine.run(repair(log, source)), None);
+    }
+}
+
+#[test]
+fn a_missing_first_segment_is_copied_or_reported() {
+    // The second start is inside a batch.
+    for start in [Offset(0), Offset(25)] {
+        for has_source in [true, false] {
+            let ((mut machine, log), (other, source)) = (filled(1, 1), filled(2, 1));
+            machine
+                .run(async move { log.set_log_start(start).await })
+                .unwrap();
+            remove_first_segment(&machine);
+            let (log, report) = machine.restart();
+            assert_eq!((report.damaged_at, log.log_start()), (Some(start), start));
+            if has_source {
+                machine.run(repair(log.clone(), source.clone())).unwrap();
+                assert_eq!(machine.records(&log, start), other.records(&source, start));
+            } else {
+                assert_eq!(skip(&machine, &log).unwrap()[0].from, start);
+            }
+            assert_eq!((log.log_start(), log.accepted_end()), (start, Offset(END)));
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_point_of_a_rebuild_loses_nothing() {
+    let (_other, source) = filled(0, 1);
+    for point in 0.. {
+        let (mut machine, _) = filled(point, 1);
+        flip(&machine, 2, 1);
+        remove_first_segment(&machine);
+        let (log, _) = machine.restart();
+        machine.disk.crash_after(point);
+        let finished = machine.executor.block_on(repair(log, source.clone()));
+        let (log, _) = machine.restart();
+        machine.run(repair(log.clone(), source.clone())).unwrap();
+        check(&machine, &log, &[], END);
+        if matches!(finished, Ok(Some(_))) {
+            return assert!(point > 20);
+        }
+    }
+}
