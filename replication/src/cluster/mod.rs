@@ -64,6 +64,7 @@ mod remote_topics;
 mod replica_faults;
 mod shard_balance;
 mod snapshot;
+mod survivor;
 mod tally;
 mod tiered_topics;
 mod tokens;

@@ -78,6 +78,7 @@
 //! Kafka's replication protocol as specified in KIP-101, 279, 320, 841, 903 and 966, and the
 //! accompanying TLA+ models.
 
+mod comparison;
 mod departures;
 mod effect;
 mod expansion;
@@ -91,6 +92,7 @@ mod pull;
 mod replica;
 mod settings;
 
+pub use comparison::{CatchUp, OtherLog};
 pub use departures::in_sync_floor;
 pub use effect::Effect;
 pub use expansion::Expansion;

@@ -128,6 +128,7 @@ pub struct Replica {
     settings: ReplicaSettings,
     failed: bool,
     is_suspended: bool,
+    awaits_comparison: bool,
     /// An epoch whose records were all appended during a suspension, so that none was ever sent.
     unsent_epoch: Option<LeaderEpoch>,
     shares_in_sync: bool,
@@ -157,6 +158,7 @@ impl Replica {
             settings,
             failed: false,
             is_suspended: false,
+            awaits_comparison: false,
             unsent_epoch: None,
             shares_in_sync: false,
         }
@@ -225,6 +227,12 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.share_in_sync();
         }
+    }
+
+    /// Sets whether the replica may follow but not lead, because its log has not been
+    /// [compared](super::OtherLog) with another. It takes effect with the next input.
+    pub fn await_comparison(&mut self, awaits: bool) {
+        self.awaits_comparison = awaits;
     }
 
     /// Returns the current role.
@@ -341,6 +349,7 @@ impl Replica {
         let Some(leader) = assignment
             .leader
             .filter(|_| quiet && is_replica && !self.failed && !self.is_suspended)
+            .filter(|leader| *leader != self.broker || !self.awaits_comparison)
         else {
             return;
         };

@@ -1,0 +1,82 @@
+//! Derives the metadata of a new quorum from the copy of one surviving broker.
+//!
+//! The lost quorum may have committed changes that the survivor never received. Indexes, leader
+//! epochs and producer IDs therefore continue far above the survivor's.
+
+use std::sync::Arc;
+
+use millrace_model::{BrokerId, LeaderEpoch, LogId};
+
+use super::{Cluster, Command, ConfigOwner, FOUNDING_SETTING, Founding, NewTopic, Partition};
+use crate::metadata::Refusal;
+use crate::quorum::Index;
+
+const SKIPPED_INDEXES: u64 = 1 << 24;
+const SKIPPED_LEADER_EPOCHS: u32 = 1 << 12;
+const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
+
+impl Cluster {
+    /// Fences all brokers and replaces the founding ID, so that brokers with the former metadata
+    /// cannot join. The survivor leads each of its partitions once no better replica can return.
+    ///
+    /// # Errors
+    /// The cluster was never founded.
+    pub fn refound(&mut self, survivor: BrokerId, founding: Founding) -> Result<(), Refusal> {
+        self.applied = Index(self.applied.0 + SKIPPED_INDEXES);
+        self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
+        if let Some(settings) = Arc::make_mut(&mut self.configs).get_mut(&ConfigOwner::AllBrokers) {
+            settings.retain(|it| it.name != FOUNDING_SETTING);
+        }
+        self.apply(self.applied.next(), &Command::name_founding(founding))?;
+        let logs = self.topics().flat_map(|topic| topic.logs());
+        let before: Vec<(LogId, Partition)> = logs.map(|(log, it)| (log, it.clone())).collect();
+        let brokers: Vec<_> = self.brokers().map(|it| (it.id, it.epoch)).collect();
+        for (broker, epoch) in brokers {
+            self.fence(broker, epoch)?;
+        }
+        for (log, mut partition) in before {
+            // It is unknown which brokers return, so all complete replicas stay eligible.
+            partition.eligible.append(&mut partition.in_sync);
+            partition.last_leader = partition.leader.take().or(partition.last_leader);
+            if partition.replicas.contains(&survivor) {
+                partition.last_leader = Some(survivor);
+            }
+            partition.leader_epoch.0 = partition
+                .leader_epoch
+                .0
+                .saturating_add(SKIPPED_LEADER_EPOCHS);
+            partition.partition_epoch = partition.partition_epoch.next();
+            self.replace_partition(log, partition);
+        }
+        Ok(())
+    }
+
+    /// Adds a topic for existing logs, whose records have leader epochs up to `epoch` and producer
+    /// IDs below `next_producer_id`.
+    ///
+    /// # Errors
+    /// Those of [`Command::CreateTopic`].
+    pub fn adopt_logs(
+        &mut self,
+        topic: NewTopic,
+        epoch: LeaderEpoch,
+        next_producer_id: i64,
+    ) -> Result<(), Refusal> {
+        self.create_topic(&topic)?;
+        self.next_producer_id = self.next_producer_id.max(next_producer_id);
+        let created = self
+            .topic(topic.id)
+            .expect("the topic was just created")
+            .clone();
+        for (log, partition) in created.logs() {
+            self.replace_partition(
+                log,
+                Partition {
+                    leader_epoch: epoch,
+                    ..partition.clone()
+                },
+            );
+        }
+        Ok(())
+    }
+}
