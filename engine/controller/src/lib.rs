@@ -22,6 +22,7 @@
 //! | `leader_discovery` | finds the leader when none is in contact |
 //! | `voters` | automatic and requested changes to the voters |
 //! | `start` | startup: a standalone broker serves at once, any other joins its cluster |
+//! | `stored` | what the stored metadata says before a quorum exists |
 //! | `run` | the task, which handles the disk, peers, shards and timers |
 //! | `metadata_log` | the quorum's log and snapshot on disk |
 //!
@@ -56,6 +57,7 @@ mod run;
 mod snapshots;
 mod start;
 mod state;
+mod stored;
 mod voters;
 
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, IncarnationId};
@@ -75,6 +77,7 @@ pub use metadata_log::{
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
+pub use stored::{RecordedTopics, stored_cluster};
 
 /// Default of `broker.heartbeat.interval.ms`. Three heartbeats fit in one session.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 250;
@@ -119,6 +122,8 @@ pub struct ControllerIdentity {
     pub incarnation: IncarnationId,
     /// The previous broker epoch, if the last shutdown was clean.
     pub clean_from: Option<BrokerEpoch>,
+    /// Whether the broker has partition logs, so that missing metadata is a loss.
+    pub has_logs: bool,
     /// The initial voters of a new quorum; empty or only this broker if it is the sole founder. For
     /// an existing quorum, these are only contacts for discovery.
     pub voters: Vec<BrokerId>,
@@ -177,6 +182,7 @@ impl ControllerIdentity {
             cluster,
             incarnation,
             clean_from: None,
+            has_logs: false,
             voters: Vec::new(),
             has_peers: false,
             voter_settings: VoterSettings::default(),
@@ -272,6 +278,13 @@ pub enum ControllerError {
         /// The configured cluster ID.
         configured: ClusterId,
     },
+    /// The only copy of the metadata is gone.
+    #[error(
+        "the data directory has logs, but its metadata is missing: restore the folder `metadata`, \
+         list the other brokers in controller.quorum.voters if there are any, or recover the topics \
+         from the logs with `millctl cluster recover`"
+    )]
+    Missing,
     /// The metadata is in a format that predates the first release.
     #[error(
         "the data directory was written by a build from before the first release; start the first \

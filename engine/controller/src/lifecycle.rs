@@ -179,7 +179,7 @@ impl Core {
             (_, SOON_HEARD) => tracing::error!(
                 "this broker is registered and the controller reaches it, but it does not receive the metadata of its cluster. \
                  If this persists and its data directory was lost or is an older copy, run `millctl cluster remove-voter {}` and \
-                 start it again with an empty directory",
+                 start it again with the folder `metadata` moved aside",
                 self.identity().broker
             ),
             _ => {}

@@ -56,6 +56,7 @@ pub struct Controller<J, T> {
     pub(super) time: T,
     pub(super) client: ControllerClient,
     pub(super) inbox: Inbox,
+    pub(super) recorded_topics: super::RecordedTopics,
 }
 
 impl<J: MetadataLog, T: Time> Controller<J, T> {
@@ -63,6 +64,12 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
     #[must_use]
     pub fn client(&self) -> ControllerClient {
         self.client.clone()
+    }
+
+    /// Returns the topics that the stored metadata named at startup.
+    #[must_use]
+    pub fn recorded_topics(&self) -> super::RecordedTopics {
+        self.recorded_topics.clone()
     }
 
     /// Returns the current state, from which the shards start.
@@ -84,6 +91,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             time,
             client,
             inbox,
+            ..
         } = self;
         drop(client);
         let out = Rc::new(out);

@@ -23,6 +23,7 @@ use super::metadata_log::{
 use super::outside::Time;
 use super::run::Controller;
 use super::state::foundings::Foundings;
+use super::stored::recorded_topics;
 use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
@@ -44,8 +45,27 @@ impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
         time: T,
     ) -> Result<Self, ControllerError> {
         let directory = metadata.join(QUORUM_DIR);
-        let (metadata_log, recovered) =
-            DiskMetadataLog::open(disk.clone(), directory, epoch, clock).await?;
+        // Checked before anything is created, so that the folder can be moved back.
+        if identity.has_logs
+            && identity.founds_alone()
+            && disk.list(metadata).await.is_err_and(|it| it.is_not_found())
+        {
+            return Err(ControllerError::Missing);
+        }
+        let open = || DiskMetadataLog::open(disk.clone(), directory.clone(), epoch, clock);
+        let (metadata_log, recovered) = match open().await {
+            Err(error)
+                if error.is_corruption() && identity.has_logs && !identity.founds_alone() =>
+            {
+                let aside = metadata.join(format!("{QUORUM_DIR}.damaged-{epoch}"));
+                tracing::error!(?error, kept = %aside.display(), "the metadata log is damaged");
+                disk.rename(&directory, &aside)
+                    .await
+                    .map_err(MetadataLogError::from)?;
+                open().await?
+            }
+            opened => opened?,
+        };
         if recovered == RecoveredMetadata::default() {
             refuse_unreleased(&disk, metadata).await?;
         }
@@ -78,6 +98,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let former = former_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let foundings = Foundings::new(&cluster, &recovered.entries, now);
+        let recorded_topics = recorded_topics(&cluster, &recovered.entries);
         let places = places(&identity, &cluster, &recovered.entries);
         let quorum = Quorum::new(
             identity.broker,
@@ -102,6 +123,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             time,
             client,
             inbox,
+            recorded_topics,
         })
     }
 }
@@ -111,6 +133,16 @@ async fn found<J: MetadataLog>(
     metadata_log: &mut J,
     identity: &ControllerIdentity,
 ) -> Result<Recovered, ControllerError> {
+    if identity.has_logs {
+        // A new cluster would have none of the topics, users and ACLs.
+        if identity.founds_alone() {
+            return Err(ControllerError::Missing);
+        }
+        tracing::warn!(
+            "this broker has logs but no metadata, and waits to copy it from the quorum; if the quorum is lost, see `millctl cluster recover`"
+        );
+        return Ok(Recovered::default());
+    }
     let recovered = if identity.founds_alone() {
         Recovered::bootstrap([identity.broker])
     } else if identity.voters.contains(&identity.broker) {

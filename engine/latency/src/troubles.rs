@@ -26,6 +26,9 @@ pub struct TroublesDocument {
     /// The problems of data directories, object stores and uploads. `/readyz` omits them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storage: Vec<String>,
+    /// Records that the broker keeps without serving them. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<String>,
     /// The fingerprint of `delegation.token.secret.key`, if it is set. `/readyz` omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegation_key: Option<u16>,
@@ -63,6 +66,9 @@ impl fmt::Display for TroublesDocument {
         }
         for problem in &self.storage {
             writeln!(f, "storage: {}", visible(problem, SHOWN))?;
+        }
+        for records in &self.set_aside {
+            writeln!(f, "set aside: {}", visible(records, SHOWN))?;
         }
         for why in &self.certificates {
             writeln!(f, "certificates: {}", visible(why, SHOWN))?;

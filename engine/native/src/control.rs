@@ -20,11 +20,12 @@ use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation
 use millrace_security::rules::Resource;
 use millrace_shard::metrics::{Counter, Exposition};
 use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::recovery;
 use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_wire::{
-    AccessTold, BrokerInfo, GroupResponse, OffsetSpec, PartitionLeader, PartitionReplicas,
-    PartitionState, QueueResponse, Request, Response, StreamKind, TopicConfig, TopicDescription,
-    encode,
+    AccessTold, BrokerInfo, GroupResponse, LogRequest, OffsetSpec, PartitionLeader,
+    PartitionReplicas, PartitionState, QueueResponse, Request, Response, StreamKind, TopicConfig,
+    TopicDescription, encode,
 };
 
 use super::access;
@@ -176,6 +177,15 @@ async fn answer(
         Request::Restore(request) => Box::pin(backup::answer_json(shard, caller, &request))
             .await
             .map(Response::Text),
+        Request::Logs(request) => {
+            match *request {
+                LogRequest::Scrub { .. } => caller.may(Operation::Alter, Resource::CLUSTER)?,
+                _ if caller.broker().is_none() => return Err(super::peers::no_broker()),
+                LogRequest::Describe(_) | LogRequest::Read { .. } => {}
+            }
+            let response = recovery::respond(shard, *request).await?;
+            Ok(Response::Logs(Box::new(response)))
+        }
         Request::Access(ask) => access::answer(shard, caller, *ask).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,

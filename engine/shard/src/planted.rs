@@ -34,4 +34,10 @@ millrace_model::planted_faults! {
     CatchUpOnLiveStream,
     /// A failed read from the object store is reported as an offset out of range.
     StoreErrorOutOfRange,
+    /// A restarted replica leads without comparing its log with another.
+    LogsNotCompared,
+    /// A damaged log is truncated or skipped although other replicas have the damaged range.
+    DamageNotRebuilt,
+    /// A log is removed because the metadata does not list it.
+    UnknownLogsRemoved,
 }

@@ -38,8 +38,10 @@ async fn check_direct_io(directory: &DirectoryState, mode: DiskMode) -> Result<(
             let data_dir = directory.path().to_owned();
             return Err(StartError::NoDirectIo { data_dir, source });
         }
+        // A full disk can be relieved only by a running broker.
+        Err(error) if error.is_full() => {}
         Err(error) if directory.holds_metadata() => return Err(error.into()),
-        Err(error) if !error.is_full() => directory.fail(error.to_string()),
+        Err(error) => directory.fail(error.to_string()),
         _ => {}
     }
     Ok(())
@@ -69,6 +71,21 @@ pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<Direc
         });
     }
     all
+}
+
+/// Returns whether any directory has a partition log.
+pub(super) async fn has_logs(all: &[DirectoryParts]) -> bool {
+    for directory in online(all) {
+        if directory
+            .storage
+            .directories()
+            .await
+            .is_ok_and(|it| !it.is_empty())
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Drains the journals of other shard counts. Must run before any shard opens a log.

@@ -9,7 +9,7 @@ use millrace_config::config::Config;
 use millrace_config::data_dir::{DirectorySet, METADATA_DIR};
 use millrace_controller::{
     Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published,
-    ShardTime,
+    RecordedTopics, ShardTime,
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
@@ -134,6 +134,7 @@ pub(crate) struct ShardSockets {
 #[derive(Clone)]
 pub(crate) struct InitialMetadata {
     pub(crate) published: Arc<Published>,
+    pub(crate) recorded_topics: RecordedTopics,
     pub(crate) controller: ControllerClient,
 }
 
@@ -245,6 +246,7 @@ fn compose(
         directories,
         epoch: inputs.epoch,
         published: founding.published,
+        recorded_topics: founding.recorded_topics,
         controller: founding.controller,
         stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
@@ -335,12 +337,16 @@ async fn found(
                 &directory,
                 inputs.epoch,
                 clock::timestamp,
-                ControllerIdentity::clone(identity),
+                ControllerIdentity {
+                    has_logs: directories::has_logs(directories).await,
+                    ..ControllerIdentity::clone(identity)
+                },
                 ShardTime::new(),
             )
             .await?;
             let founding = InitialMetadata {
                 published: Arc::new(controller.published()),
+                recorded_topics: controller.recorded_topics(),
                 controller: controller.client(),
             };
             bootstrap::check(&inputs.config, &founding.published.cluster).await?;

@@ -415,6 +415,16 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         NativeApi::Login => vec![request(Request::Introduce { client_id: t() })],
         NativeApi::BetweenBrokers => vec![
             request(Request::Peer(Vec::new())),
+            request(Request::Logs(Box::new(
+                millrace_wire::LogRequest::Describe(vec![(log, None)]),
+            ))),
+            request(Request::Logs(Box::new(millrace_wire::LogRequest::Read {
+                log,
+                from: millrace_model::Offset(0),
+                to: millrace_model::Offset(1),
+                anchor: None,
+                skip: 0,
+            }))),
             request(Request::DeadLetters(Box::new((log, Vec::new())))),
             request(Request::Relay(Box::new(millrace_wire::Relayed {
                 broker: millrace_model::BrokerId(2),

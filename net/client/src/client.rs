@@ -8,8 +8,8 @@ use millrace_model::{
     BrokerId, ErrorCode, LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, ShardId, Timestamp,
 };
 use millrace_wire::{
-    Acks, ConsumeOpened, Metadata, OffsetSpec, PartitionState, ProduceOpened, Request, Response,
-    Topic,
+    Acks, ConsumeOpened, LogRequest, LogResponse, Metadata, OffsetSpec, PartitionState,
+    ProduceOpened, Request, Response, ScrubProgress, Topic,
 };
 
 use crate::bootstrap::Bootstrap;
@@ -279,6 +279,25 @@ impl Client {
             Response::Text(text) => Ok(text),
             other => Err(control::unexpected(other)),
         }
+    }
+
+    /// Returns a broker's progress in validating its stored records. With `start`, it starts over.
+    ///
+    /// # Errors
+    /// The errors of [`Client::observe_at`]. The request needs `Alter` on the cluster.
+    pub async fn scrub_at(
+        &self,
+        broker: BrokerId,
+        start: bool,
+    ) -> Result<ScrubProgress, ClientError> {
+        let request = Request::Logs(Box::new(LogRequest::Scrub { start }));
+        let response = self.request_at(broker, &request).await?;
+        if let Response::Logs(logs) = &response
+            && let LogResponse::Scrub(progress) = **logs
+        {
+            return Ok(progress);
+        }
+        Err(control::unexpected(response))
     }
 
     pub(crate) async fn request_at(

@@ -97,6 +97,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::DeleteRecords { .. }
         | Request::InitProducerId
         | Request::Metrics
+        | Request::Logs(_)
         | Request::Observe { .. } => true,
         // Clients never send `Peer` requests.
         Request::CreateTopic { .. }

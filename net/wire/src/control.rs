@@ -4,9 +4,9 @@ use millrace_model::{LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, Time
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LoginAnswer,
-    LoginMessage, Metadata, OffsetSpec, PartitionState, QueueRequest, QueueResponse, Relayed,
-    TopicDescription, TransactionRequest, TransactionResponse, WireError,
+    AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LogRequest,
+    LogResponse, LoginAnswer, LoginMessage, Metadata, OffsetSpec, PartitionState, QueueRequest,
+    QueueResponse, Relayed, TopicDescription, TransactionRequest, TransactionResponse, WireError,
 };
 
 /// A request on a control stream.
@@ -113,6 +113,9 @@ pub enum Request {
     /// Lists or restores topics in an object store: [`Response::Text`]. Both are JSON, with the types
     /// of `millrace_console::restore`. Older brokers respond with `INVALID_REQUEST`.
     Restore(String),
+    /// A request about the broker's own replicas: [`Response::Logs`]. Older brokers respond with
+    /// `INVALID_REQUEST`.
+    Logs(Box<LogRequest>),
 }
 
 /// The response to a [`Request`].
@@ -162,4 +165,6 @@ pub enum Response {
     Login(Box<LoginAnswer>),
     /// The response to a request about queues or delays.
     Queue(Box<QueueResponse>),
+    /// The response to a request about the broker's own replicas.
+    Logs(Box<LogResponse>),
 }

@@ -50,6 +50,11 @@ pub mod fuzz;
 )]
 mod groups;
 mod login;
+#[allow(
+    missing_docs,
+    reason = "rkyv documents the variants of an enum's resolver, but not the variants' fields"
+)]
+mod logs;
 mod message_reader;
 mod messages;
 mod peer;
@@ -81,6 +86,7 @@ pub use control::{Request, Response};
 pub use frame_reader::{FrameReadError, FrameReader};
 pub use groups::*;
 pub use login::*;
+pub use logs::*;
 pub use message_reader::MessageReader;
 pub use messages::*;
 pub use peer::{PeerName, PeerNameError};

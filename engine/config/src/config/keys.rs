@@ -447,6 +447,11 @@ settings! {
     log_flush_bytes: ByteSize = "log.flush.interval.bytes", "256KiB", Live;
     /// Interval at which each shard checks for segments to delete under the retention settings.
     log_retention_check: Period = "log.retention.check.interval.ms", "5m", Live;
+    /// Interval at which all stored records are read and validated, so that damage is repaired while
+    /// other copies exist. With -1, only `millctl cluster verify` does so.
+    log_scrub_interval: Unlimited<Period> = "log.scrub.interval.ms", "7d", Live;
+    /// Maximum bytes per second that the periodic validation reads, for the whole broker.
+    log_scrub_rate: ByteSize = "log.scrub.bytes.per.second", "8MiB", Live;
 
     /// Default of cleanup.policy: delete (old segments are deleted), compact (the latest record of
     /// each key is kept), or compact,delete.

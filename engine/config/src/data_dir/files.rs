@@ -1,8 +1,10 @@
 //! Blocking file operations in a data directory.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
+
+use millrace_storage::disk::SECTOR_LEN;
 
 use super::error::{DataDirError, io_error};
 
@@ -28,17 +30,38 @@ pub(super) fn lock(directory: &Path) -> Result<File, DataDirError> {
         Err(TryLockError::Error(error)) => return Err(io_error("lock", &path)(error)),
     }
     file.set_len(0).map_err(io_error("write", &path))?;
-    writeln!(file, "{}", std::process::id()).map_err(io_error("write", &path))?;
-    Ok(file)
+    match writeln!(file, "{}", std::process::id()) {
+        Err(error) if !is_full(&error) => Err(io_error("write", &path)(error)),
+        _ => Ok(file),
+    }
 }
 
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Replaces a file atomically. On a full disk, a file of one sector is overwritten in place.
 pub(super) fn replace_file(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
     let (new, path) = (directory.join(format!("{name}.new")), directory.join(name));
-    let mut file = File::create(&new).map_err(io_error("create", &new))?;
-    file.write_all(text.as_bytes())
-        .map_err(io_error("write", &new))?;
-    file.sync_all().map_err(io_error("sync", &new))?;
-    fs::rename(&new, &path).map_err(io_error("rename", &new))
+    let write = |mut file: File| {
+        file.write_all(text.as_bytes())
+            .and_then(|()| file.sync_all())
+    };
+    let error = match File::create(&new).and_then(write) {
+        Ok(()) => return fs::rename(&new, &path).map_err(io_error("rename", &new)),
+        Err(error) => error,
+    };
+    match fs::read(&path).ok().filter(|_| is_full(&error)) {
+        Some(old) if old == text.as_bytes() => Ok(()),
+        Some(old) if (old.len()..=SECTOR_LEN).contains(&text.len()) => {
+            let file = OpenOptions::new().write(true).open(&path);
+            file.and_then(write).map_err(io_error("write", &path))
+        }
+        _ => Err(io_error("write", &new)(error)),
+    }
 }
 
 pub(super) fn sync_directory(path: &Path) -> Result<(), DataDirError> {

@@ -79,9 +79,9 @@ pub trait MetadataLog: 'static {
 }
 
 /// Advice for an operator whose metadata directory is damaged.
-pub(super) const REPAIR: &str = "restore it from a copy or, if other brokers also store the metadata, \
-                                 remove this voter with `millctl cluster remove-voter` and start it on \
-                                 an empty data directory";
+pub(super) const REPAIR: &str = "restore it from a copy, or move the folder `metadata` aside: a member of a \
+                                 cluster then copies it from the quorum, and `millctl cluster recover` \
+                                 recovers the topics of a standalone broker";
 
 /// A metadata log failure.
 #[derive(Debug, thiserror::Error)]
@@ -113,6 +113,17 @@ pub enum MetadataLogError {
     /// The log is read-only.
     #[error("the metadata log: {0}")]
     Latched(Latch),
+}
+
+impl MetadataLogError {
+    /// Returns whether stored bytes are corrupt, as opposed to unreadable or from a later version.
+    #[must_use]
+    pub const fn is_corruption(&self) -> bool {
+        matches!(
+            self,
+            Self::Damaged(_) | Self::Read(ReadError::Damaged { .. })
+        )
+    }
 }
 
 impl From<DiskError> for MetadataLogError {

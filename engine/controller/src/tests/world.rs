@@ -245,6 +245,7 @@ impl World {
             incarnation: IncarnationId(self.random.u128(..).to_le_bytes()),
             clean_from: self.clean.get(&id).copied(),
             has_peers,
+            has_logs: false,
             voters,
             voter_settings: VoterSettings::default(),
             rack: None,

@@ -15,7 +15,7 @@ use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
-use millrace_shard::shard::Shard;
+use millrace_shard::shard::{Shard, recovery};
 
 use super::{Page, PageError, Query, TopicFilter, json, text};
 use crate::operations::storage_status;
@@ -128,6 +128,10 @@ pub(super) async fn answer(
             Form::Text | Form::Json => storage_status::summary(shard).await?.problems(),
             Form::Message => Vec::new(),
         },
+        set_aside: match form {
+            Form::Text | Form::Json => set_aside(shard, may_describe).await?,
+            Form::Message => Vec::new(),
+        },
         delegation_key: shard
             .config()
             .delegation_key
@@ -155,6 +159,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         certificates: shard.certificates().refused(),
         storage: Vec::new(),
+        set_aside: Vec::new(),
         delegation_key: None,
         total,
         troubles,
@@ -171,6 +176,27 @@ pub async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
     Ok(all)
 }
 
+/// Describes the first records that are set aside, and counts the rest.
+async fn set_aside(
+    shard: &Rc<Shard>,
+    may_describe: TopicFilter<'_>,
+) -> Result<Vec<String>, Refusal> {
+    let mut all = Vec::new();
+    for of_one in shard
+        .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
+        .await
+    {
+        let visible = of_one?
+            .into_iter()
+            .filter(|(log, _)| may_describe(&shard.metadata().name(log.topic)));
+        all.extend(visible.map(|(_, message)| message));
+    }
+    let more = all.len().saturating_sub(NAMED);
+    all.truncate(NAMED);
+    all.extend((more > 0).then(|| format!("{more} more logs or ranges are not served")));
+    Ok(all)
+}
+
 fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
     let known = shard.troubles().into_iter().map(|trouble| TroubleEntry {
         topic: trouble.topic.to_string(),
@@ -180,12 +206,14 @@ fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
         message: trouble.what.to_string(),
     });
     let offline = shard.offline().into_iter();
-    let offline = offline.map(|(log, refusal, since)| TroubleEntry {
+    let offline = offline.map(|(log, refusal, since)| (log, since, refusal.message));
+    let offline = offline.chain(recovery::waiting_leaders(shard));
+    let offline = offline.map(|(log, since, message)| TroubleEntry {
         topic: shard.metadata().name(log.topic).to_string(),
         partition: log.parent().partition.0,
         trouble: "offline".to_owned(),
         since_ms: since.0,
-        message: refusal.message,
+        message,
     });
     known.chain(offline).collect()
 }

@@ -1,7 +1,8 @@
 //! The required permissions of native requests, which match those of the equivalent Kafka APIs.
 
 use millrace_wire::{
-    AccessAsk, ClusterAsk, GroupRequest, QueueRequest, Request, StreamKind, TransactionRequest,
+    AccessAsk, ClusterAsk, GroupRequest, LogRequest, QueueRequest, Request, StreamKind,
+    TransactionRequest,
 };
 
 use super::RefusedBy::LeftOut;
@@ -146,6 +147,10 @@ impl NativeApi {
             Request::Group(request) => Self::of_group(request),
             Request::Queue(request) => Self::of_queue(request),
             Request::Restore(_) => Self::AlterCluster,
+            Request::Logs(request) => match **request {
+                LogRequest::Scrub { .. } => Self::AlterCluster,
+                LogRequest::Describe(_) | LogRequest::Read { .. } => Self::BetweenBrokers,
+            },
             Request::Cluster(ask) => Self::of_cluster(ask),
             Request::Transaction(request) => match **request {
                 TransactionRequest::Begin { .. } | TransactionRequest::End { .. } => {

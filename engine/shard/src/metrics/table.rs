@@ -104,6 +104,10 @@ table! {
         "Cache memory released because of memory pressure." ReaderMemoryForPressure = "reader_memory_returned_under_pressure", Bytes;
         "Cache memory released because there were no recent writes." ReaderMemoryIdle = "reader_memory_returned_idle", Bytes;
         "Segments removed by retention." SegmentsRemoved = "segments_removed", Count;
+        "Stored bytes that the scrubber has validated." Scrubbed = "scrubbed", Bytes;
+        "Logs in which the scrubber found damage." ScrubFindings = "scrub_findings", Count;
+        "Repairs of damaged segments from other replicas." LogRepairs = "log_repairs", Count;
+        "Bytes copied from other replicas to repair damaged segments." LogRepairBytes = "log_repair", Bytes;
         "ISR shrinks, counted by the partition's leader." IsrShrinks = "isr_shrinks", Count;
         "ISR expansions, counted by the partition's leader." IsrExpands = "isr_expands", Count;
         "Passes of compaction over a log." Compactions = "compactions", Count;

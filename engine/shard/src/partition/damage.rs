@@ -1,5 +1,8 @@
 //! Handles damage in a partition's log.
 //!
+//! The damaged ranges are first [copied](super::rebuild) from any replica. The following applies
+//! if that is not possible.
+//!
 //! If another in-sync replica has the records, this replica gives up its role: a leader resigns,
 //! and the new leader removes it from the in-sync set. Only then is the log truncated before the
 //! damage and copied again, so that nothing relies on the missing records. If no other replica is
@@ -19,13 +22,13 @@ use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset}
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, spawn};
-use millrace_storage::ReadError;
+use millrace_storage::{ReadError, ReplicaSource};
 
 use super::{Partition, PartitionLog, Remedy};
 
-/// Skips the damaged parts of a log and logs the lost offsets.
-pub async fn skip_damage(name: &str, log: &PartitionLog) {
-    match log.skip_damage(&[]).await {
+/// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
+pub async fn skip_damage(name: &str, log: &PartitionLog, source: Option<&dyn ReplicaSource>) {
+    match log.skip_unavailable(&[], source).await {
         Ok(lost) => {
             for lost in lost {
                 millrace_log::error!(
@@ -53,7 +56,7 @@ impl Partition {
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
     pub(crate) fn awaits_withdrawal(&self) -> bool {
-        self.log.has_damage() && self.repair.remedy() == Remedy::Withdraw
+        self.log.has_damage() && self.repair.remedy() == Remedy::Withdraw && !self.wants_rebuild()
     }
 
     /// Repairs the log if it is damaged and a repair is possible now.
@@ -62,11 +65,15 @@ impl Partition {
             return;
         }
         if !self.log.has_damage() {
+            self.repair.failed_rebuild.set(None);
             return self.come_back();
         }
         self.note_trouble();
         // First let the state machine give up its role, if necessary.
         self.settle();
+        if self.wants_rebuild() {
+            return self.start_rebuild();
+        }
         match self.repair.remedy() {
             // Wait for the metadata to show that this replica has left.
             Remedy::Leave => return,
@@ -91,7 +98,23 @@ impl Partition {
         spawn(Class::CatchUp, mending).detach();
     }
 
-    /// Resumes a failed replica whose damage has since been removed by a truncation.
+    fn start_rebuild(&self) {
+        let Some(partition) = self.me.upgrade().filter(|_| self.repair.begin()) else {
+            return;
+        };
+        let rebuilding = async move {
+            partition.rebuild().await;
+            partition.repair.end();
+            partition.see_to_damage();
+            partition.note_trouble();
+            partition.settle();
+            partition.write();
+            partition.note_held();
+        };
+        spawn(Class::CatchUp, named(Work::OpenLog.on(self.id), rebuilding)).detach();
+    }
+
+    /// Resumes a failed replica whose damage has since been rebuilt or truncated.
     fn come_back(&self) {
         let is_busy = self.repair.is_running() || self.role.is_truncating();
         if self.role.has_failed() && !is_busy && !self.log.is_latched() {
@@ -103,7 +126,9 @@ impl Partition {
 
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
     fn awaits_other_copy(&self) -> bool {
+        let is_lost = self.repair.failed_rebuild.get().is_some() && self.repair.is_lost.get();
         self.repair.remedy() == Remedy::Skip
+            && !is_lost
             && match self.is_damaged() {
                 true => self.repair.handover.borrow().is_possible(),
                 false => self.repair.awaits_other_copy(),
@@ -141,7 +166,10 @@ impl Partition {
         match self.repair.remedy() {
             Remedy::Leave | Remedy::Withdraw => return,
             Remedy::Skip if self.awaits_other_copy() => {}
-            Remedy::Skip => skip_damage(self.name(), &self.log).await,
+            Remedy::Skip => {
+                let sources = self.sources();
+                skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
+            }
             Remedy::Copy => match self.log.cut_damage().await {
                 Ok(()) => millrace_log::warn!(
                     partition = self.name(),
@@ -152,6 +180,9 @@ impl Partition {
                     millrace_log::error!(partition = self.name(), %error, "cannot truncate a corrupt log");
                 }
             },
+        }
+        if !self.log.has_damage() {
+            self.repair.failed_rebuild.set(None);
         }
         if !self.log.is_latched() {
             self.memory.release_all();
@@ -164,7 +195,7 @@ impl Partition {
 
     /// Handles a read error and returns the error code for the reader.
     pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
-        if matches!(error, ReadError::Damaged { .. }) {
+        if self.log.has_damage() {
             self.see_to_damage();
         }
         error.code()

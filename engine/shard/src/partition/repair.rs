@@ -16,6 +16,10 @@ pub(super) struct RepairState {
     /// Depends on the in-sync set.
     remedy: Cell<Remedy>,
     is_running: Cell<bool>,
+    /// The remedy that applied when the other replicas could not supply the damaged records.
+    pub(super) failed_rebuild: Cell<Option<Remedy>>,
+    /// Whether all of them responded then, so that none is worth waiting for.
+    pub(super) is_lost: Cell<bool>,
     other_copies: RefCell<OtherCopies>,
     pub(super) handover: RefCell<Handover>,
 }
@@ -25,6 +29,8 @@ impl RepairState {
         Self {
             remedy: Cell::new(Remedy::Leave),
             is_running: Cell::new(false),
+            failed_rebuild: Cell::new(None),
+            is_lost: Cell::new(false),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
         }

@@ -4,12 +4,16 @@
 //! that do: it looks them up individually if they are few, and lists all logs once if they are many.
 //! Directories left by a crash, or skipped while another disk removes its copy of the same log, are
 //! removed at the next start.
+//!
+//! **Invariant:** a log is removed only if the metadata shows its deletion or reassignment. A log
+//! that the metadata has never listed is *unexplained*, and stays where it is.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_config::data_dir::DirectoryIndex;
+use millrace_controller::RecordedTopics;
 use millrace_model::LogId;
 use millrace_net::Stint;
 use millrace_replication::cluster::TIERED_STORAGE;
@@ -18,6 +22,7 @@ use millrace_runtime::collections::HashSet;
 use super::Shard;
 use super::opening::remove_files_in;
 use crate::partition::Directory;
+use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 /// Fewer partitions than this are always looked up individually.
@@ -27,8 +32,26 @@ const LEAST_LISTED: usize = 64;
 const ENTRIES_PER_LOOKUP: usize = 100;
 
 /// Deleted logs whose directories have to be removed.
-#[derive(Default)]
-pub(super) struct DeletedLogs(RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>);
+pub(super) struct DeletedLogs {
+    queues: RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>,
+    recorded_topics: RecordedTopics,
+    unexplained: RefCell<BTreeSet<LogId>>,
+}
+
+impl DeletedLogs {
+    pub(super) fn new(recorded_topics: RecordedTopics) -> Self {
+        Self {
+            queues: RefCell::default(),
+            recorded_topics,
+            unexplained: RefCell::default(),
+        }
+    }
+
+    /// Returns the logs that were unexplained when the broker joined its cluster.
+    pub(super) fn unexplained(&self) -> Vec<LogId> {
+        self.unexplained.borrow().iter().copied().collect()
+    }
+}
 
 /// The deleted logs that one data directory may have.
 #[derive(Default)]
@@ -69,7 +92,7 @@ impl Shard {
     /// Removes the directories of these partitions in the background, unless they are in use.
     pub(super) fn remove_unopened(self: &Rc<Self>, logs: &[LogId]) {
         for directory in self.online_directories() {
-            let mut queues = self.deleted_logs.0.borrow_mut();
+            let mut queues = self.deleted_logs.queues.borrow_mut();
             let queue = Rc::clone(queues.entry(directory.index()).or_default());
             queue.waiting.borrow_mut().extend(logs);
             if !queue.has_task.replace(true) {
@@ -78,8 +101,18 @@ impl Shard {
         }
     }
 
-    /// Removes this shard's logs in a directory that belong to no topic or to no replica of this
-    /// broker. The broker must have joined its cluster.
+    /// Returns whether the metadata lists a log, or has listed its topic until a deletion.
+    pub(super) fn is_explained(&self, log: LogId) -> bool {
+        let cluster = self.metadata.cluster();
+        match cluster.topic(log.topic) {
+            _ if is_planted(Planted::UnknownLogsRemoved) => true,
+            Some(_) => cluster.partition_of(log).is_some(),
+            None => self.deleted_logs.recorded_topics.contains(&log.topic),
+        }
+    }
+
+    /// Removes this shard's logs in a directory that were deleted or reassigned, and reports the
+    /// unexplained ones. The broker must have joined its cluster.
     pub(super) async fn remove_leftovers(&self, directory: &Directory) {
         let found = directory
             .storage()
@@ -90,7 +123,13 @@ impl Shard {
                 Vec::new()
             });
         for log in found.into_iter().filter(|log| self.owns(*log)) {
-            remove_if_obsolete(self, directory, log).await;
+            if self.is_explained(log) {
+                remove_if_obsolete(self, directory, log).await;
+            } else if directory.storage().may_have_log(log).await && !self.partitions.is_in_use(log)
+            {
+                millrace_log::warn!(%log, "a log belongs to no known topic and is kept; see `millctl log set-aside`");
+                self.deleted_logs.unexplained.borrow_mut().insert(log);
+            }
         }
     }
 }
@@ -123,5 +162,6 @@ async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
         shard.partitions.block_opening(log);
         remove_files_in(directory, log).await;
         shard.partitions.left(log);
+        shard.deleted_logs.unexplained.borrow_mut().remove(&log);
     }
 }

@@ -59,7 +59,7 @@ const MOST_SHARES: u8 = 4;
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}; the journal may hold the only copy of acknowledged records, so the broker does not start without it. Restore the file, or move it away and lose those records"
+    "{0}; the journal may hold the only copy of acknowledged records, so the broker does not start without it. Restore the file if you can. If you move it away, replicated partitions copy their records from other brokers, and partitions with one replica lose them"
 )]
 pub struct JournalError(pub String);
 
@@ -274,7 +274,10 @@ impl Shard {
     /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn bring_in(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
         if !self.metadata.is_held(log) {
-            if !self.partitions.is_in_use(log) {
+            if !self.is_explained(log) && directory.storage().may_have_log(log).await {
+                return self.destage_unexplained(directory, log).await;
+            }
+            if !self.partitions.is_in_use(log) && !self.metadata.is_held(log) {
                 // Remove any remaining files. This also drops the log's journal entries.
                 remove_files_in(directory, log).await;
             }
@@ -295,6 +298,24 @@ impl Shard {
             // The error is already logged.
             Err(_) => false,
         }
+    }
+
+    /// Completes the files of a log that is kept without being served.
+    async fn destage_unexplained(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
+        if self.partitions.is_in_use(log) {
+            return false;
+        }
+        self.partitions.block_opening(log);
+        let opening =
+            directory
+                .storage()
+                .open_log(log, Rc::default(), LeaderEpoch(0), clock::timestamp());
+        let is_done = match Box::pin(opening).await {
+            Ok((opened, _)) => opened.has_damage() || opened.vouch().await.is_ok(),
+            Err(_) => false,
+        };
+        self.partitions.left(log);
+        is_done
     }
 
     /// Returns the number of equal shares into which the memory for held batches is divided.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use millrace_config::config::Config;
 use millrace_config::data_dir::DirectorySet;
-use millrace_controller::{ControllerClient, Published};
+use millrace_controller::{ControllerClient, Published, RecordedTopics};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ShardEndpoint, Spinner};
@@ -30,6 +30,8 @@ use super::openings::Openings;
 use super::partitions::Partitions;
 use super::producer_ids::ProducerIds;
 use super::quotas::{Accounts, ShardQuotas};
+use super::recovery::Candidates;
+use super::recovery::scrubber::{self, Scrubber};
 use super::services::Services;
 use super::shutdown::ShutdownState;
 use super::stores::Stores;
@@ -39,10 +41,13 @@ use crate::audit::{Audit, Trail};
 use crate::join::Together;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
-use crate::partition::DirectoryParts;
 use crate::partition::replicas::Throttle;
+use crate::partition::{DirectoryParts, Partition};
 use crate::peers::Peers;
 use crate::tasks;
+
+/// Maximum logs whose checkpoints are written concurrently at shutdown.
+const CONCURRENT_CHECKPOINTS: usize = 16;
 
 /// The inputs needed to build a shard.
 pub struct ShardParts {
@@ -74,6 +79,7 @@ pub struct ShardParts {
     pub epoch: LeaderEpoch,
     /// The initial cluster metadata.
     pub published: Arc<Published>,
+    pub recorded_topics: RecordedTopics,
     pub controller: ControllerClient,
     pub services: Services,
     pub stores: Stores,
@@ -177,7 +183,10 @@ impl Shard {
             uploads: OnceCell::new(),
             moves: super::moves::Moves::default(),
             is_reporting_cordons: false.into(),
-            deleted_logs: DeletedLogs::default(),
+            deleted_logs: DeletedLogs::new(parts.recorded_topics),
+            candidates: Candidates::default(),
+            scrubber: Scrubber::default(),
+            is_releasing_spares: false.into(),
             task_watch: parts.task_watch,
             config: LiveConfig::new(Config::clone(&config)),
         });
@@ -225,6 +234,7 @@ impl Shard {
             let destaging = journal::destage(Rc::clone(self), Rc::clone(directory));
             self.spawn(named(Work::WriteJournal, destaging));
         }
+        tasks::background(scrubber::run(Rc::clone(self)));
         self.learn_cordons();
         self.watch_directories();
         let minutes = maintenance::keep_minutes(Rc::clone(self));
@@ -286,6 +296,14 @@ impl Shard {
         for directory in self.directories() {
             self.empty_journal(directory).await;
         }
+        let checkpoint = async |partition: Rc<Partition>| {
+            if let Err(error) = partition.log().checkpoint().await {
+                millrace_log::debug!(partition = partition.name(), %error, "cannot write a checkpoint");
+            }
+        };
+        let open = self.partitions.all_open().into_iter();
+        let open = open.filter(|it| !it.directory().is_stalled.get());
+        crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
         unwritten
     }
 }

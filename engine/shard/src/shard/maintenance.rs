@@ -182,6 +182,12 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.write();
     }
     let is_full = log.lacks_space();
+    let spare_bytes = || partition.directory().storage().stats().recycled_bytes;
+    if is_full
+        || is_round && spare_bytes() > 0 && space().is_some_and(|it| it.usable < spare_bytes())
+    {
+        super::spare_files::release_all(shard);
+    }
     if is_full && space().is_none_or(|it| it.usable >= SPACE_BACK) {
         log.space_is_back();
         partition.settle();
@@ -341,6 +347,7 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
         && !partition.is_in_trouble()
         && !has_uploads
     {
+        partition.log().release_spares().await;
         shard.partitions.close_unused(&partition);
     }
     due.map_or(at_last, |due| due.min(at_last))

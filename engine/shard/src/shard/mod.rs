@@ -38,6 +38,7 @@ pub mod port;
 pub mod presence;
 mod producer_ids;
 pub mod quotas;
+pub mod recovery;
 mod relay;
 mod remote_reads;
 mod replica_streams;
@@ -47,6 +48,7 @@ mod sample;
 pub mod services;
 mod shutdown;
 mod snapshot;
+mod spare_files;
 pub mod stores;
 pub mod tiering;
 
@@ -141,6 +143,9 @@ pub struct Shard {
     /// Created for the first tiered partition.
     uploads: OnceCell<tiering::uploads::Uploads>,
     deleted_logs: DeletedLogs,
+    candidates: recovery::Candidates,
+    scrubber: recovery::scrubber::Scrubber,
+    is_releasing_spares: Cell<bool>,
     moves: moves::Moves,
     is_reporting_cordons: Cell<bool>,
     task_watch: Arc<TaskWatch>,

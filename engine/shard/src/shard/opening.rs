@@ -15,6 +15,7 @@ use millrace_storage::{OpenError, RecoveryReport};
 use super::access::is_about_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
+use super::recovery::Candidates;
 use super::{Shard, dynamic, partition_count};
 use crate::clock;
 use crate::partition::replicas::FindPartition;
@@ -161,6 +162,9 @@ impl Shard {
                 &published.cluster,
                 self.broker(),
             ));
+        }
+        if begins {
+            Candidates::register(self);
         }
         self.learn_cordons();
         self.note_joined();
@@ -344,14 +348,14 @@ async fn recover(
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
             tell(&name, &report);
-            let has_eligible = || {
+            let is_alone = || {
                 shard
                     .metadata
                     .partition(id)
-                    .is_ok_and(|it| !it.eligible.is_empty())
+                    .is_ok_and(|it| it.replicas.len() == 1)
             };
-            if log.has_damage() && shard.has_the_only_copy(id) && !has_eligible() {
-                skip_damage(&name, &log).await;
+            if log.has_damage() && is_alone() {
+                skip_damage(&name, &log, None).await;
             }
             shard.check_mounted(&directory).await?;
             let partition = Partition::new(id, log, directory, shard.replicas());

@@ -108,6 +108,11 @@ impl Partitions {
         }
     }
 
+    /// Returns whether the last opening of a partition failed.
+    pub(super) fn has_failed(&self, id: LogId) -> bool {
+        matches!(self.slots.borrow().get(&id), Some(Slot::Failed(..)))
+    }
+
     /// Returns whether any partition is open.
     pub(super) fn has_open(&self) -> bool {
         let slots = self.slots.borrow();

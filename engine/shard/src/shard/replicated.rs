@@ -13,6 +13,7 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
+use super::recovery::PeerReplicas;
 use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ProducerLoad, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
@@ -42,6 +43,9 @@ impl Shard {
             context.remote.connect(Rc::downgrade(self));
             if let Some(peers) = self.peers.clone() {
                 let shard = Rc::downgrade(self);
+                context
+                    .other_replicas
+                    .get_or_init(|| Rc::new(PeerReplicas(shard.clone())));
                 context.link(PeerLink { peers, shard });
             }
             context
@@ -118,6 +122,7 @@ impl Shard {
         };
         let standings = image::standings(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
+        self.candidates.assign(self.broker(), partition, state);
         if self.must_recover(partition.id()) {
             // The leadership begins with the change that clears the mark.
             let mut state = state.clone();

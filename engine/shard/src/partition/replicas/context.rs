@@ -25,11 +25,11 @@ use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
-use crate::partition::Partition;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::remote::RemoteReads;
 use crate::partition::troubles::Troubles;
+use crate::partition::{OtherReplicas, Partition};
 use crate::refused_sequences::RefusedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
@@ -96,6 +96,7 @@ pub struct ReplicaContext {
     /// The highest session number used by any removed replica.
     sessions: Cell<u64>,
     pullers: OnceCell<Pullers>,
+    pub(crate) other_replicas: OnceCell<Rc<dyn OtherReplicas>>,
     wake_times: WakeTimes,
     pub(crate) dirty: Rc<DirtyList>,
     pub(crate) remote: Rc<RemoteReads>,
@@ -133,6 +134,7 @@ impl ReplicaContext {
             proposals,
             sessions: Cell::default(),
             pullers: OnceCell::new(),
+            other_replicas: OnceCell::new(),
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
             remote: Rc::default(),

@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
 
+mod comparison;
 mod effects;
 mod recovery;
 mod sessions;
@@ -64,6 +65,10 @@ pub(super) struct RoleState {
     complete: RefCell<Vec<BrokerId>>,
     /// Whether the metadata names this broker as the leader.
     named: Cell<bool>,
+    /// See [`Replica::await_comparison`].
+    awaits_comparison: Cell<bool>,
+    /// Whether a leader has verified this log since it was opened.
+    has_followed: Cell<bool>,
     /// As a follower: the frames that belong to the current input, and their permits.
     incoming: RefCell<Option<(ReplicaRun, RunPermits)>>,
     /// As a follower: the producer state that belongs to the current input.
@@ -94,6 +99,8 @@ impl RoleState {
             in_sync: Cell::new(false),
             complete: RefCell::default(),
             named: Cell::new(false),
+            awaits_comparison: Cell::new(false),
+            has_followed: Cell::new(false),
             incoming: RefCell::default(),
             snapshot: Cell::default(),
             followers: RefCell::default(),
@@ -104,6 +111,11 @@ impl RoleState {
     /// Returns whether the state machine has been notified that the log accepts no more writes.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.get()
+    }
+
+    /// Returns whether the metadata names this broker as the leader.
+    pub(super) fn is_named(&self) -> bool {
+        self.named.get()
     }
 
     pub(super) fn is_truncating(&self) -> bool {
@@ -150,10 +162,11 @@ impl Partition {
                 Some(Replica::new(identity.0, identity.1, view, settings));
             self.role.told.set(ends);
         }
-        if self.shares_in_sync()
-            && let Some(replica) = self.role.replica.borrow_mut().as_mut()
-        {
-            replica.share_in_sync();
+        if let Some(replica) = self.role.replica.borrow_mut().as_mut() {
+            replica.await_comparison(self.role.awaits_comparison.get());
+            if self.shares_in_sync() {
+                replica.share_in_sync();
+            }
         }
         let epoch = self.role.epoch.get().max(assignment.leader_epoch);
         self.role.epoch.set(epoch);
@@ -197,7 +210,10 @@ impl Partition {
 
     /// Restarts the state machine if it had failed.
     pub(super) fn repaired(&self) {
-        if self.role.failed.replace(false) {
+        // A leader cannot resume an epoch in which it has written, so it waits for the next one.
+        let has_led =
+            self.role.named.get() && self.log.leader_epochs().latest() == Some(self.leader_epoch());
+        if (!has_led || self.is_alone()) && self.role.failed.replace(false) {
             self.repair.handover.borrow_mut().finish();
             let ends = self.ends();
             self.role.told.set(ends);
@@ -290,6 +306,7 @@ impl Partition {
                     (leads.then_some(leader.epoch()), false)
                 }
                 Role::Follower(follower) => {
+                    role.has_followed.update(|it| it || follower.is_pulling());
                     // A delayed write would occupy the catch-up window, and bulk writes are not delayed.
                     let is_paced = role.stream.get() == StreamClass::CatchUp;
                     let must_not_delay = is_paced && self.log.settings().write_caching;

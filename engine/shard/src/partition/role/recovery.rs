@@ -23,6 +23,9 @@ pub(crate) struct BucketEnd {
     pub(crate) aborted: BTreeMap<ProducerId, Offset>,
 }
 
+/// The result of changing a log before it is led. A failed change can be repeated.
+pub(crate) type ChangeResult = Result<(), Box<dyn Error>>;
+
 impl Partition {
     /// Makes the bucket a prefix of the log, which is about to be led in `epoch`. Must not be
     /// cancelled, because the replica takes no role until this returns.
@@ -34,6 +37,16 @@ impl Partition {
         epoch: LeaderEpoch,
         bucket: &BucketEnd,
     ) -> Result<(), Box<dyn Error>> {
+        self.change_before_leading(epoch, self.adopt(epoch, bucket))
+            .await
+    }
+
+    /// Runs `change` while the replica takes no role. Must not be cancelled.
+    pub(super) async fn change_before_leading(
+        &self,
+        epoch: LeaderEpoch,
+        change: impl Future<Output = ChangeResult>,
+    ) -> ChangeResult {
         let is_idle = matches!(
             self.role.replica.borrow().as_ref().map(Replica::role),
             Some(Role::Idle(_))
@@ -42,7 +55,7 @@ impl Partition {
             return Err("the replica is changing its role".into());
         }
         self.input(Input::Suspend);
-        let result = self.adopt(epoch, bucket).await;
+        let result = change.await;
         let ends = self.ends();
         self.role.told.set(ends);
         self.role.is_cutting.set(false);

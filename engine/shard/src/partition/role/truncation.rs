@@ -35,16 +35,55 @@ impl Partition {
         spawn(Class::Foreground, cutting).detach();
     }
 
+    async fn try_cut(&self, cut: Cut, snapshot: Option<&Snapshot>) -> Result<(), ChangeError> {
+        let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
+        let settings = self.log.settings();
+        match cut {
+            Cut::Truncate(to) | Cut::Reset(to) if is_unclean => self.set_aside(to, true).await?,
+            Cut::Truncate(to) if to < self.role.high_watermark.get() => {
+                self.set_aside(to, true).await?
+            }
+            // An in-sync follower's leader has stayed up or compared its log.
+            _ if self.role.in_sync.get() => {}
+            // Such a replica is routinely reset to copy records that the leader has.
+            Cut::Reset(_) if settings.cleanup_policy.compacts() || settings.tiers() => {}
+            Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
+        }
+        match (cut, snapshot.cloned()) {
+            (Cut::Truncate(to), _) => self.log.truncate(to).await,
+            (Cut::Reset(to), None) => self.log.reset(to).await,
+            (Cut::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
+            (Cut::Reset(_), Some(Snapshot::Tiered(start))) => self.log.restore_tiered(*start).await,
+        }
+    }
+
+    /// Keeps a copy of the records from `from` on.
+    pub(super) async fn set_aside(
+        &self,
+        from: Offset,
+        is_committed: bool,
+    ) -> Result<(), ChangeError> {
+        match self.log.set_aside(from, is_committed).await? {
+            Some(file) if is_committed => {
+                millrace_log::error!(
+                    partition = self.name(),
+                    file = file.name(),
+                    "the leader lacks records that may have been acknowledged; they are set aside, see `millctl log set-aside`"
+                );
+            }
+            Some(file) => millrace_log::info!(
+                partition = self.name(),
+                file = file.name(),
+                "set aside records that the leader lacks"
+            ),
+            None => {}
+        }
+        Ok(())
+    }
+
     async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
         loop {
-            let done = match (cut, snapshot.cloned()) {
-                (Cut::Truncate(to), _) => self.log.truncate(to).await,
-                (Cut::Reset(to), None) => self.log.reset(to).await,
-                (Cut::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
-                (Cut::Reset(_), Some(Snapshot::Tiered(start))) => {
-                    self.log.restore_tiered(*start).await
-                }
-            };
+            let done = self.try_cut(cut, snapshot).await;
             match (done, cut) {
                 (Ok(()), _) => break,
                 // The common records are evicted. A reset to `to` would move the log start offset

@@ -1,0 +1,166 @@
+//! Copies the damaged ranges of a log from the other replicas, whatever their role.
+//!
+//! This removes nothing, so it precedes the remedies of [`super::damage`], which truncate or skip.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::{BrokerId, ErrorCode, LogId};
+use millrace_replication::Refusal;
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_storage::{CopyRequest, ReplicaSource};
+
+use super::other_copies::RESTART_TIMEOUT;
+use super::{Partition, Remedy};
+use crate::metrics::Counter;
+use crate::planted::{Planted, is_planted};
+
+/// The bounds of the pause between attempts, each of which reads a segment.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+/// The frames that another broker sends, which are empty if it lacks them. An earlier release
+/// responds with `INVALID_REQUEST`.
+pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, Refusal>>>>;
+
+/// A shard's access to the replicas on other brokers.
+pub(crate) trait OtherReplicas {
+    /// Lists the other replicas of a log, the leader and the complete ones first.
+    fn of(&self, log: LogId) -> Vec<OtherReplica>;
+
+    /// Reads frames from a broker's replica.
+    fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse;
+
+    /// Returns whether the topic prefers a loss to waiting for a replica.
+    fn accepts_loss(&self, log: LogId) -> bool;
+}
+
+/// A replica on another broker.
+pub(crate) struct OtherReplica {
+    pub(crate) broker: BrokerId,
+    pub(crate) is_leader: bool,
+    pub(crate) is_online: bool,
+}
+
+/// The sources of one attempt.
+pub(super) struct Sources {
+    replicas: Rc<dyn OtherReplicas>,
+    log: LogId,
+    /// The brokers that did not respond, and may have the frames.
+    unreachable: RefCell<BTreeSet<BrokerId>>,
+    /// Whether every other replica has responded that it lacks the same frame.
+    is_lost: Cell<bool>,
+}
+
+impl ReplicaSource for Sources {
+    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+        Box::pin(async move {
+            let mut is_certain = true;
+            for OtherReplica {
+                broker, is_online, ..
+            } in self.replicas.of(self.log)
+            {
+                if is_online && !self.unreachable.borrow().contains(&broker) {
+                    match self.replicas.read(broker, self.log, request.clone()).await {
+                        Ok(frames) if frames.is_empty() => continue,
+                        Ok(frames) => return frames,
+                        Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {
+                            is_certain = false;
+                            continue;
+                        }
+                        Err(_) => {}
+                    }
+                }
+                self.unreachable.borrow_mut().insert(broker);
+            }
+            self.is_lost
+                .set(is_certain && self.unreachable.borrow().is_empty());
+            Vec::new()
+        })
+    }
+}
+
+impl Sources {
+    /// Returns the unreachable replicas that are worth waiting for before `remedy` is applied.
+    fn awaited(&self, remedy: Remedy) -> Vec<OtherReplica> {
+        let mut awaited = self.replicas.of(self.log);
+        awaited.retain(|it| {
+            let matters = match remedy {
+                Remedy::Skip => it.is_online || !self.replicas.accepts_loss(self.log),
+                Remedy::Copy | Remedy::Withdraw => it.is_leader,
+                Remedy::Leave => true,
+            };
+            matters && self.unreachable.borrow().contains(&it.broker)
+        });
+        awaited
+    }
+}
+
+impl Partition {
+    pub(super) fn sources(&self) -> Option<Sources> {
+        let replicas = Rc::clone(self.context.other_replicas.get()?);
+        (!self.is_alone() && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources {
+            replicas,
+            log: self.id,
+            unreachable: RefCell::default(),
+            is_lost: Cell::new(false),
+        })
+    }
+
+    /// Returns whether to try the other replicas now. A leader with a successor resigns first, so
+    /// that producers do not wait for the repair.
+    pub(super) fn wants_rebuild(&self) -> bool {
+        let resigns = self.role.is_named() && self.repair.remedy() != Remedy::Skip;
+        self.log.has_damage()
+            && !resigns
+            && self.repair.failed_rebuild.get() != Some(self.repair.remedy())
+            && self.ended.raised().is_none()
+            && self.sources().is_some()
+    }
+
+    /// Rebuilds the log until it is intact, or no replica can be expected to help.
+    pub(super) async fn rebuild(&self) {
+        let (started_at, mut backoff) = (now(), MIN_BACKOFF);
+        while let Some(sources) = self.sources().filter(|_| self.wants_rebuild()) {
+            let remedy = self.repair.remedy();
+            match self.log.rebuild(&sources).await {
+                Ok(Some(bytes)) => {
+                    self.context.metrics.count(Counter::LogRepairs);
+                    self.context.metrics.add(Counter::LogRepairBytes, bytes);
+                    millrace_log::warn!(
+                        partition = self.name(),
+                        bytes,
+                        "stored records were damaged and have been copied from other replicas"
+                    );
+                    continue;
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    millrace_log::warn!(partition = self.name(), %error, "cannot rebuild a damaged segment")
+                }
+            }
+            if remedy == Remedy::Skip && !self.log.is_latched() {
+                // The intact records are served meanwhile.
+                self.repaired();
+            }
+            self.settle();
+            self.write();
+            let failed_at = now();
+            while self.wants_rebuild() && self.repair.remedy() == remedy {
+                let awaited = sources.awaited(remedy);
+                if awaited.is_empty() || elapsed(started_at) >= RESTART_TIMEOUT {
+                    self.repair.is_lost.set(sources.is_lost.get());
+                    return self.repair.failed_rebuild.set(Some(remedy));
+                }
+                if elapsed(failed_at) >= backoff && awaited.iter().any(|it| it.is_online) {
+                    break;
+                }
+                sleep(MIN_BACKOFF).await;
+            }
+            backoff = MAX_BACKOFF.min(backoff * 2);
+        }
+    }
+}

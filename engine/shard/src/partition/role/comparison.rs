@@ -1,0 +1,70 @@
+//! The steps by which an elected replica adopts a better log before it leads.
+
+use millrace_model::{LeaderEpoch, LeaderEpochs, Offset};
+use millrace_replication::partition::Position;
+use millrace_storage::{Latch, ReplicaRun};
+
+use super::recovery::ChangeResult;
+use crate::clock;
+use crate::partition::Partition;
+
+impl Partition {
+    /// Sets whether the next assignment may make this replica lead.
+    pub(crate) fn await_comparison(&self, awaits: bool) {
+        self.role.awaits_comparison.set(awaits);
+    }
+
+    /// Returns whether a leader has verified this log since it was opened.
+    pub(crate) fn has_followed(&self) -> bool {
+        self.role.has_followed.get()
+    }
+
+    /// Returns whether the log is read-only until a repair or a restart.
+    pub(crate) fn is_faulty(&self) -> bool {
+        !matches!(self.log.latched(), None | Some(Latch::Full))
+    }
+
+    /// Returns whether the replica would lead in `epoch` if its log had been compared.
+    pub(crate) fn is_candidate(&self, epoch: LeaderEpoch) -> bool {
+        self.is_about_to_lead()
+            && self.leader_epoch() == epoch
+            && !self.role.is_cutting.get()
+            && self.ends().all_accepted_counts()
+    }
+
+    /// Returns the position and the epochs of the durable records.
+    pub(crate) fn position(&self) -> (Position, LeaderEpochs) {
+        let (ends, mut epochs) = (self.ends(), self.log.leader_epochs());
+        epochs.truncate_start(ends.start);
+        epochs.truncate_end(ends.durable);
+        let position = Position {
+            end: ends.durable,
+            last_epoch: epochs.latest(),
+            log_start: ends.local_start(),
+        };
+        (position, epochs)
+    }
+
+    /// Durably appends another replica's frames to a log that is about to be led in `epoch`.
+    pub(crate) async fn append_missing(
+        &self,
+        epoch: LeaderEpoch,
+        run: &ReplicaRun,
+    ) -> ChangeResult {
+        let append = async {
+            let appended = self.log.append_replica(clock::timestamp(), run);
+            self.log.flush().await?;
+            Ok(appended?)
+        };
+        self.change_before_leading(epoch, append).await
+    }
+
+    /// Truncates a log that is about to be led in `epoch`.
+    pub(crate) async fn truncate_diverged(&self, epoch: LeaderEpoch, to: Offset) -> ChangeResult {
+        let truncate = async {
+            self.set_aside(to, false).await?;
+            Ok(self.log.truncate(to).await?)
+        };
+        self.change_before_leading(epoch, truncate).await
+    }
+}

@@ -1,0 +1,312 @@
+//! Keeps a restarted replica from leading until its logs have been compared with another replica's.
+//!
+//! A disk can return with an older state that is consistent in itself. A replica is therefore
+//! *unverified* from the broker's start until it rejoins the ISR by fetching. If it is elected
+//! before that, it is a *candidate*: it asks the other replicas where their logs end, and
+//! [catches up](super::catch_up) with any better one. The better of two eligible replicas is
+//! complete even if one of them has lost data.
+//!
+//! **Invariant:** all logs of a partition begin to lead together, so none commits a record while the
+//! leadership may still be handed over.
+//! **Invariant:** a failover to a follower that has stayed up sends no request.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::{BrokerId, LeaderEpoch, LogId, Timestamp};
+use millrace_replication::cluster::{self, LeaderRecovery};
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_wire::LogState;
+
+use super::catch_up::{self, OwnLog, Rival};
+use super::requests::{describe, online_shard};
+use crate::notice::Notice;
+use crate::partition::{Partition, RESTART_TIMEOUT};
+use crate::planted::{Planted, is_planted};
+use crate::shard::Shard;
+use crate::{clock, join, tasks};
+
+/// How long a candidate waits for replicas without which it could accept writes.
+const SHORT_WAIT: Duration = Duration::from_secs(10);
+
+/// The bounds of the pause between rounds, which doubles while nothing changes.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// Maximum logs in one request.
+const LOGS_PER_REQUEST: usize = 1000;
+
+/// Maximum partitions of a shard that catch up concurrently, each with one response in memory.
+const MAX_CATCHING_UP: usize = 16;
+
+/// The unverified replicas of a shard, by partition.
+#[derive(Default)]
+pub(in crate::shard) struct Candidates {
+    /// Each has the broker that was last seen with a better log.
+    unverified: RefCell<BTreeMap<LogId, Option<BrokerId>>>,
+    elected: RefCell<BTreeMap<LogId, Rc<Election>>>,
+    catching_up: RefCell<BTreeSet<LogId>>,
+    changed: Notice,
+    is_running: Cell<bool>,
+}
+
+/// The state of a candidate in one leader epoch.
+struct Election {
+    epoch: LeaderEpoch,
+    elected_at: Timestamp,
+    /// The time of the first comparison, after the candidate's own logs were recovered.
+    started_at: Cell<Option<Instant>>,
+    /// The replicas that the last round waited for.
+    awaited: RefCell<Vec<BrokerId>>,
+    /// Replicas whose further records turned out to be unusable.
+    excluded: RefCell<Vec<BrokerId>>,
+}
+
+/// The states of the logs on other brokers. `None` comes from an earlier release.
+type Responses = BTreeMap<(BrokerId, LogId), Option<LogState>>;
+
+impl Candidates {
+    /// Marks the replicas that the broker has at its registration as unverified.
+    pub(in crate::shard) fn register(shard: &Rc<Shard>) {
+        let (this, cluster) = (&shard.candidates, shard.metadata.cluster());
+        let logs = cluster.topics().flat_map(|topic| topic.logs());
+        let logs = logs.filter(|(log, it)| {
+            it.replicas.len() > 1 && it.replicas.contains(&shard.broker()) && shard.owns(*log)
+        });
+        if !is_planted(Planted::LogsNotCompared) {
+            this.unverified
+                .replace(logs.map(|(log, _)| (log, None)).collect());
+        }
+        if !this.unverified.borrow().is_empty() && !this.is_running.replace(true) {
+            shard.spawn(run(Rc::clone(shard)));
+        }
+    }
+
+    /// Prepares a log of broker `me` for the assignment `state`.
+    pub(in crate::shard) fn assign(
+        &self,
+        me: BrokerId,
+        partition: &Partition,
+        state: &cluster::Partition,
+    ) {
+        let (log, leads) = (partition.id().parent(), state.leader == Some(me));
+        let has_rejoined = !leads && state.in_sync.contains(&me) && partition.has_followed();
+        if has_rejoined || state.replicas.len() == 1 {
+            self.unverified.borrow_mut().remove(&log);
+        }
+        let is_unverified = self.unverified.borrow().contains_key(&log);
+        partition.await_comparison(is_unverified);
+        let mut elected = self.elected.borrow_mut();
+        if !is_unverified || !leads {
+            elected.remove(&log);
+        } else if elected
+            .get(&log)
+            .is_none_or(|it| it.epoch != state.leader_epoch)
+        {
+            let election = Election {
+                epoch: state.leader_epoch,
+                elected_at: clock::timestamp(),
+                started_at: Cell::new(None),
+                awaited: RefCell::default(),
+                excluded: RefCell::default(),
+            };
+            elected.insert(log, Rc::new(election));
+            self.changed.notify();
+        }
+    }
+
+    pub(super) fn waiting(&self) -> Vec<(LogId, Timestamp, String)> {
+        let describe = |(log, election): (&LogId, &Rc<Election>)| {
+            let brokers: Vec<_> = election
+                .awaited
+                .borrow()
+                .iter()
+                .map(BrokerId::to_string)
+                .collect();
+            let message = format!(
+                "the restarted leader waits to compare its log with broker {}; to accept a possible loss, set `unclean.leader.election.enable=true`",
+                brokers.join(" or ")
+            );
+            (!brokers.is_empty()).then_some((*log, election.elected_at, message))
+        };
+        self.elected.borrow().iter().filter_map(describe).collect()
+    }
+}
+
+/// Compares logs in rounds while there are candidates. Never returns.
+async fn run(shard: Rc<Shard>) {
+    let (this, mut pause) = (&shard.candidates, MIN_PAUSE);
+    loop {
+        let changed = this.changed.notified();
+        this.elected
+            .borrow_mut()
+            .retain(|log, _| shard.metadata.is_held(*log));
+        if this.elected.borrow().is_empty() {
+            changed.await;
+            pause = MIN_PAUSE;
+            continue;
+        }
+        let started_at = now();
+        round(&shard).await;
+        sleep(pause.max(elapsed(started_at)).min(MAX_PAUSE)).await;
+        pause = join::immediately(changed).map_or(MAX_PAUSE.min(pause * 2), |()| MIN_PAUSE);
+    }
+}
+
+async fn round(shard: &Rc<Shard>) {
+    let elected = shard.candidates.elected.borrow().clone();
+    let (mut ready, mut requests) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let prepare = |(log, election): (LogId, Rc<Election>)| {
+        let cluster = shard.metadata.cluster();
+        let Some((own, state)) = own_logs(shard, log, election.epoch).zip(cluster.partition(log))
+        else {
+            return;
+        };
+        for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
+            if let Some(owner) = online_shard(&cluster, broker, log) {
+                let logs = own.iter().map(|it| (it.id, it.position.last_epoch));
+                requests.entry((broker, owner)).or_default().extend(logs);
+            }
+        }
+        ready.push((log, election, own, state.clone()));
+    };
+    shard.pace().for_each(elected, prepare).await;
+    let responses = RefCell::new(Responses::new());
+    let query = async |broker, logs: &[(LogId, Option<LeaderEpoch>)]| {
+        for logs in logs.chunks(LOGS_PER_REQUEST) {
+            let Ok(states) = describe(shard, broker, logs).await else {
+                return;
+            };
+            for (n, (log, _)) in logs.iter().enumerate() {
+                responses
+                    .borrow_mut()
+                    .insert((broker, *log), states.as_ref().map(|it| it[n]));
+            }
+        }
+    };
+    join::Together::new(
+        requests
+            .iter()
+            .map(|((broker, _), logs)| query(*broker, logs)),
+    )
+    .await;
+    let decide =
+        |(log, election, own, state): (LogId, Rc<Election>, Vec<OwnLog>, cluster::Partition)| {
+            let is_current = shard.metadata.cluster().partition(log) == Some(&state);
+            if is_current && own_logs(shard, log, election.epoch).as_ref() == Some(&own) {
+                decide(shard, election, &own, state, &responses.borrow());
+            }
+        };
+    shard.pace().for_each(ready, decide).await;
+}
+
+/// Returns the logs of a partition, its own first, if all are ready to be compared.
+fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>> {
+    if shard.candidates.catching_up.borrow().contains(&log) {
+        return None;
+    }
+    let own = |id| {
+        let (position, epochs) = shard
+            .open_partition(id)
+            .filter(|it| it.is_candidate(epoch))?
+            .position();
+        Some(OwnLog {
+            id,
+            position,
+            epochs,
+        })
+    };
+    shard
+        .metadata
+        .companions(log.topic)
+        .logs(log)
+        .map(own)
+        .collect()
+}
+
+/// Starts catching up with a better replica, waits for further responses, or lets the candidate lead.
+fn decide(
+    shard: &Rc<Shard>,
+    election: Rc<Election>,
+    own: &[OwnLog],
+    state: cluster::Partition,
+    responses: &Responses,
+) {
+    let (this, log) = (&shard.candidates, own[0].id.parent());
+    let (mut rivals, mut awaited, mut is_opening) = (Vec::new(), Vec::new(), false);
+    for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
+        let states = || own.iter().map(|it| responses.get(&(broker, it.id)));
+        let open = states().map(|it| match it {
+            Some(Some(LogState::Open(description))) => Some(*description),
+            _ => None,
+        });
+        is_opening |= states().any(|it| it == Some(&Some(LogState::Opening)));
+        match open.collect() {
+            _ if election.excluded.borrow().contains(&broker) => {}
+            Some(logs) => rivals.push(Rival::new(broker, &state, logs)),
+            None if states().any(|it| it == Some(&None)) => {}
+            None => awaited.push(broker),
+        }
+    }
+    rivals.sort_by_key(|it| !it.is_witness());
+    if let Some(plan) = rivals.iter().find_map(|it| it.plan(own, election.epoch)) {
+        this.unverified.borrow_mut().insert(log, Some(plan.broker));
+        election.awaited.take();
+        if this.catching_up.borrow().len() < MAX_CATCHING_UP {
+            this.catching_up.borrow_mut().insert(log);
+            let shard = Rc::clone(shard);
+            tasks::catch_up_detached(async move {
+                if catch_up::run(&shard, &plan, &state).await == catch_up::Outcome::Unusable {
+                    election.excluded.borrow_mut().push(plan.broker);
+                }
+                shard.candidates.catching_up.borrow_mut().remove(&log);
+                shard.candidates.changed.notify();
+            });
+        }
+        return;
+    }
+    if !awaited.is_empty() && !rivals.iter().any(Rival::is_witness) {
+        let better = this.unverified.borrow().get(&log).copied().flatten();
+        let expects_more = is_opening || better.is_some_and(|it| awaited.contains(&it));
+        election.started_at.update(|it| it.or(Some(now())));
+        if election.started_at.get().map(elapsed)
+            < Some(max_wait(shard, log, &state, &awaited, expects_more))
+        {
+            election.awaited.replace(awaited);
+            return;
+        }
+        let partition = shard.replicas().name_of(log);
+        millrace_log::warn!(%partition, ?awaited, "leading without a comparison with the logs of unavailable replicas");
+    }
+    this.unverified.borrow_mut().remove(&log);
+    shard.partition_changed(log);
+}
+
+/// Returns how long a candidate waits for the `awaited` replicas.
+fn max_wait(
+    shard: &Shard,
+    log: LogId,
+    state: &cluster::Partition,
+    awaited: &[BrokerId],
+    expects_more: bool,
+) -> Duration {
+    let cluster = shard.metadata.cluster();
+    let topic = cluster.topic(log.topic).expect("the partition exists");
+    if cluster.allows_unclean_leader(topic) || state.recovery == LeaderRecovery::Recovering {
+        let is_online = awaited
+            .iter()
+            .any(|it| online_shard(&cluster, *it, log).is_some());
+        return if is_online {
+            SHORT_WAIT
+        } else {
+            Duration::ZERO
+        };
+    }
+    // Waiting costs little while too few replicas are present to commit anything.
+    match expects_more || state.replicas.len() - awaited.len() < cluster.min_in_sync(topic) {
+        true => RESTART_TIMEOUT,
+        false => SHORT_WAIT,
+    }
+}

@@ -1,0 +1,243 @@
+//! Makes a candidate's log as complete as another replica's, or hands the leadership to that replica.
+//!
+//! Copying works for each log of a partition separately, so it also helps if no replica is best in
+//! all of them. A handover is faster if much is missing.
+
+use std::error::Error;
+use std::time::Duration;
+
+use millrace_model::{BrokerId, EpochStart, ErrorCode, LeaderEpoch, LeaderEpochs, LogId, Offset};
+use millrace_replication::cluster::{
+    self, AlterPartition, Command, CommandResult, InSyncMember, LeaderRecovery, Resignation,
+};
+use millrace_replication::partition::{CatchUp, OtherLog, Position};
+use millrace_runtime::sleep;
+use millrace_storage::{CopyRequest, ReplicaRun};
+use millrace_wire::LogDescription;
+
+use super::requests::read;
+use crate::partition::Partition;
+use crate::shard::Shard;
+
+/// A candidate that lacks more offsets than this hands over if it can.
+const MAX_COPIED_OFFSETS: u64 = 10_000;
+
+/// The pause after a failed step.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// One of the candidate's logs.
+#[derive(PartialEq, Eq)]
+pub(super) struct OwnLog {
+    pub(super) id: LogId,
+    pub(super) position: Position,
+    pub(super) epochs: LeaderEpochs,
+}
+
+/// Another replica that has described its logs, in the order of the candidate's.
+pub(super) struct Rival {
+    broker: BrokerId,
+    is_eligible: bool,
+    logs: Vec<LogDescription>,
+}
+
+/// The next step for one log.
+pub(super) struct Plan {
+    pub(super) broker: BrokerId,
+    log: LogId,
+    step: CatchUp,
+    /// The end of the other log.
+    end: Offset,
+    /// Whether the other replica has all committed records that the candidate has.
+    may_lead: bool,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The logs have to be compared again.
+    CompareAgain,
+    /// The other replica can neither supply its further records nor lead.
+    Unusable,
+}
+
+impl Rival {
+    pub(super) fn new(
+        broker: BrokerId,
+        state: &cluster::Partition,
+        logs: Vec<LogDescription>,
+    ) -> Self {
+        let is_eligible = state.in_sync.contains(&broker) || state.eligible.contains(&broker);
+        Self {
+            broker,
+            is_eligible,
+            logs,
+        }
+    }
+
+    /// Returns whether the replica should have all committed records.
+    pub(super) fn is_witness(&self) -> bool {
+        self.is_eligible && self.is_sound()
+    }
+
+    /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
+    pub(super) fn plan(&self, own: &[OwnLog], epoch: LeaderEpoch) -> Option<Plan> {
+        let pairs = || own.iter().zip(&self.logs);
+        let contains_all = pairs().all(|(own, other)| self.view(other).contains(own.position));
+        let may_lead = self.is_witness() || self.is_sound() && contains_all;
+        // Records of a later epoch mean that this broker has been replaced.
+        pairs()
+            .filter(|(_, it)| it.last_epoch < Some(epoch))
+            .find_map(|(own, other)| {
+                let end = own.position.end;
+                // A copy of compacted records may lack the tombstones of the candidate's keys.
+                let is_far = other.end > end.plus(MAX_COPIED_OFFSETS) || other.compacted_end > end;
+                let step = match self.view(other).catch_up(own.position, &own.epochs)? {
+                    CatchUp::Append if is_far && may_lead => CatchUp::HandOver,
+                    step => step,
+                };
+                Some(Plan {
+                    broker: self.broker,
+                    log: own.id,
+                    step,
+                    end: other.end,
+                    may_lead,
+                })
+            })
+    }
+
+    fn is_sound(&self) -> bool {
+        !self.logs.iter().any(|it| it.is_faulty)
+    }
+
+    fn view(&self, log: &LogDescription) -> OtherLog {
+        OtherLog {
+            position: Position {
+                end: log.end,
+                last_epoch: log.last_epoch,
+                log_start: log.start,
+            },
+            shared: log.shared.map(|(epoch, start)| EpochStart { epoch, start }),
+            is_eligible: self.is_witness(),
+        }
+    }
+}
+
+/// Carries out a plan that was made for the assignment `state`.
+pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) -> Outcome {
+    let Some(partition) = shard.open_partition(plan.log) else {
+        return Outcome::CompareAgain;
+    };
+    let (name, from, step) = (partition.name(), partition.position().0.end, plan.step);
+    millrace_log::info!(partition = name, broker = %plan.broker, %from, to = %plan.end, ?step, "another replica has records that the elected leader lacks");
+    let result = match step {
+        CatchUp::Truncate(to) => partition.truncate_diverged(state.leader_epoch, to).await,
+        CatchUp::HandOver => hand_over(shard, plan, state).await,
+        CatchUp::Append => match append(shard, &partition, plan, state.leader_epoch).await {
+            Ok(Outcome::CompareAgain) => Ok(()),
+            // For example, this broker's disk is full.
+            _ if plan.may_lead => hand_over(shard, plan, state).await,
+            Ok(Outcome::Unusable) => return Outcome::Unusable,
+            Err(error) => Err(error),
+        },
+    };
+    if let Err(error) = result {
+        millrace_log::warn!(partition = name, broker = %plan.broker, %error, "cannot catch up with another replica yet");
+        sleep(RETRY_PAUSE).await;
+    }
+    Outcome::CompareAgain
+}
+
+async fn append(
+    shard: &Shard,
+    partition: &Partition,
+    plan: &Plan,
+    epoch: LeaderEpoch,
+) -> Result<Outcome, Box<dyn Error>> {
+    while partition.is_candidate(epoch) && partition.position().0.end < plan.end {
+        let Position {
+            end, last_epoch, ..
+        } = partition.position().0;
+        let request = CopyRequest {
+            offsets: end..plan.end,
+            anchor: end.0.checked_sub(1).map(Offset).zip(last_epoch),
+        };
+        let frames = match read(shard, plan.broker, plan.log, request).await {
+            Ok(frames) => frames,
+            Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
+                return Ok(Outcome::Unusable);
+            }
+            // A replica that does not respond must not be made the leader.
+            Err(_) => {
+                sleep(RETRY_PAUSE).await;
+                break;
+            }
+        };
+        let continues = |run: &ReplicaRun| {
+            !run.is_empty() && run.base() == end && run.epochs().iter().all(|it| it.epoch < epoch)
+        };
+        match ReplicaRun::check(plan.log, vec![frames.into()])
+            .ok()
+            .filter(continues)
+        {
+            Some(run) => partition.append_missing(epoch, &run).await?,
+            None => return Ok(Outcome::Unusable),
+        }
+    }
+    Ok(Outcome::CompareAgain)
+}
+
+/// Adds the other replica to the ISR, and resigns.
+async fn hand_over(
+    shard: &Shard,
+    plan: &Plan,
+    state: &cluster::Partition,
+) -> Result<(), Box<dyn Error>> {
+    let (broker, epoch) = (shard.broker(), shard.broker_epoch()?);
+    let (log, leader_epoch) = (plan.log.parent(), state.leader_epoch);
+    if !state.in_sync.contains(&plan.broker) {
+        let member = |&broker: &BrokerId| {
+            let epoch = shard.metadata.cluster().broker(broker)?.epoch;
+            Some(InSyncMember { broker, epoch })
+        };
+        let partitions = vec![AlterPartition {
+            log,
+            leader_epoch,
+            partition_epoch: state.partition_epoch,
+            in_sync: state
+                .in_sync
+                .iter()
+                .chain([&plan.broker])
+                .filter_map(member)
+                .collect(),
+            recovery: LeaderRecovery::Recovered,
+        }];
+        propose(
+            shard,
+            Command::AlterPartitions {
+                broker,
+                epoch,
+                partitions,
+            },
+        )
+        .await?;
+    }
+    let partitions = vec![Resignation { log, leader_epoch }];
+    propose(
+        shard,
+        Command::ResignLeaders {
+            broker,
+            epoch,
+            partitions,
+        },
+    )
+    .await
+}
+
+async fn propose(shard: &Shard, command: Command) -> Result<(), Box<dyn Error>> {
+    let CommandResult::Partitions(outcomes) = shard.controller.propose(command).await? else {
+        return Ok(());
+    };
+    match outcomes.iter().find(|it| it.code != ErrorCode::None) {
+        Some(outcome) => Err(format!("the controller responded with {:?}", outcome.code).into()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,44 @@
+//! Protects records against a disk that loses or changes data.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `candidates` | keeps a restarted replica from leading until its logs are compared |
+//! | `catch_up` | adopts a better log, or hands the leadership to its replica |
+//! | `requests` | describes and reads logs across brokers |
+//! | `scrubber` | validates all stored records periodically |
+
+mod candidates;
+mod catch_up;
+mod requests;
+pub(super) mod scrubber;
+
+pub(super) use candidates::Candidates;
+pub(super) use requests::PeerReplicas;
+pub use requests::respond;
+
+use millrace_model::{LogId, Timestamp};
+
+use super::Shard;
+
+/// Returns the partitions whose elected leader waits for another replica, with the time of the
+/// election and a message for operators.
+pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
+    shard.candidates.waiting()
+}
+
+/// Describes the records that the shard keeps without serving them.
+pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
+    let unknown = shard.deleted_logs.unexplained().into_iter();
+    let mut all: Vec<_> = unknown
+        .map(|log| (log, format!("the log {log} belongs to no known topic")))
+        .collect();
+    for partition in shard.open_partitions() {
+        let files = partition.log().set_aside_files().into_iter();
+        all.extend(files.filter(|it| it.is_committed).map(|it| {
+            let (name, last) = (partition.name(), it.to.0 - 1);
+            let message = format!("offsets {} to {last} of {name} were truncated although they may have been acknowledged", it.from);
+(partition.id(), message)
+        }));
+    }
+    all
+}

@@ -1,0 +1,230 @@
+//! Sends and handles the requests that describe and read another broker's logs.
+
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
+use millrace_replication::partition::OtherLog;
+use millrace_runtime::sleep;
+use millrace_storage::CopyRequest;
+use millrace_wire::{
+    LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
+};
+
+use super::scrubber;
+use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
+use crate::peers::strange;
+use crate::shard::Shard;
+
+/// A description comes from memory, while a read may have to search a segment.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum bytes of frames in one response.
+const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
+
+/// Handles an authorized request.
+///
+/// # Errors
+/// The broker has not joined its cluster, or a log cannot be read.
+// Boxed, so that the server crates do not compile the log's code again.
+#[inline(never)]
+pub fn respond(
+    shard: &Rc<Shard>,
+    request: LogRequest,
+) -> Pin<Box<dyn Future<Output = Result<LogResponse, Refusal>> + '_>> {
+    Box::pin(async move {
+        shard.check_joined()?;
+        match request {
+            LogRequest::Describe(logs) => {
+                let owner = logs
+                    .first()
+                    .map_or(shard.id(), |(log, _)| shard.owner(*log));
+                let describe = async move |owner: Rc<Shard>| {
+                    logs.into_iter()
+                        .map(|(log, last)| state_of(&owner, log, last))
+                        .collect()
+                };
+                shard.on(owner, describe).await.map(LogResponse::Described)
+            }
+            LogRequest::Read {
+                log,
+                from,
+                to,
+                anchor,
+                skip,
+            } => {
+                let request = CopyRequest {
+                    offsets: from..to,
+                    anchor,
+                };
+                let read = async move |owner: Rc<Shard>| read_own(&owner, log, &request).await;
+                let frames = shard.on(shard.owner(log), read).await??;
+                let rest = frames.get(skip as usize..).unwrap_or_default();
+                Ok(LogResponse::Frames {
+                    len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
+                    bytes: rest[..rest.len().min(PART_LEN)].to_vec(),
+                })
+            }
+            LogRequest::Scrub { start } => scrubber::progress(shard, start)
+                .await
+                .map(LogResponse::Scrub),
+        }
+    })
+}
+
+fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
+    let Some(partition) = shard.open_partition(log) else {
+        let is_offline = shard
+            .directory_of(log)
+            .is_some_and(|it| !it.is_online() || it.is_stalled.get());
+        return match is_offline || shard.partitions.has_failed(log) || !shard.metadata.is_held(log)
+        {
+            true => LogState::Offline,
+            false => LogState::Opening,
+        };
+    };
+    let (position, epochs) = partition.position();
+    let shared = OtherLog::shared_end(&epochs, position.end, last);
+    LogState::Open(LogDescription {
+        start: position.log_start,
+        end: position.end,
+        last_epoch: position.last_epoch,
+        shared: shared.map(|it| (it.epoch, it.start)),
+        compacted_end: partition.log().compacted_end(),
+        is_faulty: partition.is_faulty(),
+    })
+}
+
+async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Vec<u8>, Refusal> {
+    let closed = || Refusal::new(ErrorCode::ReplicaNotAvailable, "the log is not open");
+    let partition = shard.open_partition(log).ok_or_else(closed)?;
+    let frames = partition.log().read_copy(request).await;
+    partition.see_to_damage();
+    frames.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
+}
+
+/// Returns the shard that has a broker's replica, if it can be expected to respond.
+pub(super) fn online_shard(cluster: &Cluster, broker: BrokerId, log: LogId) -> Option<ShardId> {
+    let known = cluster
+        .broker(broker)
+        .filter(|it| it.state != BrokerState::Fenced)?;
+    let is_hung = cluster.disk_fault(broker) == Some(DiskFault::Hung);
+    let shards = ShardCount::new(known.shards)?;
+    (!is_hung && !cluster.is_offline(log, broker)).then(|| log.shard(shards))
+}
+
+/// Describes logs that belong to one shard of a broker. Returns `None` for an earlier release.
+pub(super) async fn describe(
+    shard: &Shard,
+    broker: BrokerId,
+    logs: &[(LogId, Option<LeaderEpoch>)],
+) -> Result<Option<Vec<LogState>>, Refusal> {
+    let request = LogRequest::Describe(logs.to_vec());
+    match send(shard, broker, logs[0].0, request, DESCRIBE_TIMEOUT).await {
+        Ok(LogResponse::Described(states)) if states.len() == logs.len() => Ok(Some(states)),
+        Ok(_) => Err(strange(broker, "it did not describe the logs")),
+        Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Ok(None),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Reads frames from a broker's replica. The caller must validate them.
+pub(super) async fn read(
+    shard: &Shard,
+    broker: BrokerId,
+    log: LogId,
+    request: CopyRequest,
+) -> Result<Vec<u8>, Refusal> {
+    let mut frames = Vec::new();
+    loop {
+        let part = LogRequest::Read {
+            log,
+            from: request.offsets.start,
+            to: request.offsets.end,
+            anchor: request.anchor,
+            skip: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
+        };
+        match send(shard, broker, log, part, READ_TIMEOUT).await? {
+            LogResponse::Frames { len, bytes } if len as usize <= MAX_FRAME_LEN => {
+                frames.extend_from_slice(&bytes);
+                if bytes.is_empty() || frames.len() >= len as usize {
+                    return Ok(frames);
+                }
+            }
+            _ => return Err(strange(broker, "it did not send frames")),
+        }
+    }
+}
+
+/// Sends a request to the shard that has `log`.
+async fn send(
+    shard: &Shard,
+    broker: BrokerId,
+    log: LogId,
+    request: LogRequest,
+    timeout: Duration,
+) -> Result<LogResponse, Refusal> {
+    let unavailable = || {
+        Refusal::new(
+            ErrorCode::BrokerNotAvailable,
+            format!("broker {broker} does not respond"),
+        )
+    };
+    let owner = online_shard(&shard.metadata.cluster(), broker, log);
+    let (peers, owner) = shard.peers().zip(owner).ok_or_else(unavailable)?;
+    let request = Request::Logs(Box::new(request));
+    let expired = async {
+        sleep(timeout).await;
+        Err(unavailable())
+    };
+    match or(peers.ask(broker, owner, &request), expired).await? {
+        Response::Logs(response) => Ok(*response),
+        _ => Err(strange(broker, "its response is not about logs")),
+    }
+}
+
+/// Gives a shard's partitions access to their other replicas.
+pub(in crate::shard) struct PeerReplicas(pub(in crate::shard) Weak<Shard>);
+
+impl OtherReplicas for PeerReplicas {
+    fn of(&self, log: LogId) -> Vec<OtherReplica> {
+        let Some(shard) = self.0.upgrade() else {
+            return Vec::new();
+        };
+        let mut state = shard.metadata.partition(log).unwrap_or_default();
+        state.replicas.retain(|it| *it != shard.broker());
+        state.replicas.sort_by_key(|it| {
+            (
+                state.leader != Some(*it),
+                !state.in_sync.contains(it),
+                !state.eligible.contains(it),
+            )
+        });
+        let replica = |broker| OtherReplica {
+            broker,
+            is_leader: state.leader == Some(broker),
+            is_online: online_shard(&shard.metadata.cluster(), broker, log).is_some(),
+        };
+        state.replicas.into_iter().map(replica).collect()
+    }
+
+    fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse {
+        let stopped = || Refusal::new(ErrorCode::BrokerNotAvailable, "the shard has stopped");
+        let shard = self.0.upgrade().ok_or_else(stopped);
+        Box::pin(async move { read(&*shard?, broker, log, request).await })
+    }
+
+    fn accepts_loss(&self, log: LogId) -> bool {
+        self.0.upgrade().is_some_and(|shard| {
+            let cluster = shard.metadata.cluster();
+            cluster
+                .topic(log.topic)
+                .is_some_and(|it| cluster.allows_unclean_leader(it))
+        })
+    }
+}

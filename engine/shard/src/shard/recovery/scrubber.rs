@@ -1,0 +1,223 @@
+//! Reads all stored records periodically, so that damage is repaired while other copies exist.
+//!
+//! Progress is not stored. Each pass begins at a random log, so that a broker that restarts often
+//! still covers all of them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use millrace_config::config::Unlimited;
+use millrace_model::{LogId, Offset};
+use millrace_replication::Refusal;
+use millrace_runtime::{elapsed, now, random, sleep};
+use millrace_wire::ScrubProgress;
+
+use crate::metrics::Counter;
+use crate::notice::Notice;
+use crate::partition::Partition;
+use crate::shard::Shard;
+
+/// The first pass leaves the disk to log recovery and catch-up for this long.
+const START_DELAY: Duration = Duration::from_secs(10 * 60);
+
+/// A smaller read is paced as if it had this size, which limits the operations per second.
+const MIN_READ_LEN: usize = 128 << 10;
+
+/// How long a pass waits for the repair of a log, and how often it checks.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
+const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The state of a shard's passes.
+#[derive(Default)]
+pub(in crate::shard) struct Scrubber {
+    progress: Cell<ScrubProgress>,
+    /// Whether an operator has requested a pass that has not started yet.
+    is_requested: Cell<bool>,
+    requested: Notice,
+}
+
+/// Returns the progress of all shards. With `start`, they first start over.
+pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProgress, Refusal> {
+    let of_shard = async move |shard: Rc<Shard>| {
+        let scrubber = &shard.scrubber;
+        if start {
+            scrubber.is_requested.set(true);
+            scrubber.requested.notify();
+        }
+        match scrubber.is_requested.get() {
+            true => running(),
+            false => scrubber.progress.get(),
+        }
+    };
+    let mut total = ScrubProgress::default();
+    for progress in shard.on_all(of_shard).await {
+        let progress = progress?;
+        total.is_running |= progress.is_running;
+        total.logs += progress.logs;
+        total.finished += progress.finished;
+        total.bytes += progress.bytes;
+        total.repaired += progress.repaired;
+        total.damaged += progress.damaged;
+    }
+    Ok(total)
+}
+
+/// Runs the passes that are due or requested, until the broker shuts down.
+pub(in crate::shard) async fn run(shard: Rc<Shard>) {
+    shard.joined().wait().await;
+    let (scrubber, mut last, mut max_interval) = (&shard.scrubber, now(), START_DELAY);
+    while shard.draining().raised().is_none() {
+        let changed = or(scrubber.requested.notified(), shard.config.changed());
+        let is_requested = scrubber.is_requested.take();
+        match interval(&shard).map(|it| it.min(max_interval).saturating_sub(elapsed(last))) {
+            Some(left) if !is_requested && !left.is_zero() => or(changed, sleep(left)).await,
+            None if !is_requested => changed.await,
+            _ => {
+                Box::pin(
+                    Pass {
+                        shard: &shard,
+                        is_requested,
+                    }
+                    .run(),
+                )
+                .await;
+                (last, max_interval) = (now(), Duration::MAX);
+            }
+        }
+    }
+}
+
+fn interval(shard: &Shard) -> Option<Duration> {
+    match shard.config().log_scrub_interval {
+        Unlimited::Unlimited => None,
+        Unlimited::Limit(period) => Some(period.0),
+    }
+}
+
+fn running() -> ScrubProgress {
+    ScrubProgress {
+        is_running: true,
+        ..ScrubProgress::default()
+    }
+}
+
+/// One pass over a shard's logs.
+struct Pass<'a> {
+    shard: &'a Rc<Shard>,
+    /// A requested pass is throttled like a follower that catches up, instead of by the setting.
+    is_requested: bool,
+}
+
+impl Pass<'_> {
+    async fn run(self) {
+        let shard = self.shard;
+        shard.scrubber.progress.set(running());
+        let mut logs = Vec::new();
+        for directory in shard.online_directories() {
+            match directory.storage().directories().await {
+                Ok(found) => logs.extend(
+                    found
+                        .into_iter()
+                        .filter(|it| shard.owns(*it) && shard.metadata.is_held(*it)),
+                ),
+                Err(error) => {
+                    millrace_log::error!(%error, "the scrubber cannot list the logs");
+                    self.count(|it| it.damaged += 1);
+                }
+            }
+        }
+        let first = random() as usize % logs.len().max(1);
+        logs.rotate_left(first);
+        self.count(|it| it.logs = logs.len() as u64);
+        for log in logs.into_iter().take_while(|_| self.continues()) {
+            self.scrub(log).await;
+            self.count(|it| it.finished += 1);
+        }
+        self.count(|it| it.is_running = false);
+    }
+
+    async fn scrub(&self, log: LogId) {
+        let shard = self.shard;
+        let was_open = shard.partitions.is_in_use(log);
+        if !shard.metadata.is_held(log) {
+            return;
+        }
+        // The error is already logged.
+        let Ok(partition) = shard.replica(log).await else {
+            return self.count(|it| it.damaged += u64::from(shard.metadata.is_held(log)));
+        };
+        let (mut next, end) = (Offset::ZERO, partition.log().written_end());
+        let (mut failed_at, mut is_stuck) = (None, false);
+        while next < end && !is_stuck && self.continues() && partition.ended_with().is_none() {
+            match partition.log().scrub(next).await {
+                Ok(Some((reached, bytes))) => {
+                    next = reached;
+                    shard.metrics.add(Counter::Scrubbed, bytes as u64);
+                    self.count(|it| it.bytes += bytes as u64);
+                    self.pace(&partition, bytes).await;
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    millrace_log::error!(partition = partition.name(), %error, "the scrubber cannot read stored records");
+                    partition.read_failed(&error);
+                    is_stuck = failed_at.replace(next) == Some(next)
+                        || !is_repaired(&partition, now()).await;
+                }
+            }
+        }
+        shard
+            .metrics
+            .add(Counter::ScrubFindings, u64::from(failed_at.is_some()));
+        match is_stuck || partition.log().has_damage() || !partition.log().lost().is_empty() {
+            true => self.count(|it| it.damaged += 1),
+            false => self.count(|it| it.repaired += u64::from(failed_at.is_some())),
+        }
+        if !was_open && !partition.is_in_trouble() {
+            shard.partitions.close_unused(&partition);
+        }
+    }
+
+    async fn pace(&self, partition: &Partition, bytes: usize) {
+        let shard = self.shard;
+        if self.is_requested {
+            return shard.replicas().give_way(bytes).await;
+        }
+        let rate = shard.config().log_scrub_rate.0.max(1) as f64 / f64::from(shard.shards().get());
+        let pause = sleep(Duration::from_secs_f64(
+            bytes.max(MIN_READ_LEN) as f64 / rate,
+        ));
+        let changed = or(shard.scrubber.requested.notified(), shard.config.changed());
+        let ended = async {
+            partition.ended().await;
+        };
+        if self.continues() {
+            or(pause, or(changed, ended)).await;
+        }
+    }
+
+    fn continues(&self) -> bool {
+        let is_enabled = self.is_requested || interval(self.shard).is_some();
+        is_enabled
+            && !self.shard.scrubber.is_requested.get()
+            && self.shard.draining().raised().is_none()
+    }
+
+    fn count(&self, change: impl FnOnce(&mut ScrubProgress)) {
+        let mut progress = self.shard.scrubber.progress.get();
+        change(&mut progress);
+        self.shard.scrubber.progress.set(progress);
+    }
+}
+
+/// Waits for the repair of a log whose damage was found at `found_at`.
+async fn is_repaired(partition: &Partition, found_at: Instant) -> bool {
+    while partition.log().has_damage()
+        && elapsed(found_at) < REPAIR_TIMEOUT
+        && partition.ended_with().is_none()
+    {
+        sleep(REPAIR_INTERVAL).await;
+    }
+    !partition.log().has_damage()
+}
