@@ -8,4 +8,5 @@ mod broker {
     mod access;
     mod commands;
     mod groups;
+    mod recovery;
 }

@@ -10,6 +10,7 @@ mod cluster {
     mod kafka;
     mod local;
     mod queues;
+    mod recovery;
     mod replication;
     mod restore;
     mod rig;

@@ -189,6 +189,9 @@ fn run(millctl: Millctl) -> Result<(), Failure> {
         Command::Completions { shell } => completions(shell, &output),
         Command::Man { directory } => write_manual(&directory),
         Command::Log(command) => offline::run(&command, &output),
+        Command::Cluster(cluster::ClusterCommand::Recover(options)) => {
+            offline::recover::run(&options, &output)
+        }
         Command::Certs(certs) => certs::run(&certs, &output),
         Command::User(user::UserCommand::Reset {
             name,

@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     /// Starts the brokers that are not running.
-    fn start_missing(&mut self) {
+    pub(crate) fn start_missing(&mut self) {
         let up = ["cluster", "up", "--detach", "--json"];
         let up = millctl(&up, self.dir.path())
             .arg("--dir")
@@ -153,6 +153,12 @@ impl Cluster {
         eventually("the end of a broker", || {
             Path::new(&program).read_link().is_err().then_some(())
         });
+    }
+
+    /// Kills all brokers before any can react.
+    pub(crate) fn kill_all(&self) {
+        (1..=self.brokers.len()).for_each(|it| self.signal(it, "-STOP"));
+        self.brokers.iter().for_each(|it| support::kill(&it.pid));
     }
 
     /// Returns the cluster's directory, in the layout of `LocalCluster`.

@@ -66,13 +66,19 @@ impl TestBroker {
 
     /// Restarts the broker in the same place after [`TestBroker::stop`] or [`TestBroker::kill`].
     pub(crate) fn start_again(&mut self) {
+        self.try_start().unwrap();
+    }
+
+    /// Like [`TestBroker::start_again`], for a broker that may refuse to start.
+    pub(crate) fn try_start(&mut self) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .unwrap();
-        let (process, address) = runtime.block_on(self.command.start()).unwrap();
+        let (process, address) = runtime.block_on(self.command.start())?;
         self.command.quic = address;
         self.process = Some(process);
+        Ok(())
     }
 
     pub(crate) fn stop(&mut self) {

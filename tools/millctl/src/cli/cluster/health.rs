@@ -34,13 +34,14 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     let metadata = copies::look(client).await;
     let mut problems = problems(&found);
     problems.splice(0..0, copies::problems(&metadata));
-    let (causes, troubles) = troubles(client, &found).await;
+    let mut warnings = Vec::from_iter(single_replicas(client).await);
+    let (causes, troubles) = troubles(client, &found, &mut warnings).await;
     problems.splice(0..0, causes);
     problems.extend(troubles);
     let health = Health {
         healthy: problems.is_empty(),
         problems,
-        warnings: single_replicas(client).await.into_iter().collect(),
+        warnings,
         partitions: found.partitions.into(),
         metadata: copies::shown(&metadata),
     };
@@ -69,7 +70,11 @@ async fn single_replicas(client: &Client) -> Option<String> {
 }
 
 /// Queries all running brokers concurrently and returns their disk problems and their log problems.
-async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, Vec<String>) {
+async fn troubles(
+    client: &Client,
+    found: &ClusterDescription,
+    warnings: &mut Vec<String>,
+) -> (Vec<String>, Vec<String>) {
     let running = found.brokers.iter();
     // The broker that answered describes itself as fenced while its metadata is outdated.
     let running = running.filter(|it| it.mode != BrokerMode::Fenced || it.info.id == found.broker);
@@ -102,6 +107,10 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, 
                     .storage
                     .iter()
                     .map(|it| format!("broker {broker}: {it}")),
+            );
+            let set_aside = report.set_aside.iter();
+            warnings.extend(
+                set_aside.map(|it| format!("broker {broker}: {it}; see `millctl log set-aside`")),
             );
             keys.entry(report.delegation_key)
                 .or_default()

@@ -8,6 +8,7 @@ mod down;
 mod health;
 mod replicate;
 mod up;
+mod verify;
 mod voters;
 
 use clap::Subcommand;
@@ -27,6 +28,15 @@ pub(super) enum ClusterCommand {
     ///
     /// Warnings, such as for partitions with a single replica, do not affect the exit code.
     Health,
+    /// Read and validate all stored records now, and repair damage from other replicas.
+    ///
+    /// Exits with code 6 if damage remains or records are lost.
+    Verify,
+    /// Make a stopped broker the only voter, after the metadata quorum was lost for good.
+    ///
+    /// Without --yes, only reports what may be lost. If the broker has no metadata either, its
+    /// topics are recovered from its logs.
+    Recover(super::offline::recover::Options),
     /// Drain a broker by moving all its replicas to other brokers.
     Decommission(change::Decommission),
     /// Undo a decommission.
@@ -98,7 +108,8 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), Failure> {
     match command {
-        ClusterCommand::Local(_) => unreachable!("needs no broker"),
+        ClusterCommand::Local(_) | ClusterCommand::Recover(_) => unreachable!("needs no broker"),
+        ClusterCommand::Verify => verify::run(client, output).await,
         ClusterCommand::Describe => describe::run(client, output).await,
         ClusterCommand::Health => health::run(client, output).await,
         ClusterCommand::Decommission(decommission) => {

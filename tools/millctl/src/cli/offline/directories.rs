@@ -96,20 +96,25 @@ pub(in crate::cli) fn metadata_directory(dir: &Path) -> Option<PathBuf> {
 
 /// The other directories are not read, because `dir` may be a copy and they the originals.
 fn note_other_directories(dir: &Path, metadata: &Path) {
+    for path in other_directories(dir, metadata) {
+        note(&format!(
+            "the broker also has the data directory {path}, which needs a command of its own"
+        ));
+    }
+}
+
+/// Returns the directories in the placement table other than `dir`, which must be canonical.
+pub(super) fn other_directories(dir: &Path, metadata: &Path) -> Vec<String> {
     let table = fs::read_to_string(metadata.join("placement")).unwrap_or_default();
     let entries = table
         .lines()
         .filter_map(|it| it.strip_prefix("directory=")?.split_once(' '));
-    for (_, path) in entries {
-        if !Path::new(path).canonicalize().is_ok_and(|it| it == dir) {
-            note(&format!(
-                "the broker also has the data directory {path}, which needs a command of its own"
-            ));
-        }
-    }
+    let others =
+        entries.filter(|(_, path)| !Path::new(path).canonicalize().is_ok_and(|it| it == dir));
+    others.map(|(_, path)| path.to_owned()).collect()
 }
 
-fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
+pub(super) fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
     let folders: Vec<PathBuf> = LOG_FOLDERS
         .iter()
         .map(|folder| dir.join(folder))
@@ -144,7 +149,7 @@ fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
 }
 
 /// Locks the data directory that is or contains `dir`, if there is one.
-fn lock(dir: &Path) -> Result<Option<File>, Failure> {
+pub(super) fn lock(dir: &Path) -> Result<Option<File>, Failure> {
     let Some(path) = dir
         .ancestors()
         .take(DEPTH)

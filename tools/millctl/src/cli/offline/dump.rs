@@ -325,7 +325,7 @@ fn record_text(record: &Record<'_>) -> String {
     )
 }
 
-fn record_json(record: &Record<'_>) -> String {
+pub(super) fn record_json(record: &Record<'_>) -> String {
     let headers: Vec<Value> = record
         .headers()
         .map(|header| json!({ "key_hex": hex(header.key), "value_hex": header.value.map(hex) }))

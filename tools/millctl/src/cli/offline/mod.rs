@@ -4,8 +4,10 @@ pub(super) mod directories;
 mod dump;
 mod files;
 mod names;
+pub(super) mod recover;
 mod rehearsal;
 mod repair;
+mod set_aside;
 mod verify;
 
 use std::path::PathBuf;
@@ -39,7 +41,7 @@ pub(super) enum LogCommand {
     ///
     /// Exits with code 6 if there is damage and neither --skip nor --cut is given.
     ///
-    /// On startup, a broker restores damaged records from an in-sync replica, or skips them if no
+    /// On startup, a broker restores damaged records from another replica, or skips them if no
     /// replica has them. Use this command to see the loss in advance, or to truncate a log before
     /// the damage. Damaged data is kept next to the log, in files that end in `.damaged`.
     Repair {
@@ -54,11 +56,16 @@ pub(super) enum LogCommand {
         #[arg(long)]
         cut: bool,
     },
+    /// List, export or purge the records that a broker keeps without serving them.
+    ///
+    /// These are logs that belong to no known topic, and records that a follower had to truncate.
+    SetAside(set_aside::Options),
 }
 
 pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> {
     match command {
         LogCommand::Dump { dir, records } => dump::run(&Logs::find(dir)?, *records, output),
+        LogCommand::SetAside(options) => set_aside::run(options, output),
         LogCommand::Verify { dir } => verify::run(&Logs::find(dir)?, output),
         LogCommand::Repair {
             dir,
@@ -82,16 +89,19 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
 
 /// Scans one log, calling `visit` with the file name and each item found.
 fn look(log: &LogDirectory, visit: impl FnMut(&str, Finding)) -> Result<Summary, Failure> {
+    block_on(read_only::look(
+        &Files::read_only(),
+        &log.path,
+        log.id,
+        visit,
+    ))?
+    .map_err(|error| disk_failure(&error))
+}
+
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
-    runtime
-        .block_on(read_only::look(
-            &Files::read_only(),
-            &log.path,
-            log.id,
-            visit,
-        ))
-        .map_err(|error| disk_failure(&error))
+    Ok(runtime.block_on(work))
 }
 
 fn disk_failure(error: &DiskError) -> Failure {

@@ -3,15 +3,36 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use millrace_controller::{DiskMetadataLog, QUORUM_DIR};
+use millrace_controller::{DiskMetadataLog, QUORUM_DIR, stored_cluster};
 use millrace_model::{Companion, LeaderEpoch, LogId, Timestamp, TopicId};
-use millrace_replication::cluster::{Cluster, Command};
-use millrace_replication::quorum::Payload;
+use millrace_replication::cluster::Cluster;
 
+use super::super::exit::{Exit, Failure};
+use super::block_on;
 use super::rehearsal::OverlayDisk;
 
 /// The metadata's location in a data directory.
-const METADATA_DIR: &str = "metadata";
+pub(super) const METADATA_DIR: &str = "metadata";
+
+/// Reads the metadata of a data directory. The result has no cluster ID if there is none.
+pub(super) fn read_metadata(data_dir: &Path) -> Result<Cluster, Failure> {
+    let directory = data_dir.join(METADATA_DIR).join(QUORUM_DIR);
+    if !directory.is_dir() {
+        return Ok(Cluster::default());
+    }
+    // Open the log as a broker would, but keep all writes in memory.
+    let disk = OverlayDisk::default();
+    let opened = block_on(DiskMetadataLog::open(
+        disk,
+        directory,
+        LeaderEpoch(0),
+        || Timestamp(0),
+    ))?;
+    let cluster = opened
+        .map_err(Into::into)
+        .and_then(|(_, it)| stored_cluster(&it));
+    cluster.map_err(|error| Failure::new(Exit::Damage, error.to_string()))
+}
 
 /// The known topic names, by id.
 #[derive(Debug, Default)]
@@ -21,30 +42,7 @@ impl Names {
     /// Reads the names from a data directory. If its metadata is unreadable, the result is empty
     /// and callers fall back to ids.
     pub(super) fn read(data_dir: &Path) -> Self {
-        let directory = data_dir.join(METADATA_DIR).join(QUORUM_DIR);
-        if !directory.is_dir() {
-            return Self::default();
-        }
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else {
-            return Self::default();
-        };
-        // Open the journal as a broker would, but keep all writes in memory.
-        let disk = OverlayDisk::default();
-        let opening = DiskMetadataLog::open(disk, directory, LeaderEpoch(0), || Timestamp(0));
-        let Ok((_, recovered)) = runtime.block_on(opening) else {
-            return Self::default();
-        };
-        let snapshot = &recovered.snapshot;
-        let mut cluster = Cluster::from_snapshot(&snapshot.data).unwrap_or_default();
-        let entries = recovered.entries.iter();
-        for entry in entries.filter(|entry| entry.index > snapshot.meta.index) {
-            if let Payload::Command(command) = &entry.payload
-                && let Ok(command) = Command::from_bytes(command)
-            {
-                // A command that the cluster rejected has no effect here either.
-                let _ = cluster.apply(entry.index, &command);
-            }
-        }
+        let cluster = read_metadata(data_dir).unwrap_or_default();
         let named = |topic: &millrace_replication::cluster::ClusterTopic| {
             (topic.id, topic.name.to_string())
         };

@@ -1,0 +1,117 @@
+//! The procedures of `docs/recovery.md` for a standalone broker.
+
+use std::fs;
+use std::process::Command;
+
+use crate::support::TestBroker;
+
+fn run(broker: &TestBroker, words: &str, input: &str) -> String {
+    let dir = broker.data_dir().to_str().unwrap();
+    let args: Vec<_> = words
+        .split(' ')
+        .map(|it| if it == "DIR" { dir } else { it })
+        .collect();
+    String::from_utf8(broker.ok(&args, input.as_bytes())).unwrap()
+}
+
+/// Writes two records to a new topic, and returns the topic's ID.
+fn fill(broker: &TestBroker) -> String {
+    run(broker, "topic create orders --partitions 1", "");
+    run(broker, "produce orders", "a\nb\n");
+    let log = fs::read_dir(broker.data_dir().join("logs")).unwrap().next();
+    log.unwrap()
+        .unwrap()
+        .file_name()
+        .to_str()
+        .unwrap()
+        .replace("-0", "")
+}
+
+#[test]
+fn missing_metadata_is_moved_back_or_recovered_from_the_logs() {
+    let mut broker = TestBroker::start_with(&["--journal", "on"]);
+    let id = fill(&broker);
+    let (metadata, aside) = (
+        broker.data_dir().join("metadata"),
+        broker.data_dir().with_file_name("aside"),
+    );
+    broker.stop();
+    fs::rename(&metadata, &aside).unwrap();
+    let error = broker.try_start().unwrap_err().to_string();
+    assert!(
+        error.contains("its metadata is missing") && !metadata.exists(),
+        "{error}"
+    );
+    fs::rename(&aside, &metadata).unwrap();
+    broker.start_again();
+    run(&broker, "produce orders", "c\n");
+
+    broker.kill();
+    fs::remove_dir_all(&metadata).unwrap();
+    let report = run(&broker, "cluster recover --data-dir DIR", "");
+    assert!(
+        report.contains(&format!("recovered-{id}")) && !metadata.exists(),
+        "{report}"
+    );
+    run(
+        &broker,
+        &format!("cluster recover --data-dir DIR --topic {id}=orders --yes"),
+        "",
+    );
+    broker.start_again();
+    run(&broker, "produce orders", "d\n");
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\nc\nd\n");
+}
+
+#[test]
+fn a_log_that_older_metadata_lacks_is_kept_until_it_is_adopted_or_purged() {
+    for is_adopted in [true, false] {
+        let mut broker = TestBroker::start_with(&["--journal", "on"]);
+        let (metadata, older) = (
+            broker.data_dir().join("metadata"),
+            broker.data_dir().with_file_name("older"),
+        );
+        let copied = Command::new("cp")
+            .arg("-a")
+            .args([&metadata, &older])
+            .status();
+        assert!(copied.unwrap().success());
+        let id = fill(&broker);
+        broker.stop();
+        fs::remove_dir_all(&metadata).unwrap();
+        fs::rename(&older, &metadata).unwrap();
+        broker.start_again();
+        assert!((0..1000).any(|_| run(&broker, "cluster health", "").contains(&id)));
+        broker.stop();
+
+        assert!(run(&broker, "log set-aside DIR", "").starts_with(&id));
+        let exported = run(&broker, &format!("log set-aside DIR --export {id}-0"), "");
+        let value =
+            |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["value_hex"].clone();
+        assert_eq!(
+            exported.lines().map(value).collect::<Vec<_>>(),
+            ["61", "62"]
+        );
+        if is_adopted {
+            run(
+                &broker,
+                &format!("cluster recover --data-dir DIR --topic {id}=orders --yes"),
+                "",
+            );
+            let dir = broker.data_dir().to_str().unwrap();
+            let purged = broker.run(
+                &["log", "set-aside", dir, "--purge", &format!("{id}-0")],
+                b"",
+            );
+            assert!(!purged.status.success());
+            broker.start_again();
+            assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
+        } else {
+            run(&broker, &format!("log set-aside DIR --purge {id}-0"), "");
+            assert_eq!(
+                run(&broker, "log set-aside DIR", ""),
+                "nothing is set aside\n"
+            );
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The procedures of `docs/recovery.md` on three real brokers.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use super::rig::{Cluster, eventually};
+
+const RECORDS: usize = 6;
+
+fn data_dir(cluster: &Cluster, broker: usize) -> PathBuf {
+    cluster.dir().join(format!("broker-{broker}/data"))
+}
+
+/// Starts a cluster with one batch for each record of `len` bytes.
+fn filled(len: usize) -> Cluster {
+    let cluster = Cluster::start_with(&[("journal", "\"on\"")]);
+    cluster.create("orders", &[1, 2, 3]);
+    for _ in 0..RECORDS {
+        cluster.run(1, "produce orders", &"x".repeat(len)).unwrap();
+    }
+    wait_until_healthy(&cluster);
+    cluster
+}
+
+fn wait_until_healthy(cluster: &Cluster) {
+    for broker in 1..=3 {
+        eventually("a healthy cluster", || {
+            cluster.run(broker, "cluster health", "").ok()
+        });
+    }
+}
+
+fn check_records(cluster: &Cluster) {
+    wait_until_healthy(cluster);
+    cluster.run(2, "produce orders", "last").unwrap();
+    let records = cluster.run(3, "consume orders", "").unwrap();
+    assert_eq!(records.lines().count(), RECORDS + 1);
+}
+
+#[test]
+fn the_survivor_of_a_lost_quorum_restores_the_cluster() {
+    let mut cluster = filled(10);
+    cluster.kill_all();
+    for broker in [2, 3] {
+        fs::remove_dir_all(data_dir(&cluster, broker)).unwrap();
+    }
+    let recover = format!(
+        "cluster recover --yes --data-dir {}",
+        data_dir(&cluster, 1).display()
+    );
+    let report: Value = cluster.run(1, &recover, "").unwrap().parse().unwrap();
+    assert_eq!(report["complete"], 1, "{report}");
+    cluster.start_missing();
+    check_records(&cluster);
+}
+
+#[test]
+fn a_broker_copies_its_journal_records_and_metadata_from_the_others() {
+    let mut cluster = filled(10);
+    cluster.kill_all();
+    for folder in ["journal", "metadata"] {
+        fs::rename(
+            data_dir(&cluster, 3).join(folder),
+            cluster.dir().join(folder),
+        )
+        .unwrap();
+    }
+    cluster.start_missing();
+    check_records(&cluster);
+}
+
+#[test]
+fn verify_repairs_another_batch_on_each_replica() {
+    const LEN: usize = 100_000;
+    let mut cluster = filled(LEN);
+    for broker in 1..=3 {
+        cluster.stop(broker);
+        let log = fs::read_dir(data_dir(&cluster, broker).join("logs"))
+            .unwrap()
+            .next();
+        let segment = log
+            .unwrap()
+            .unwrap()
+            .path()
+            .join("00000000000000000000.log");
+        let mut bytes = fs::read(&segment).unwrap();
+        bytes[broker * LEN + LEN / 2] ^= 1;
+        fs::write(&segment, bytes).unwrap();
+    }
+    cluster.start_missing();
+    wait_until_healthy(&cluster);
+    cluster.run(1, "cluster verify", "").unwrap();
+    for broker in 1..=3 {
+        assert_eq!(
+            cluster.metric(broker, "millrace_log_repair_bytes_total") as usize / LEN,
+            1
+        );
+    }
+    check_records(&cluster);
+}
