@@ -112,7 +112,7 @@ fn a_crash_at_any_point_of_a_rebuild_loses_nothing() {
         remove_first_segment(&machine);
         let (log, _) = machine.restart();
         machine.disk.crash_after(point);
-        let finished = machine.executor.block_on(repair(log, source.clone()));
+        let finished = machine.tasks.block_on(repair(log, source.clone()));
         let (log, _) = machine.restart();
         machine.run(repair(log.clone(), source.clone())).unwrap();
         check(&machine, &log, &[], END);

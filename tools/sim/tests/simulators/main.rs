@@ -8,6 +8,7 @@ mod broker_simulator;
 mod catch_up;
 #[cfg(debug_assertions)]
 mod costs;
+mod damage;
 mod device_writes;
 mod directories;
 mod log_simulator;

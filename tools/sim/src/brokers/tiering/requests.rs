@@ -230,7 +230,12 @@ impl Script {
                 [],
             );
             builder
-                .append(None, Some(value.as_bytes()), headers, now)
+                .append(
+                    self.has_keys.then_some(value.as_bytes()),
+                    Some(value.as_bytes()),
+                    headers,
+                    now,
+                )
                 .expect("the records fit in a batch");
         }
         builder.set_in_transaction(transaction.is_some());

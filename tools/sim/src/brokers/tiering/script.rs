@@ -35,6 +35,8 @@ pub struct Script {
     machines: Vec<Rc<Machine>>,
     remote: RemoteTier,
     client: Client,
+    /// Whether records have keys, which a compacted topic requires.
+    pub(super) has_keys: bool,
     seed: u64,
 }
 
@@ -57,10 +59,22 @@ impl Script {
         settings: &[(&str, &str)],
         of_broker: &str,
     ) -> Self {
+        Self::start_with_voters(seed, 1, replicas, settings, of_broker)
+    }
+
+    /// Like [`Self::start_with`], with the first `voters` brokers in the metadata quorum.
+    #[must_use]
+    pub fn start_with_voters(
+        seed: u64,
+        voters: u32,
+        replicas: &[u32],
+        settings: &[(&str, &str)],
+        of_broker: &str,
+    ) -> Self {
         let of_broker = broker_settings(&format!(
-            "controller.quorum.voter.target = 1\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
+            "controller.quorum.voter.target = {voters}\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
         ));
-        let machine = |id| Machine::new(id, 1, 1, of_broker.clone(), seed);
+        let machine = |id| Machine::new(id, 1, voters, of_broker.clone(), seed);
         let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
         let script = Self {
             world: World::new(seed),
@@ -72,6 +86,7 @@ impl Script {
                 told: Rc::new(MetadataChecker::new(&Rc::default())),
             },
             machines,
+            has_keys: settings.contains(&("cleanup.policy", "compact")),
             seed,
         };
         (1..=BROKERS).for_each(|broker| script.restart(broker));
@@ -132,6 +147,27 @@ impl Script {
         let mut random = fastrand::Rng::with_seed(self.seed);
         self.machine(broker)
             .end(&self.world, End::PowerLoss, &mut random);
+    }
+
+    /// Shuts a broker down cleanly.
+    pub fn stop(&self, broker: u32) {
+        let (machine, mut random) = (self.machine(broker), fastrand::Rng::with_seed(self.seed));
+        machine.begin_to_stop(&self.world);
+        self.until("a broker stops", || {
+            machine.has_stopped(&self.world, &mut random)
+        });
+    }
+
+    /// Returns a broker's view of the partition, if it is running and knows the topic.
+    #[must_use]
+    pub fn view(&self, broker: u32) -> Option<ReplicaView> {
+        self.machine(broker).replicas(TOPIC).into_iter().next()
+    }
+
+    /// Returns the error that keeps a broker from starting.
+    #[must_use]
+    pub fn start_error(&self, broker: u32) -> Option<String> {
+        self.machine(broker).serves().err()
     }
 
     /// Cuts a broker's power and replaces its disk with an empty one.

@@ -1,0 +1,137 @@
+//! Damages the disks of a cluster, and checks that no record with an intact copy is lost.
+
+mod files;
+mod matrix;
+#[cfg(debug_assertions)]
+mod scenarios;
+
+use std::time::Duration;
+
+use millrace_model::TransactionResult;
+use millrace_sim::brokers::tiering::Script;
+
+use files::{Damage, Snapshot, Target};
+
+/// The replicas, which are also the voters. Broker 4 only observes.
+const REPLICAS: [u32; 3] = [1, 2, 3];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Topic {
+    Plain,
+    /// The active segment is large enough for a checkpoint.
+    Large,
+    Transactional,
+    Compacted,
+    Delayed,
+    Tiered,
+}
+
+/// A partition with several segments on three brokers, and its committed records.
+struct Cluster {
+    script: Script,
+    topic: Topic,
+    id: String,
+    values: Vec<u64>,
+    end: u64,
+    /// The disks before the last records were written.
+    older: Vec<Snapshot>,
+}
+
+impl Cluster {
+    /// An even seed enables the journal.
+    fn start(seed: u64, topic: Topic, min_in_sync: &str) -> Self {
+        let mut settings = vec![("min.insync.replicas", min_in_sync)];
+        match topic {
+            Topic::Tiered => settings.push(("local.retention.ms", "1000")),
+            _ => settings.extend([
+                ("remote.storage.enable", "false"),
+                ("local.retention.ms", "-2"),
+            ]),
+        }
+        match topic {
+            Topic::Compacted => settings.push(("cleanup.policy", "compact")),
+            Topic::Delayed => settings.push(("delivery.delay.max.ms", "1000")),
+            _ => {}
+        }
+        let of_broker = "log.scrub.interval.ms = 2000\nauto.replica.rebalance.enable = false";
+        let script = Script::start_with_voters(seed, 3, &REPLICAS, &settings, of_broker);
+        let id = script.metadata().log.topic.to_string();
+        let mut cluster = Self {
+            script,
+            topic,
+            id,
+            values: Vec::new(),
+            end: 0,
+            older: Vec::new(),
+        };
+        for _ in 0..3 {
+            cluster.write(3, 10);
+            cluster.script.pass(Duration::from_millis(600));
+        }
+        cluster.script.configure(&[("segment.ms", "3600000")]);
+        cluster.write(3, if topic == Topic::Large { 4000 } else { 10 });
+        cluster.older = REPLICAS
+            .map(|it| files::snapshot(&cluster.script.disk(it)))
+            .into();
+        cluster.write(3, 10);
+        cluster
+    }
+
+    fn write(&mut self, batches: u64, records: u64) {
+        for batch in 0..batches {
+            let values = self.end..self.end + records;
+            self.end = values.end;
+            if self.topic == Topic::Transactional {
+                let result = if batch == 1 {
+                    TransactionResult::Abort
+                } else {
+                    TransactionResult::Commit
+                };
+                self.script
+                    .end(self.script.begin("damage", values.clone()), result);
+                self.end += 1;
+                if result == TransactionResult::Abort {
+                    continue;
+                }
+            } else {
+                self.script.produce(values.clone());
+            }
+            self.values.extend(values);
+        }
+    }
+
+    fn damage(&self, broker: u32, target: Target, damage: Damage) -> bool {
+        let older = &self.older[broker as usize - 1];
+        files::apply(&self.script.disk(broker), &self.id, target, damage, older)
+    }
+
+    /// Starts the brokers that are down, and checks that each replica serves all records.
+    fn check(&mut self) {
+        REPLICAS.iter().for_each(|it| self.script.restart(*it));
+        self.script.pass(Duration::from_secs(3));
+        for broker in REPLICAS {
+            if let Some(error) = self.script.start_error(broker) {
+                // Follow the advice in the message.
+                assert!(error.contains("the journal may hold"), "{error}");
+                self.script.crash(broker);
+                self.damage(broker, Target::Journal, Damage::Missing);
+                self.script.restart(broker);
+            }
+        }
+        self.write(1, 10);
+        self.script.until("all replicas are in sync", || {
+            self.script
+                .view(4)
+                .is_some_and(|it| it.state.in_sync.len() == REPLICAS.len())
+        });
+        for broker in REPLICAS {
+            let served = self.script.read(broker, 0..self.end);
+            assert!(
+                served == self.values,
+                "broker {broker} serves {} of {} records",
+                served.len(),
+                self.values.len()
+            );
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Scripted losses. Each passes, and fails when the defect that once caused it is planted.
+
+use std::time::Duration;
+
+use millrace_engine::planted as engine;
+use millrace_model::BrokerId;
+use millrace_storage::planted as storage;
+
+use super::{Cluster, Damage, REPLICAS, Target, Topic, files};
+
+fn passes_unless(plant: fn(), scenario: impl Fn() + Send + 'static) {
+    scenario();
+    let planted = std::thread::spawn(move || {
+        plant();
+        scenario();
+    });
+    assert!(planted.join().is_err(), "the planted fault went unnoticed");
+}
+
+/// Stops all replicas, so that broker 3 is elected first when it returns.
+fn stopped(topic: Topic, min_in_sync: &str) -> Cluster {
+    let cluster = Cluster::start(1, topic, min_in_sync);
+    cluster.script.reassign(&[3, 2, 1]);
+    REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
+    cluster
+}
+
+#[test]
+fn a_missing_first_segment_is_not_a_deletion() {
+    passes_unless(
+        || storage::plant(Some(storage::Planted::StartInferredFromFiles)),
+        || {
+            let mut cluster = Cluster::start(1, Topic::Plain, "2");
+            cluster.script.stop(1);
+            assert!(cluster.damage(1, Target::Segment(0), Damage::Missing));
+            cluster.check();
+        },
+    );
+}
+
+#[test]
+fn a_rolled_back_leader_waits_for_a_second_replica() {
+    for (topic, damage) in [
+        (Topic::Plain, Damage::Older),
+        (Topic::Delayed, Damage::Older),
+        (Topic::Large, Damage::Missing),
+    ] {
+        passes_unless(
+            || engine::plant(Some(engine::Planted::LogsNotCompared)),
+            move || {
+                let mut cluster = stopped(topic, "2");
+                assert!(cluster.damage(3, Target::WholeLog, damage));
+                [1, 3].iter().for_each(|it| cluster.script.restart(*it));
+                cluster.script.pass(Duration::from_secs(5));
+                assert_ne!(cluster.script.metadata().state.leader, Some(BrokerId(2)));
+                cluster.check();
+            },
+        );
+    }
+}
+
+#[test]
+fn different_damage_on_all_replicas_costs_no_record() {
+    let in_segments = [0, 1, 2].map(|it| (Target::Segment(it), Damage::Missing));
+    let in_frames = |target| [0, 40, 70].map(|it| (target, Damage::Flipped(it)));
+    for damages in [
+        in_segments,
+        in_frames(Target::Segment(1)),
+        in_frames(Target::ActiveSegment),
+    ] {
+        for (topic, min_in_sync) in [
+            (Topic::Plain, "1"),
+            (Topic::Plain, "3"),
+            (Topic::Transactional, "2"),
+        ] {
+            let mut cluster = stopped(topic, min_in_sync);
+            for (broker, (target, damage)) in REPLICAS.into_iter().zip(damages) {
+                assert!(cluster.damage(broker, target, damage));
+            }
+            cluster.check();
+        }
+    }
+}
+
+#[test]
+fn two_damaged_replicas_restore_an_empty_one() {
+    passes_unless(
+        || engine::plant(Some(engine::Planted::DamageNotRebuilt)),
+        || {
+            let mut cluster = stopped(Topic::Plain, "2");
+            cluster.script.lose_disk(1);
+            assert!(cluster.damage(2, Target::Segment(0), Damage::Flipped(50)));
+            assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(50)));
+            cluster.check();
+        },
+    );
+}
+
+#[test]
+fn the_scrubber_repairs_each_copy_before_the_next_is_damaged() {
+    let mut cluster = Cluster::start(1, Topic::Plain, "2");
+    for broker in REPLICAS {
+        assert!(cluster.damage(broker, Target::Segment(1), Damage::Flipped(50)));
+        cluster.script.pass(Duration::from_secs(4));
+    }
+    REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
+    cluster.check();
+}
+
+#[test]
+fn a_batch_without_an_intact_copy_is_the_only_loss() {
+    let mut cluster = stopped(Topic::Plain, "2");
+    for broker in REPLICAS {
+        assert!(cluster.damage(broker, Target::Segment(1), Damage::Flipped(50)));
+    }
+    assert!(cluster.damage(2, Target::Segment(2), Damage::Flipped(0)));
+    assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(0)));
+    cluster.values.retain(|it| !(40..50).contains(it));
+    cluster.check();
+}
+
+#[test]
+fn records_that_an_unclean_leader_lacks_are_set_aside() {
+    let settings = [
+        ("remote.storage.enable", "false"),
+        ("unclean.leader.election.enable", "true"),
+    ];
+    let script = super::Script::start(1, &[2, 3], &settings);
+    script.produce(0..10);
+    script.stop(3);
+    script.produce(10..30);
+    script.crash(2);
+    script.restart(3);
+    assert_eq!(script.produce(30..35), 10);
+    script.restart(2);
+    script.until_in_sync(&[2, 3]);
+    let files = files::snapshot(&script.disk(2));
+    let kept = files
+        .iter()
+        .find(|(path, _)| path.ends_with("10-30-0.committed"));
+    let frame =
+        millrace_model::Frame::check_stored(kept.unwrap().1, script.metadata().log.checksum_seed());
+    assert_eq!(frame.unwrap().header().record_count, 20);
+}
+
+#[test]
+fn logs_survive_the_loss_of_all_metadata() {
+    passes_unless(
+        || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
+        || {
+            let cluster = stopped(Topic::Plain, "2");
+            let segments = || {
+                let paths = files::snapshot(&cluster.script.disk(1)).into_keys();
+                paths.filter(|it| it.starts_with("/data/logs")).count()
+            };
+            let before = segments();
+            assert!(cluster.damage(1, Target::AllMetadata, Damage::Missing));
+            [2, 3, 4]
+                .iter()
+                .for_each(|it| cluster.script.lose_disk(*it));
+            REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
+            cluster.script.pass(Duration::from_secs(20));
+            assert_eq!(segments(), before);
+        },
+    );
+}
