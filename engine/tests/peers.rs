@@ -25,7 +25,9 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ShardEndpoint,
     SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
 };
-use millrace_replication::cluster::{Cluster, Command, Endpoint, FeatureRange, Registration};
+use millrace_replication::cluster::{
+    Cluster, Command, Endpoint, FeatureRange, PeerAddress, Registration,
+};
 use millrace_replication::quorum::Index;
 use millrace_runtime::{Class, Kind, Start, Task, sleep, spawn};
 use millrace_testkit::certificates::Authority;
@@ -312,6 +314,33 @@ fn a_connection_lands_on_the_shard_that_was_asked_for() {
         // The broker has left the cluster, so its connections are closed.
         peers.learn(&Cluster::default());
         assert_eq!(held.closed().await, ConnectionError::LocallyClosed);
+    });
+}
+
+#[test]
+fn an_outdated_shard_count_does_not_misroute_connections() {
+    run(|| async {
+        let authority = Authority::new("ours");
+        for (before, now) in [(1, 2), (1, 7), (2, 3), (4, 8), (5, 3), (8, 5), (2, 1)] {
+            let called = Called::start(&identity(&authority, TWO), now, 0);
+            let peers = peers(&authority, &[]);
+            peers.learn(&image(TWO, called.addr, before));
+            for shard in 0..now {
+                if shard == before {
+                    peers.learn(&image(TWO, called.addr, now));
+                    peers.meet(&[PeerAddress {
+                        broker: TWO,
+                        host: called.addr.ip().to_string(),
+                        port: called.addr.port(),
+                        shards: before,
+                    }]);
+                }
+                peers.connection(TWO, ShardId(shard)).await.unwrap();
+                let accepted = called.accepted(usize::from(shard) + 1).await;
+                let (reached, _) = accepted.last().unwrap();
+                assert_eq!(reached.0, shard, "from {before} to {now} shards");
+            }
+        }
     });
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_config::config::Voter;
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_model::{BrokerId, ShardCount, ShardId};
-use millrace_net::{initial_cid_for, initial_cid_for_first_shard};
+use millrace_net::initial_cid_for_first_shard;
 use millrace_replication::cluster::{Broker, Cluster, MAX_PEER_ADDRESSES, PeerAddress};
 use quinn::ConnectionId;
 
@@ -27,14 +27,17 @@ impl BrokerAddress {
     /// Returns a generator of connection IDs that are routed to `shard`, or `None` if that shard is
     /// not known to exist.
     pub(super) fn first_id(&self, shard: ShardId) -> Option<FirstId> {
-        match self.shards {
-            Some(shards) if shard.0 < shards.get() => {
-                Some(Arc::new(move || initial_cid_for(shard, shards)))
-            }
-            None if shard.0 == 0 => Some(Arc::new(initial_cid_for_first_shard)),
-            _ => None,
-        }
+        let exists = shard.0 < self.shards.map_or(1, |it| it.get());
+        exists.then(|| Arc::new(move || initial_cid(shard)) as FirstId)
     }
+}
+
+/// Generates a connection ID that reaches `shard` on every broker that has it. A broker steers by
+/// the first byte modulo its shard count, which may have changed since it last registered.
+fn initial_cid(shard: ShardId) -> ConnectionId {
+    let mut bytes = initial_cid_for_first_shard().to_vec();
+    bytes[0] = shard.0;
+    ConnectionId::new(&bytes)
 }
 
 /// All known broker addresses, by source.

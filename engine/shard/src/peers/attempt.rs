@@ -51,7 +51,15 @@ impl Peers {
     ) -> Result<(Connection, SocketAddr), PeerError> {
         let place = self.0.addresses.borrow().of(broker, nth).cloned();
         let place = place.ok_or(PeerError::Unknown(broker))?;
-        let first_id = place.first_id(shard);
+        // A reported address may be older than the registration, and have fewer shards.
+        let registered = || {
+            self.0
+                .addresses
+                .borrow()
+                .registered(broker)?
+                .first_id(shard)
+        };
+        let first_id = place.first_id(shard).or_else(registered);
         let target = Target {
             name: PeerName {
                 broker,
