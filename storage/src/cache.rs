@@ -27,6 +27,10 @@ use std::rc::{Rc, Weak};
 /// and for reads that a client is waiting on.
 const AHEAD_PART: usize = 2;
 
+/// For each byte that was read ahead in vain, read-ahead pauses until readers have read this many.
+/// That bounds the waste when the cache cannot keep the data until its readers return.
+const PAUSE_PER_WASTED_BYTE: usize = 10;
+
 /// Remote data leaves the cache size divided by this to local blocks.
 const LOCAL_PART: usize = 4;
 
@@ -71,16 +75,28 @@ impl<D: Disk> Stretch<D> {
     }
 }
 
-/// A reservation for read-ahead bytes that have not been requested yet.
+/// A reservation for read-ahead bytes that have not been requested yet. Dropping it counts them as
+/// wasted.
 #[derive(Debug)]
 pub(crate) struct ReadAheadReservation {
     all: Rc<Cell<usize>>,
+    pause: Rc<Cell<usize>>,
     bytes: usize,
+}
+
+impl ReadAheadReservation {
+    /// Releases the bytes because a reader has requested them.
+    fn redeem(mut self) {
+        let bytes = std::mem::take(&mut self.bytes);
+        self.all.update(|it| it - bytes);
+    }
 }
 
 impl Drop for ReadAheadReservation {
     fn drop(&mut self) {
-        self.all.set(self.all.get() - self.bytes);
+        self.all.update(|it| it - self.bytes);
+        self.pause
+            .update(|it| it + self.bytes * PAUSE_PER_WASTED_BYTE);
     }
 }
 
@@ -89,6 +105,8 @@ pub(crate) struct Cache<D: Disk> {
     stretches: RefCell<Lru<BlockKey, Rc<Stretch<D>>>>,
     loading: RefCell<BTreeMap<BlockKey, Rc<Watch>>>,
     ahead: Rc<Cell<usize>>,
+    /// The bytes that readers must read before read-ahead resumes.
+    ahead_pause: Rc<Cell<usize>>,
     scanned: RefCell<Scanned<D>>,
     lack: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
@@ -120,6 +138,7 @@ impl<D: Disk> Cache<D> {
             stretches: RefCell::new(Lru::new(limit as u64)),
             loading: RefCell::default(),
             ahead: Rc::default(),
+            ahead_pause: Rc::default(),
             scanned: RefCell::new(Scanned {
                 stretches: VecDeque::new(),
                 bytes: 0,
@@ -190,7 +209,9 @@ impl<D: Disk> Cache<D> {
     pub(crate) fn find(&self, key: BlockKey, end: Position) -> Option<Rc<Stretch<D>>> {
         let first = self.key_of(key, end)?;
         let found = self.stretches.borrow_mut().find(&first)?;
-        drop(found.ahead.take());
+        if let Some(reservation) = found.ahead.take() {
+            reservation.redeem();
+        }
         Some(found)
     }
 
@@ -228,13 +249,13 @@ impl<D: Disk> Cache<D> {
     }
 
     /// Reserves `bytes` for read-ahead. Returns `None` if too much read-ahead data is still
-    /// unrequested, because more would evict that data before it is used.
+    /// unrequested, because more would evict that data before it is used, or if read-ahead is paused.
     pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<ReadAheadReservation> {
         let all = self.ahead.get() + bytes;
-        (all <= self.local_limit() / AHEAD_PART).then(|| {
+        (all <= self.local_limit() / AHEAD_PART && self.ahead_pause.get() == 0).then(|| {
             self.ahead.set(all);
-            let all = Rc::clone(&self.ahead);
-            ReadAheadReservation { all, bytes }
+            let (all, pause) = (Rc::clone(&self.ahead), Rc::clone(&self.ahead_pause));
+            ReadAheadReservation { all, pause, bytes }
         })
     }
 
@@ -245,6 +266,7 @@ impl<D: Disk> Cache<D> {
             return;
         }
         let bytes = stretch.page.as_ref().len();
+        self.ahead_pause.update(|it| it.saturating_sub(bytes));
         let mut scanned = self.scanned.borrow_mut();
         scanned.stretches.push_back((Rc::downgrade(stretch), bytes));
         scanned.bytes += bytes;
@@ -428,5 +450,17 @@ mod tests {
         drop(stretch);
         cache.forget_log(1);
         assert_eq!(cache.ahead.get(), 0);
+    }
+
+    #[test]
+    fn evicted_read_ahead_pauses_read_ahead() {
+        let cache = cache();
+        load(&cache, 0..1).ahead.set(cache.reserve_ahead(BLOCK_LEN));
+        load(&cache, 1..65);
+        for number in 100..100 + PAUSE_PER_WASTED_BYTE {
+            assert!(cache.reserve_ahead(1).is_none());
+            cache.passed(&load(&cache, number..number + 1));
+        }
+        assert!(cache.reserve_ahead(1).is_some());
     }
 }

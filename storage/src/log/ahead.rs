@@ -32,7 +32,7 @@ impl<D: Disk> Log<D> {
     fn fill_window(&self, spawner: &Spawner, mut next: Offset, window: usize) {
         let cache = &self.shared.storage.cache;
         let mut ahead = 0;
-        while ahead < window && next < self.written_end() {
+        while ahead < window && next < self.written_end() && !self.is_in_tail(next) {
             let Some(mut place) = self.place(next) else {
                 return self.index_ahead(spawner, next);
             };
