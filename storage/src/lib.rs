@@ -52,7 +52,7 @@ pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, Shar
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
-    Appended, Block, CacheLoan, CopiedMove, FrameRun, Log, LogEnds, LogMove, LogStats,
+    Appended, Backlog, Block, CacheLoan, CopiedMove, FrameRun, Log, LogEnds, LogMove, LogStats,
     MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, TieredStart,
 };
 pub use lost_file::Lost;

@@ -12,6 +12,7 @@
 //! | `handles` | segment files and their cache keys |
 //! | `load` | loads indexes and stretches of blocks |
 //! | `ahead` | read-ahead |
+//! | `backlog` | estimates the size and cost of a read |
 //! | `remote` | serves frames that were read from an object store |
 //! | `recover` | opens a log and detects torn writes and damage |
 //! | `repair` | truncates files and rebuilds footers |
@@ -37,6 +38,7 @@
 //! is acquired before both.
 
 mod ahead;
+mod backlog;
 mod cached;
 mod compact;
 mod evict;
@@ -73,6 +75,7 @@ use crate::switchable::Switchable;
 use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
 use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
+pub use backlog::Backlog;
 use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
