@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_engine::metrics::Counter;
 use millrace_kafka::{ApiKey, FetchRequest, RecordSet};
 use millrace_model::{Compression, ErrorCode};
 
@@ -132,6 +133,40 @@ fn the_first_batch_comes_whole_and_the_limits_hold_for_the_rest() {
         "whole batches only"
     );
     assert_eq!(counts(&mut kafka, 1 << 20, 1 << 20), [5, 5]);
+}
+
+#[test]
+fn only_delivered_records_count_as_consumed() {
+    let (rig, mut kafka) = start(4);
+    let (mut producer, one) = (connect(&rig), batch(&[&"x".repeat(1_000)]));
+    let len = i32::try_from(one.len()).unwrap();
+    let all = || fetch_request("t", (0..4).map(|partition| (partition, 0)));
+    let mut delivered = 0;
+    let mut receive = |kafka: &mut Kafka| {
+        let response = fetched(kafka.receive(ApiKey::Fetch, FETCH).1);
+        let partitions = response.responses[0].partitions.iter();
+        let count: u64 = partitions.map(|it| records(it).len() as u64).sum();
+        delivered += count;
+        assert_eq!(rig.broker().count(Counter::RecordsOut), delivered);
+        count
+    };
+    let (min_bytes, max_wait_ms) = (40 * len, 60_000);
+    kafka.send(
+        FETCH,
+        FetchRequest {
+            min_bytes,
+            max_wait_ms,
+            ..all()
+        },
+    );
+    for number in 0..40 {
+        producer.produce("t", number % 4, one.clone());
+    }
+    assert_eq!(receive(&mut kafka), 40);
+    for max_bytes in [1, 5 * len, 25 * len] {
+        kafka.send(FETCH, FetchRequest { max_bytes, ..all() });
+        assert!(receive(&mut kafka) > 0);
+    }
 }
 
 #[test]

@@ -1,5 +1,12 @@
 //! Collects the records of one Fetch from the shards that own its partitions, within the request's
 //! limits and the shard's memory.
+//!
+//! A *survey* asks the owners for the backlog of each changed partition. Unless the consumer is
+//! behind, each owner also returns recent records within its share of the response, which is usually
+//! all there is. The remaining space is then granted to partitions in serving order.
+//!
+//! **Invariant:** space is assigned before records are read, and a later read of a partition
+//! continues where the earlier one ended.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,10 +23,12 @@ use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::Port;
 
+use super::grants::{Candidate, Space, divide};
 use super::read::{
-    Answer, ConsumerView, Delivery, PartitionRead, PartitionResult, ReadOptions, Waiter, read_all,
+    Answer, ConsumerView, Delivery, Limit, PartitionRead, ReadMode, ReadOptions, Waiter, read_all,
     read_on,
 };
+use super::result::{PartitionResult, Progress};
 use super::subscription::{Slot, Subscription, TopicKey};
 use super::{names_all, records};
 use crate::context::RequestContext;
@@ -50,6 +59,34 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Upper limit on the client's `max_wait_ms`.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
+/// Free space below the size of a response divided by this is not worth another round of reads.
+const UNUSED_PART: usize = 16;
+
+/// The same for a round that would wait for the device.
+const UNUSED_PART_FOR_DEVICE: usize = 4;
+
+/// The reads of one round.
+#[derive(Default)]
+struct Round {
+    own: Vec<PartitionRead>,
+    foreign: Vec<(ShardId, PartitionRead)>,
+}
+
+impl Round {
+    fn add(&mut self, shard: &Shard, read: PartitionRead) {
+        match shard.owner(read.log) {
+            owner if owner == shard.id() => self.own.push(read),
+            owner => self.foreign.push((owner, read)),
+        }
+    }
+
+    /// Groups the reads on other shards by their owner.
+    fn by_owner(&mut self) -> impl Iterator<Item = &[(ShardId, PartitionRead)]> {
+        self.foreign.sort_by_key(|(owner, _)| *owner);
+        self.foreign.chunk_by(|a, b| a.0 == b.0)
+    }
+}
+
 /// The state of a Fetch while it collects records.
 pub(super) struct FetchState<'a> {
     shard: &'a Rc<Shard>,
@@ -64,12 +101,16 @@ pub(super) struct FetchState<'a> {
     expected: usize,
     /// Bytes of records in `found`.
     held: usize,
-    /// The unread bytes of `found`, each partition counting for at most `min_bytes`.
+    /// The backlog of `found`, each partition counting for at most [`MAX_RESPONSE`].
     unread: usize,
     /// The number of results that wait for the object store.
     loading: usize,
     /// Whether a result completes the request regardless of `min_bytes`.
     is_urgent: bool,
+    /// Whether nothing is known about the consumer's partitions yet.
+    is_new: bool,
+    /// Whether the request has been waiting for records.
+    has_waited: bool,
     view: ConsumerView,
     max_bytes: usize,
     min_bytes: usize,
@@ -84,6 +125,7 @@ impl<'a> FetchState<'a> {
         subscription: &'a mut Subscription,
         view: ConsumerView,
     ) -> Self {
+        let is_new = subscription.is_new();
         subscription.set_reader(context, &view);
         if faults::any() {
             subscription.make_all_due();
@@ -109,6 +151,8 @@ impl<'a> FetchState<'a> {
             unread: 0,
             loading: 0,
             is_urgent: false,
+            is_new,
+            has_waited: false,
             view,
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
@@ -142,12 +186,20 @@ impl<'a> FetchState<'a> {
         let budget = self.shard.responses();
         let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
         self.max_bytes = self.max_bytes.min(share.max(SMALL_READ));
-        self.read_due(self.terms(false)).await;
-        while !self.is_enough() {
+        let limit = self.limit();
+        self.survey(limit).await;
+        loop {
+            if self.unread > 0 {
+                Box::pin(self.read_backlog(limit)).await;
+            }
+            if self.is_enough() {
+                break;
+            }
             self.due.clear();
+            self.has_waited = true;
             memory.resize(self.held);
             match self.next_change().await {
-                Some(Answer::Changed) => self.read_due(self.terms(true)).await,
+                Some(Answer::Changed) => self.survey(limit).await,
                 Some(answer) => self.take_answer(answer),
                 None => break,
             }
@@ -160,7 +212,7 @@ impl<'a> FetchState<'a> {
         let waiter = Waiter {
             reply: self.answers.address(),
             // Other shards do not know which records the request already has.
-            terms: (self.held == 0).then(|| self.terms(true)),
+            terms: (self.held == 0).then(|| self.terms(ReadMode::Survey(self.limit()))),
         };
         let ended = async {
             self.wait_ended().await;
@@ -238,33 +290,139 @@ impl<'a> FetchState<'a> {
     }
 
     async fn read_unreserved(&mut self, max_bytes: usize) {
-        let terms = ReadOptions {
+        let limit = Limit {
             max_bytes: self.max_bytes.min(max_bytes),
             at_least_one: false,
-            ..self.terms(false)
         };
-        self.read_due(terms).await;
+        self.survey(limit).await;
+        self.read_backlog(limit).await;
     }
 
-    fn terms(&self, has_waited: bool) -> ReadOptions {
-        let held = self.held;
+    /// Returns the limit of a response that has reserved its memory.
+    fn limit(&self) -> Limit {
+        Limit {
+            max_bytes: self.max_bytes,
+            at_least_one: true,
+        }
+    }
+
+    /// Returns what the held records leave of a response's limit.
+    fn rest_of(&self, limit: Limit) -> Limit {
+        Limit {
+            max_bytes: limit.max_bytes.saturating_sub(self.held),
+            at_least_one: limit.at_least_one && self.held == 0,
+        }
+    }
+
+    fn terms(&self, mode: ReadMode) -> ReadOptions {
         ReadOptions {
-            max_bytes: self.max_bytes.saturating_sub(held),
-            min_bytes: self.min_bytes.saturating_sub(held),
-            at_least_one: held == 0,
-            has_waited,
+            mode,
+            has_waited: self.has_waited,
             view: self.view.clone(),
         }
     }
 
-    /// Reads the due partitions on their shards. They stay in `due`, so this may be cancelled.
-    async fn read_due(&mut self, terms: ReadOptions) {
+    /// Surveys the due partitions on their shards. They stay in `due`, so this may be cancelled.
+    async fn survey(&mut self, limit: Limit) {
         self.subscription.take_due(&mut self.due);
-        let (own, mut foreign) = self.locate_due();
-        foreign.sort_by_key(|(owner, _)| *owner);
+        let mut slots = self.due.iter().map(|at| self.subscription.slot(*at));
+        let may_be_behind = std::mem::take(&mut self.is_new)
+            || slots.any(|it| it.result.is_none() && it.may_be_behind());
+        let (mut round, rest) = (self.locate_due(), self.rest_of(limit));
+        let share = match round.by_owner().count() + usize::from(!round.own.is_empty()) {
+            0 => return,
+            // A single owner keeps the serving order by itself.
+            1 if self.unread == 0 => rest,
+            _ if may_be_behind => Limit::default(),
+            owners => Limit {
+                max_bytes: rest.max_bytes / owners,
+                at_least_one: false,
+            },
+        };
+        self.read(round, ReadMode::Survey(share)).await;
+    }
+
+    /// Fills the response from the backlogs that surveys have found. This may be cancelled.
+    async fn read_backlog(&mut self, limit: Limit) {
+        let mut held_before = None;
+        loop {
+            let rest = self.rest_of(limit);
+            let space = Space {
+                bytes: rest.max_bytes,
+                at_least_one: rest.at_least_one,
+                needs_more: self.held < self.min_bytes.max(1),
+            };
+            let was_futile = held_before.replace(self.held) == Some(self.held);
+            let is_full = |part: usize| !space.needs_more && space.bytes <= limit.max_bytes / part;
+            if is_full(UNUSED_PART) || was_futile && !space.needs_more {
+                return;
+            }
+            let mut candidates = self.candidates(space);
+            if is_full(UNUSED_PART_FOR_DEVICE) {
+                let in_memory = candidates.iter().take_while(|it| !it.backlog.needs_device);
+                candidates.truncate(in_memory.count());
+            }
+            let grants = divide(space, &candidates);
+            if grants.is_empty() {
+                return;
+            }
+            let mut round = Round::default();
+            for grant in grants {
+                let log = self.subscription.slot(grant.at).log;
+                let read = PartitionRead {
+                    max_bytes: grant.max_bytes,
+                    at_least_one: grant.at_least_one,
+                    ..self.next_read(grant.at, log.expect("a backlog belongs to a log"))
+                };
+                round.add(self.shard, read);
+            }
+            self.read(round, ReadMode::Granted).await;
+        }
+    }
+
+    /// Returns the partitions that may get some of the space, in serving order.
+    fn candidates(&self, space: Space) -> Vec<Candidate> {
+        let is_candidate = |it: &&PartitionResult| match it.progress {
+            Progress::Waiting => it.backlog.len > 0,
+            Progress::Served => it.backlog.len > 0 && space.needs_more,
+            Progress::Blocked => false,
+        };
+        let slot = |at| self.subscription.slot(at);
+        let candidate = |it: &PartitionResult| Candidate {
+            at: it.at,
+            max_bytes: slot(it.at).max_bytes().saturating_sub(it.records.len()),
+            backlog: it.backlog,
+        };
+        let mut all: Vec<_> = self
+            .found
+            .iter()
+            .filter(is_candidate)
+            .map(candidate)
+            .collect();
+        all.sort_by_key(|it| slot(it.at).order);
+        all
+    }
+
+    /// Returns the read that continues after the held records of a slot.
+    fn next_read(&self, at: usize, log: LogId) -> PartitionRead {
+        let mut read = self.subscription.slot(at).read(at, log);
+        if let Some(held) = self.with_records(at) {
+            read.resume_at = held.next;
+            read.max_bytes = read.max_bytes.saturating_sub(held.records.len());
+        }
+        read
+    }
+
+    /// Returns a slot's result if it has records.
+    fn with_records(&self, at: usize) -> Option<&PartitionResult> {
+        let found = &self.found[self.subscription.slot(at).result?];
+        (!found.records.is_empty()).then_some(found)
+    }
+
+    async fn read(&mut self, mut round: Round, mode: ReadMode) {
         let (interest, reply) = (self.subscription.interest(), self.answers.address());
-        let mut asked = 0;
-        for reads in foreign.chunk_by(|a, b| a.0 == b.0) {
+        let (terms, mut asked) = (self.terms(mode), 0);
+        for reads in round.by_owner() {
             let wanted = reads.iter().map(|(_, read)| *read).collect();
             read_on(
                 self.shard,
@@ -275,12 +433,12 @@ impl<'a> FetchState<'a> {
             );
             asked += 1;
         }
-        if !own.is_empty() {
+        if !round.own.is_empty() {
             if asked > 0 {
                 // End the round first, so that the other shards read at the same time.
                 yield_now().await;
             }
-            let results = read_all(self.shard, interest, &own, &terms).await;
+            let results = read_all(self.shard, interest, &round.own, &terms).await;
             self.take_answer(Answer::Read(results));
         }
         for _ in 0..asked {
@@ -289,34 +447,34 @@ impl<'a> FetchState<'a> {
         }
     }
 
-    /// Resolves and authorizes the due partitions. Returns the reads on this shard and on others.
-    fn locate_due(&mut self) -> (Vec<PartitionRead>, Vec<(ShardId, PartitionRead)>) {
-        let (mut own, mut foreign, mut topic) = (Vec::new(), Vec::new(), None);
+    /// Resolves and authorizes the due partitions that need a survey.
+    fn locate_due(&mut self) -> Round {
+        let (mut round, mut topic) = (Round::default(), None);
         let due = std::mem::take(&mut self.due);
         for &at in &due {
-            let located = self.locate(self.subscription.slot(at), &mut topic);
-            self.subscription.resolve(at, located.ok());
             let slot = self.subscription.slot(at);
-            let held = slot.result.map_or(0, |it| self.found[it].records.len());
-            match located.map(|log| {
-                (
-                    self.shard.owner(log),
-                    PartitionRead {
-                        held,
-                        ..slot.read(at, log)
-                    },
-                )
-            }) {
-                Ok((owner, read)) if owner == self.shard.id() => own.push(read),
-                Ok(read) => foreign.push(read),
+            if slot.result.is_none() && slot.is_unchanged() {
+                self.take(slot.last_result(at));
+                continue;
+            }
+            let located = match self.locate(slot, &mut topic) {
+                // The held records are from a deleted topic of the same name.
+                Ok(log) if slot.log != Some(log) && self.with_records(at).is_some() => {
+                    Err(ErrorCode::UnknownTopicOrPartition)
+                }
+                located => located,
+            };
+            self.subscription.resolve(at, located.ok());
+            match located {
+                Ok(log) => round.add(self.shard, self.next_read(at, log)),
                 Err(code) => self.take(PartitionResult::refused(at, code)),
             }
         }
         self.due = due;
         let metrics = self.shard.metrics();
-        metrics.add(Counter::KafkaPartitionsOwned, own.len() as u64);
-        metrics.add(Counter::KafkaPartitionsForeign, foreign.len() as u64);
-        (own, foreign)
+        metrics.add(Counter::KafkaPartitionsOwned, round.own.len() as u64);
+        metrics.add(Counter::KafkaPartitionsForeign, round.foreign.len() as u64);
+        round
     }
 
     /// Finds a slot's log. `last` caches the topic of the previous slot.
@@ -368,31 +526,26 @@ impl<'a> FetchState<'a> {
         results.into_iter().for_each(|found| self.take(found));
     }
 
-    fn take(&mut self, found: PartitionResult) {
+    fn take(&mut self, mut found: PartitionResult) {
         if self.found.is_empty() {
             self.found.reserve(self.expected);
         }
         let slot = self.subscription.slot_mut(found.at);
+        found.backlog.min_read = found.backlog.min_read.max(slot.min_read(found.next));
         let place = *slot.result.get_or_insert(self.found.len());
         self.is_urgent |= found.is_urgent();
         if let Some(before) = self.found.get(place) {
             self.held -= before.records.len();
             self.loading -= usize::from(before.is_loading);
-            self.unread -= before.unread.min(self.min_bytes);
+            self.unread -= before.backlog.len.min(MAX_RESPONSE);
         }
         match self.found.get_mut(place) {
-            // The second read had less space left and returned less: keep the first.
-            Some(before) if before.records.len() > found.records.len() && !found.is_urgent() => {
-                let available = found.records.len().saturating_add(found.unread);
-                before.unread = available.saturating_sub(before.records.len());
-                before.idle_at = None;
-            }
-            Some(before) => *before = found,
+            Some(before) => before.extend(found),
             None => self.found.push(found),
         }
         self.held += self.found[place].records.len();
         self.loading += usize::from(self.found[place].is_loading);
-        self.unread += self.found[place].unread.min(self.min_bytes);
+        self.unread += self.found[place].backlog.len.min(MAX_RESPONSE);
     }
 
     /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.
@@ -405,8 +558,8 @@ impl<'a> FetchState<'a> {
         self.is_urgent || available >= self.min_bytes
     }
 
-    /// Applies `max_bytes` in request order. It is enforced here because each shard knows only its
-    /// own records.
+    /// Applies `max_bytes` in serving order. The reads can exceed it if the first batch was larger
+    /// than estimated, because it follows frames that compaction has emptied.
     fn trim(mut self) -> Vec<PartitionResult> {
         self.found
             .sort_unstable_by_key(|it| self.subscription.slot(it.at).order);
@@ -415,6 +568,7 @@ impl<'a> FetchState<'a> {
             if found.records.len() > left && !is_first {
                 found.records = records::cut(&found.records, left);
             }
+            records::join_small_chunks(&mut found.records);
             is_first &= found.records.is_empty();
             left = left.saturating_sub(found.records.len());
         }

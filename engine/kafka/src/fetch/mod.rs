@@ -11,8 +11,10 @@
 
 mod change_list;
 mod collect;
+mod grants;
 mod read;
 mod records;
+mod result;
 mod revoked;
 mod session;
 mod subscription;
@@ -36,8 +38,9 @@ use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::KafkaShard;
 use collect::FetchState;
+use read::ConsumerView;
 pub(super) use read::signed;
-use read::{ConsumerView, PartitionResult};
+use result::PartitionResult;
 use session::FetchPlan;
 pub(crate) use session::{LastFetch, Sessions, is_in_session, names_all};
 use subscription::{Subscription, TopicKey};

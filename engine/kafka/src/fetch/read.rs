@@ -4,22 +4,23 @@
 use std::rc::{self, Rc};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use millrace_kafka::RecordSet;
-use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
+use millrace_model::{ErrorCode, LogId, Offset, ShardId};
 use millrace_operations::operations::fetch::{
-    ConsumerLocation, Fetch, Fetched, Portion, fetch, record_delivery, unread_len,
+    ConsumerLocation, Fetch, backlog, fetch, needs_no_device, record_delivery,
 };
 use millrace_operations::operations::readers::{Isolation, ReadSource};
 use millrace_runtime::collections::HashMap;
-use millrace_shard::pages::lent::Lender;
+use millrace_shard::join;
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::Address;
-use millrace_storage::AbortedTransaction;
 
 use super::change_list::{ChangeList, Inspected};
-use super::records;
-use crate::cluster::{epoch, signed_epoch};
+use super::result::{PartitionResult, Progress};
+use crate::cluster::epoch;
+
+/// The most reads that one Fetch has in progress on a shard.
+const CONCURRENT_READS: usize = 32;
 
 /// The read request for one partition.
 #[derive(Clone, Copy, Debug)]
@@ -33,98 +34,36 @@ pub(super) struct PartitionRead {
     pub(super) leader_epoch: i32,
     /// The epoch of the client's last fetched record, or -1.
     pub(super) last_fetched_epoch: i32,
-    /// Bytes that the request already has of this partition. A new read replaces them.
-    pub(super) held: usize,
-}
-
-/// The read result for one partition.
-#[derive(Debug)]
-pub(super) struct PartitionResult {
-    pub(super) at: usize,
-    pub(super) code: ErrorCode,
-    pub(super) high_watermark: i64,
-    pub(super) last_stable_offset: i64,
-    /// Aborted transactions that have records or markers in `records`. For `read_committed` only.
-    pub(super) aborted: Vec<AbortedTransaction>,
-    pub(super) log_start: i64,
-    /// Set if the client's log has diverged: the last common epoch and its end offset.
-    pub(super) diverging: Option<(i32, i64)>,
-    /// The preferred read replica.
-    pub(super) nearer: Option<BrokerId>,
-    pub(super) records: RecordSet,
-    /// Estimated readable bytes after `records` that did not fit. Zero if `min_bytes` is reached
-    /// without them.
-    pub(super) unread: usize,
-    /// The offset at which a read finds nothing until the partition reports a change.
-    pub(super) idle_at: Option<i64>,
-    /// Whether the partition waits for the object store or a stalled disk.
-    pub(super) is_loading: bool,
-}
-
-impl PartitionResult {
-    fn of(at: usize, fetched: Fetched, lender: Option<&Lender>) -> Self {
-        let mut found = Self {
-            high_watermark: signed(fetched.high_watermark),
-            last_stable_offset: signed(fetched.last_stable_offset),
-            log_start: signed(fetched.log_start),
-            ..Self::refused(at, ErrorCode::None)
-        };
-        match fetched.portion {
-            Portion::Nothing => {}
-            Portion::Loading => found.is_loading = true,
-            Portion::OffsetsUnknown => {
-                found = Self {
-                    is_loading: true,
-                    ..Self::refused(at, ErrorCode::None)
-                }
-            }
-            Portion::Frames { runs, aborted } => {
-                found.records = records::of(&runs, lender);
-                found.aborted = aborted;
-            }
-            Portion::Diverging(epoch, end) => {
-                found.diverging = Some((signed_epoch(epoch), signed(end)));
-            }
-            Portion::Nearer(broker) => found.nearer = Some(broker),
-        }
-        found
-    }
-
-    pub(super) fn refused(at: usize, code: ErrorCode) -> Self {
-        Self {
-            at,
-            code,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            aborted: Vec::new(),
-            log_start: -1,
-            diverging: None,
-            nearer: None,
-            records: RecordSet::default(),
-            unread: 0,
-            idle_at: None,
-            is_loading: false,
-        }
-    }
-
-    /// Returns whether this result completes the Fetch regardless of `min_bytes`.
-    pub(super) fn is_urgent(&self) -> bool {
-        self.code != ErrorCode::None || self.diverging.is_some() || self.nearer.is_some()
-    }
+    /// The end of the records that the request already has.
+    pub(super) resume_at: Option<Offset>,
+    /// Whether the first batch is returned even if it exceeds `max_bytes`.
+    pub(super) at_least_one: bool,
 }
 
 /// The limits and options of a read.
 #[derive(Clone, Debug)]
 pub(super) struct ReadOptions {
-    /// Maximum bytes for all partitions together, in addition to those already held.
-    pub(super) max_bytes: usize,
-    /// Bytes that the request still lacks.
-    pub(super) min_bytes: usize,
-    /// Whether the first batch is returned even if it exceeds the limits.
-    pub(super) at_least_one: bool,
+    pub(super) mode: ReadMode,
     /// Whether the request has been waiting for these records.
     pub(super) has_waited: bool,
     pub(super) view: ConsumerView,
+}
+
+/// How a shard reads the partitions that it is asked for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ReadMode {
+    /// Reads recent records, in order and within one limit, and reports the backlog of the rest.
+    Survey(Limit),
+    /// Reads all partitions concurrently, each within its own limit, also from the device.
+    Granted,
+}
+
+/// A limit on records. The default allows none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limit {
+    pub(super) max_bytes: usize,
+    /// Whether the first batch is returned even if it exceeds the limits.
+    pub(super) at_least_one: bool,
 }
 
 /// The properties of a consumer that affect what it reads.
@@ -263,78 +202,120 @@ pub(super) async fn read_all(
         shard: Rc::downgrade(shard),
         interest: Arc::downgrade(interest),
     });
-    let lender = (shard.id() != interest.home).then(|| shard.lender());
-    let (mut found, mut left) = (Vec::with_capacity(wanted.len()), terms.clone());
+    let reader = ShardReader {
+        shard,
+        reporter,
+        terms,
+        home: interest.home,
+    };
+    let ReadMode::Survey(mut left) = terms.mode else {
+        let reads = wanted.iter().map(|it| {
+            reader.read(
+                it,
+                Limit {
+                    max_bytes: it.max_bytes,
+                    at_least_one: it.at_least_one,
+                },
+            )
+        });
+        return Box::pin(join::all(reads, CONCURRENT_READS)).await;
+    };
+    let mut found = Vec::with_capacity(wanted.len());
     for wanted in wanted {
-        left.max_bytes += wanted.held;
-        left.min_bytes += wanted.held;
-        let one = match terms.view.reads.replica(shard, wanted.log).await {
-            Ok(partition) => {
-                partition.watch(&reporter);
-                read_one(shard, &partition, wanted, &left, lender).await
-            }
-            Err(refusal) => Err(refusal.code),
-        };
-        let one = one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code));
+        let one = reader.read(wanted, left).await;
         left.max_bytes = left.max_bytes.saturating_sub(one.records.len());
-        left.min_bytes = left.min_bytes.saturating_sub(one.records.len());
         left.at_least_one &= one.records.is_empty();
+        if one.backlog.len > 0 && one.progress == Progress::Waiting {
+            // Later partitions must not take the space that this one needs.
+            left = Limit::default();
+        }
         found.push(one);
     }
     found
 }
 
-async fn read_one(
-    shard: &Rc<Shard>,
-    partition: &Rc<Partition>,
-    wanted: &PartitionRead,
-    terms: &ReadOptions,
-    lender: Option<&Lender>,
-) -> Result<PartitionResult, ErrorCode> {
-    let view = &terms.view;
-    // Leadership may have moved while the partition was being opened.
-    view.reads.check(shard, wanted.log).map_err(|it| it.code)?;
-    let (offset, location) = (
-        u64::try_from(wanted.offset).ok().map(Offset),
-        view.location.as_ref(),
-    );
-    let one = Fetch {
-        offset,
-        isolation: view.isolation,
-        max_bytes: terms.max_bytes.min(wanted.max_bytes),
-        min_bytes: terms.min_bytes,
-        at_least_one: terms.at_least_one,
-        leader_epoch: epoch(wanted.leader_epoch),
-        last_fetched_epoch: epoch(wanted.last_fetched_epoch),
-        location,
-        reader: view.reader,
-    };
-    let fetched = fetch(shard, partition, one).await?;
-    let (next, end) = (fetched.portion.end().or(offset), fetched.end);
-    let mut one = PartitionResult::of(wanted.at, fetched, lender);
-    if let Some(next) = next.filter(|_| !one.is_loading && one.records.len() < terms.min_bytes) {
-        one.unread = unread_len(partition, next..end);
+/// Reads and watches partitions of one shard for a Fetch.
+struct ShardReader<'a> {
+    shard: &'a Rc<Shard>,
+    reporter: Rc<dyn Watcher>,
+    terms: &'a ReadOptions,
+    /// The shard that serves the consumer.
+    home: ShardId,
+}
+
+impl ShardReader<'_> {
+    async fn read(&self, wanted: &PartitionRead, limit: Limit) -> PartitionResult {
+        let one = match self.terms.view.reads.replica(self.shard, wanted.log).await {
+            Ok(partition) => {
+                partition.watch(&self.reporter);
+                self.read_open(&partition, wanted, limit).await
+            }
+            Err(refusal) => Err(refusal.code),
+        };
+        one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code))
     }
-    // A redirection depends on the followers' progress, which watchers are not told.
-    let may_redirect = location.is_some_and(|it| it.may_be_redirected(shard, partition));
-    // Remote records keep their memory until the partition is read at a later offset.
-    let is_remote = offset.is_some_and(|it| partition.is_remote(it));
-    if next == Some(end)
-        && !is_remote
-        && !one.is_loading
-        && !one.is_urgent()
-        && !partition.is_damaged()
-        && !may_redirect
-    {
-        one.idle_at = Some(signed(end));
+
+    async fn read_open(
+        &self,
+        partition: &Rc<Partition>,
+        wanted: &PartitionRead,
+        mut limit: Limit,
+    ) -> Result<PartitionResult, ErrorCode> {
+        let (shard, view) = (self.shard, &self.terms.view);
+        // Leadership may have moved while the partition was being opened.
+        view.reads.check(shard, wanted.log).map_err(|it| it.code)?;
+        let offset = u64::try_from(wanted.offset).ok().map(Offset);
+        let from = wanted.resume_at.or(offset);
+        let is_granted = matches!(self.terms.mode, ReadMode::Granted);
+        if !is_granted && !from.is_some_and(|it| needs_no_device(partition, it)) {
+            limit = Limit::default();
+        }
+        let request = Fetch {
+            offset,
+            resume_at: wanted.resume_at,
+            isolation: view.isolation,
+            max_bytes: limit.max_bytes.min(wanted.max_bytes),
+            at_least_one: limit.at_least_one,
+            leader_epoch: epoch(wanted.leader_epoch),
+            last_fetched_epoch: epoch(wanted.last_fetched_epoch),
+            location: view.location.as_ref(),
+            reader: view.reader,
+        };
+        let fetched = fetch(shard, partition, request).await?;
+        let (next, end) = (fetched.portion.end().or(from), fetched.end);
+        let lender = (shard.id() != self.home).then(|| shard.lender());
+        let mut one = PartitionResult::of(wanted.at, fetched, lender);
+        let Some(next) = next.filter(|_| !one.is_loading && !one.is_urgent()) else {
+            return Ok(one);
+        };
+        let (has_records, too_large) = (!one.records.is_empty(), one.backlog.min_read);
+        one.next = Some(next);
+        one.backlog = backlog(partition, next..end);
+        one.backlog.min_read = one.backlog.min_read.max(too_large);
+        one.progress = match has_records {
+            true if limit.max_bytes >= wanted.max_bytes => Progress::Served,
+            false if is_granted && too_large == 0 => Progress::Blocked,
+            _ => Progress::Waiting,
+        };
+        one.is_stable = next <= end && self.reports_all_changes(partition, offset);
+        if self.terms.has_waited
+            && has_records
+            && offset.is_some_and(|it| !partition.reads_remotely(it))
+        {
+            record_delivery(shard, partition, partition.readable_since());
+        }
+        Ok(one)
     }
-    if terms.has_waited
-        && !one.records.is_empty()
-        && offset.is_some_and(|it| !partition.reads_remotely(it))
-    {
-        record_delivery(shard, partition, partition.readable_since());
+
+    /// Returns whether the partition needs no further survey until it notifies its watchers.
+    fn reports_all_changes(&self, partition: &Partition, offset: Option<Offset>) -> bool {
+        // A redirection depends on the followers' progress, which watchers are not told.
+        let location = self.terms.view.location.as_ref();
+        let may_redirect = location.is_some_and(|it| it.may_be_redirected(self.shard, partition));
+        // Remote records keep their memory until the partition is read at a later offset.
+        let is_remote = offset.is_some_and(|it| partition.is_remote(it));
+        !may_redirect && !is_remote && !partition.is_damaged()
     }
-    Ok(one)
 }
 
 pub(crate) fn signed(offset: Offset) -> i64 {

@@ -21,6 +21,9 @@ const COPY_BELOW: usize = 2 << 10;
 /// A buffer of this size takes no further run, so that a response that is cut frees the excess.
 const BUFFER_LEN: usize = 32 << 10;
 
+/// Up to this many small chunks of a partition cost less to send than to join.
+const MAX_SMALL_CHUNKS: usize = 8;
+
 /// The position of the length field in a batch.
 const LENGTH_AT: usize = 8;
 
@@ -87,6 +90,14 @@ fn copy(runs: &[Run]) -> Bytes {
 fn last_batch(run: Run) -> Bytes {
     let last = run.batches().last();
     share(Frames(run)).slice(last.expect("a run has at least one frame"))
+}
+
+/// Joins the chunks of many short reads into one buffer.
+pub(super) fn join_small_chunks(records: &mut RecordSet) {
+    let chunks = records.chunks().len();
+    if chunks > MAX_SMALL_CHUNKS && records.len() < chunks * COPY_BELOW {
+        *records = std::mem::take(records).into_bytes().into();
+    }
 }
 
 /// Returns the leading batches that fit in `limit` bytes.

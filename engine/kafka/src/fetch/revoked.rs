@@ -4,7 +4,7 @@ use millrace_operations::operations::names::{self, Operation};
 use millrace_operations::operations::{Caller, Rights};
 use millrace_shard::shard::Shard;
 
-use super::read::PartitionResult;
+use super::result::PartitionResult;
 use super::subscription::Subscription;
 use crate::context::RequestContext;
 

@@ -252,7 +252,7 @@ fn next_epoch(epoch: i32) -> i32 {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use crate::fetch::read::PartitionResult;
+    use crate::fetch::result::PartitionResult;
     use millrace_kafka::{FetchPartition, FetchTopic, ForgottenTopic, RecordSet};
 
     fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {

@@ -10,14 +10,17 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use millrace_kafka::{FetchPartition, FetchRequest};
-use millrace_model::{ErrorCode, LogId, ShardId, TopicId};
+use millrace_model::{ErrorCode, LogId, Offset, ShardId, TopicId};
 use millrace_operations::operations::names::TopicRef;
 use millrace_runtime::collections::HashMap;
 use millrace_security::Principal;
 use millrace_security::rules::Rules;
+use millrace_storage::Backlog;
 use slab::Slab;
 
-use super::read::{ConsumerView, Interest, PartitionRead, PartitionResult};
+use super::read::{ConsumerView, Interest, PartitionRead};
+use super::result::PartitionResult;
+use super::signed;
 use crate::context::RequestContext;
 
 /// The partitions of a fetch session, or of a connection's last Fetch without a session.
@@ -53,11 +56,15 @@ pub(super) struct Slot {
     /// The position of its result in the running Fetch.
     pub(super) result: Option<usize>,
     /// Its key in the shared reads.
-    log: Option<LogId>,
+    pub(super) log: Option<LogId>,
     /// The offsets in the last response.
     reported: Option<Offsets>,
-    /// See [`PartitionResult::idle_at`].
-    idle_at: Option<i64>,
+    /// The offset at which the last response ended.
+    next: Option<Offset>,
+    /// The frames at `next`, if the last response had space for none of them.
+    backlog: Backlog,
+    /// Whether `reported` and `backlog` still describe the partition.
+    is_current: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -149,7 +156,7 @@ impl Subscription {
     pub(super) fn make_all_due(&mut self) {
         self.candidates.clear();
         for (at, slot) in &mut self.slots {
-            slot.idle_at = None;
+            slot.is_current = false;
             self.candidates.push(at);
         }
     }
@@ -160,7 +167,7 @@ impl Subscription {
         let reads = self.interest.reads();
         self.interest.changes.drain(|log| {
             if let Some(read) = reads.get(&log) {
-                self.slots[read.at].idle_at = None;
+                self.slots[read.at].is_current = false;
                 self.candidates.push(read.at);
             }
         });
@@ -193,7 +200,12 @@ impl Subscription {
             log_start: found.log_start,
         });
         let has_moved = std::mem::replace(&mut slot.reported, offsets) != offsets;
-        (slot.idle_at, slot.result) = (found.idle_at, None);
+        (slot.next, slot.result) = (found.next, None);
+        slot.backlog = match found.records.is_empty() {
+            true => found.backlog,
+            false => Backlog::default(),
+        };
+        slot.is_current = found.is_stable && slot.backlog.len == found.backlog.len;
         if !slot.is_idle() {
             self.candidates.push(found.at);
         }
@@ -230,15 +242,13 @@ impl Subscription {
     pub(super) fn add_idle_results(&self, found: &mut Vec<PartitionResult>) {
         found.reserve_exact(self.slots.len() - found.len());
         for (at, slot) in self.slots.iter().filter(|(_, slot)| slot.result.is_none()) {
-            let offsets = slot.reported.expect("an idle partition has been reported");
-            found.push(PartitionResult {
-                high_watermark: offsets.high_watermark,
-                last_stable_offset: offsets.last_stable_offset,
-                log_start: offsets.log_start,
-                idle_at: slot.idle_at,
-                ..PartitionResult::refused(at, ErrorCode::None)
-            });
+            found.push(slot.last_result(at));
         }
+    }
+
+    /// Returns whether no request has read it yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.reader.is_none()
     }
 
     pub(super) fn interest(&self) -> &Arc<Interest> {
@@ -268,7 +278,9 @@ impl Subscription {
             result: None,
             log: None,
             reported: None,
-            idle_at: None,
+            next: None,
+            backlog: Backlog::default(),
+            is_current: false,
         });
         self.move_to_end(at);
         self.candidates.push(at);
@@ -282,7 +294,7 @@ impl Subscription {
         }
         let epochs = |it: &FetchPartition| (it.current_leader_epoch, it.last_fetched_epoch);
         if epochs(&slot.wanted) != epochs(wanted) {
-            slot.idle_at = None;
+            slot.is_current = false;
         }
         slot.wanted = wanted.clone();
         if let Some(log) = slot.log {
@@ -318,7 +330,8 @@ impl Slot {
             max_bytes: self.max_bytes(),
             leader_epoch: self.wanted.current_leader_epoch,
             last_fetched_epoch: self.wanted.last_fetched_epoch,
-            held: 0,
+            resume_at: None,
+            at_least_one: false,
         }
     }
 
@@ -326,8 +339,47 @@ impl Slot {
         usize::try_from(self.wanted.partition_max_bytes).unwrap_or(0)
     }
 
+    /// Returns whether the last response left out all its records, or the consumer has moved.
+    pub(super) fn may_be_behind(&self) -> bool {
+        self.backlog.len > 0 || self.next.is_some() && !self.is_at_next()
+    }
+
+    /// Returns whether [`Self::last_result`] makes a survey unnecessary.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.is_current && self.is_at_next()
+    }
+
+    /// Returns the result of an unchanged partition.
+    pub(super) fn last_result(&self, at: usize) -> PartitionResult {
+        let offsets = self
+            .reported
+            .expect("an unchanged partition has been reported");
+        PartitionResult {
+            high_watermark: offsets.high_watermark,
+            last_stable_offset: offsets.last_stable_offset,
+            log_start: offsets.log_start,
+            next: self.next,
+            backlog: self.backlog,
+            is_stable: self.is_current,
+            ..PartitionResult::refused(at, ErrorCode::None)
+        }
+    }
+
+    /// Returns the [`Backlog::min_read`] that earlier requests have found at this offset.
+    pub(super) fn min_read(&self, offset: Option<Offset>) -> usize {
+        if offset == self.next {
+            self.backlog.min_read
+        } else {
+            0
+        }
+    }
+
+    fn is_at_next(&self) -> bool {
+        self.next.map(signed) == Some(self.wanted.fetch_offset)
+    }
+
     fn is_idle(&self) -> bool {
-        self.idle_at == Some(self.wanted.fetch_offset)
+        self.is_unchanged() && self.backlog.len == 0
     }
 }
 

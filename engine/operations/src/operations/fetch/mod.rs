@@ -26,7 +26,7 @@ use millrace_shard::shard::Shard;
 
 pub use cursor::{Cursor, Opened, open};
 pub use nearest::ConsumerLocation;
-pub use request::{Fetch, Fetched, Portion, fetch, unread_len};
+pub use request::{Fetch, Fetched, Portion, backlog, fetch, needs_no_device};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {

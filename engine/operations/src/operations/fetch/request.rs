@@ -6,9 +6,9 @@ use std::rc::Rc;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::Stint;
 use millrace_shard::pages::{Run, records_in};
-use millrace_shard::partition::{LogRead, Partition, Residence};
+use millrace_shard::partition::{Partition, Residence};
 use millrace_shard::shard::Shard;
-use millrace_storage::AbortedTransaction;
+use millrace_storage::{AbortedTransaction, Backlog};
 
 use super::check_offset;
 use super::nearest::{ConsumerLocation, nearer};
@@ -21,10 +21,10 @@ use crate::operations::records::check_epoch;
 pub struct Fetch<'a> {
     /// `None` if the requested offset is invalid for any log.
     pub offset: Option<Offset>,
+    /// The end of the records that the request already has. The read continues there.
+    pub resume_at: Option<Offset>,
     pub isolation: Isolation,
     pub max_bytes: usize,
-    /// Reading goes on, also from the device, until the batches have this many bytes or `max_bytes` is reached.
-    pub min_bytes: usize,
     /// Whether the first batch is returned even if it exceeds `max_bytes`.
     pub at_least_one: bool,
     /// The consumer's current leader epoch.
@@ -50,8 +50,10 @@ pub struct Fetched {
 
 /// Records, or a redirection.
 pub enum Portion {
-    /// There are no new records, or they do not fit.
+    /// There are no new records, or the limit is zero.
     Nothing,
+    /// The next frame has this size, which exceeds the limit.
+    TooLarge(usize),
     /// The records are being loaded from the object store or from a stalled disk.
     Loading,
     /// A read-only partition waits for its first head, so its offsets are unknown.
@@ -78,15 +80,28 @@ impl Portion {
     }
 }
 
-/// Estimates the bytes in `range` of a partition. Never too low.
-pub fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
-    if !range.is_empty() && partition.is_remote(range.start) {
-        return usize::MAX;
+/// Describes the frames in `range` of a partition, without I/O.
+pub fn backlog(partition: &Partition, range: Range<Offset>) -> Backlog {
+    let len = if range.is_empty() {
+        // Only a read reports the damage at the end of a log.
+        usize::from(partition.is_damaged())
+    } else if partition.reads_remotely(range.start) {
+        usize::MAX
+    } else {
+        return partition.log().backlog(range);
+    };
+    Backlog {
+        len,
+        ..Backlog::default()
     }
-    usize::try_from(partition.log().estimate_len(range)).unwrap_or(usize::MAX)
 }
 
-/// Reads the available records without waiting for new ones.
+/// Returns whether a read at `offset` is certain not to start with a device read or read-ahead.
+pub fn needs_no_device(partition: &Partition, offset: Offset) -> bool {
+    partition.log().is_in_tail(offset) || partition.reads_remotely(offset)
+}
+
+/// Reads the available records without waiting for new ones, and counts them as consumed.
 ///
 /// # Errors
 /// The leader epoch does not match, the partition is gone, the offset is out of range, or the log
@@ -107,6 +122,9 @@ pub async fn fetch(
     };
     let before = ends();
     let portion = portion(shard, partition, wanted, before.0).await?;
+    if let Portion::Frames { runs, .. } = &portion {
+        runs.iter().for_each(|run| partition.count_out(run));
+    }
     // A long read can include records that were committed after it began.
     let (end, high_watermark, last_stable_offset) = match portion.end() > Some(before.0) {
         true => ends(),
@@ -153,6 +171,13 @@ async fn portion(
     {
         return Ok(Portion::Nearer(nearer));
     }
+    let offset = match wanted.resume_at {
+        // The next request reports the loss or waits for the store.
+        Some(at) if partition.is_lost_at(at) || partition.reads_remotely(at) => {
+            return Ok(Portion::Nothing);
+        }
+        at => at.unwrap_or(offset),
+    };
     if partition
         .prepare_read(offset)
         .map_err(|error| failed(partition, &error))?
@@ -167,6 +192,19 @@ async fn portion(
     if partition.tells_loss(offset, wanted.reader) {
         return Err(ErrorCode::CorruptMessage);
     }
+    match frames_unless_stalled(shard, partition, offset, wanted).await {
+        // The records before the error are delivered, and the next request reports it.
+        Err(_) if wanted.resume_at.is_some() => Ok(Portion::Nothing),
+        read => read,
+    }
+}
+
+async fn frames_unless_stalled(
+    shard: &Rc<Shard>,
+    partition: &Rc<Partition>,
+    offset: Offset,
+    wanted: Fetch<'_>,
+) -> Result<Portion, ErrorCode> {
     if !shard.has_several_directories() || partition.log().is_in_tail(offset) {
         return frames(shard, partition, offset, wanted).await;
     }
@@ -192,7 +230,7 @@ async fn frames(
     let (mut stint, mut skipped) = (Stint::default(), None);
     loop {
         let range = from..wanted.isolation.end(partition);
-        let Some((mut read, _)) =
+        let Some((read, _)) =
             try_read(shard, partition, range, wanted.max_bytes, Source::Memory).await?
         else {
             // Otherwise the consumer would advance only if all emptied objects were cached at once.
@@ -201,19 +239,13 @@ async fn frames(
                 aborted: Vec::new(),
             }));
         };
-        let (len, runs) = (frames_len(&read.runs), &mut read.runs);
+        let (len, runs) = (frames_len(&read.runs), &read.runs);
         let next = match runs.last() {
             Some(last) if len <= wanted.max_bytes || wanted.at_least_one => last.next,
-            // No frames, or a single frame that exceeds the limit.
-            _ => return Ok(Portion::Nothing),
+            Some(_) => return Ok(Portion::TooLarge(len)),
+            None => return Ok(Portion::Nothing),
         };
-        for run in &*runs {
-            partition.count_out(run);
-        }
         if runs.iter().any(has_records) || next >= wanted.isolation.end(partition) {
-            if read.remote_aborted.is_none() {
-                fill(shard, partition, runs, next, wanted).await;
-            }
             let aborted = match wanted.isolation {
                 Isolation::Committed => aborted_in(partition, &read).await?,
                 Isolation::Uncommitted => Some(Vec::new()),
@@ -231,62 +263,8 @@ async fn frames(
     }
 }
 
-/// Extends `runs`, which end at `from`, to `min_bytes` if the log and `max_bytes` allow: one read stops where the device would be
-/// needed again. Errors and lost records are left for the next request to report.
-async fn fill(
-    shard: &Shard,
-    partition: &Rc<Partition>,
-    runs: &mut Vec<Run>,
-    mut from: Offset,
-    wanted: Fetch<'_>,
-) {
-    // Any batch satisfies the default `min_bytes`.
-    if wanted.min_bytes <= 1 {
-        return;
-    }
-    let mut missing = wanted.min_bytes.saturating_sub(batches_len(runs));
-    let mut room = wanted.max_bytes.saturating_sub(frames_len(runs));
-    let mut stint = Stint::default();
-    while missing > 0 && room > 0 && !partition.is_lost_at(from) {
-        let range = from..wanted.isolation.end(partition);
-        if range.is_empty() {
-            break;
-        }
-        let Ok(Some((
-            LogRead {
-                runs: more,
-                remote_aborted: None,
-            },
-            _,
-        ))) = try_read(shard, partition, range, room, Source::Memory).await
-        else {
-            break;
-        };
-        let Some(last) = more.last().filter(|_| frames_len(&more) <= room) else {
-            break;
-        };
-        from = last.next;
-        missing = missing.saturating_sub(batches_len(&more));
-        room -= frames_len(&more);
-        for run in &more {
-            partition.count_out(run);
-        }
-        runs.extend(more);
-        stint.go_on().await;
-    }
-}
-
 fn frames_len(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.as_bytes().len()).sum()
-}
-
-/// Returns the size of the non-empty batches, as sent in a response.
-fn batches_len(runs: &[Run]) -> usize {
-    let batches = runs
-        .iter()
-        .flat_map(|run| run.batches().map(|at| &run.as_bytes()[at]));
-    let with_records = batches.filter(|batch| records_in(batch) > 0);
-    with_records.map(<[u8]>::len).sum()
 }
 
 fn has_records(run: &Run) -> bool {
