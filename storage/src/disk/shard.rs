@@ -34,6 +34,7 @@ mod either {
         hangs: Rc<Cell<bool>>,
         delays_reads: Rc<Cell<bool>>,
         totals: Rc<Cell<WriteTotals>>,
+        read_bytes: Rc<Cell<u64>>,
         /// Whether this clone belongs to an open journal file.
         is_journal: bool,
         /// The write rate in bytes per second, if it is limited.
@@ -58,6 +59,11 @@ mod either {
         /// Returns the writes since the last call.
         pub fn take_totals(&self) -> WriteTotals {
             self.totals.take()
+        }
+
+        /// Returns the bytes read since the last call.
+        pub fn take_read_bytes(&self) -> u64 {
+            self.read_bytes.take()
         }
 
         /// Increases the maximum write latency by `by`.
@@ -253,6 +259,7 @@ mod either {
             match self {
                 Self::File(file) => file.read_at(pos, len).await,
                 Self::Memory(file, pace) => {
+                    pace.read_bytes.update(|it| it + len as u64);
                     if pace.delays_reads.get() {
                         Box::pin(pace.pass(0)).await?;
                     }
