@@ -41,6 +41,7 @@
 
 mod absence;
 mod ambush;
+pub mod backlog_reads;
 mod calm;
 pub mod catch_up;
 mod client;

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod backlog_reads;
 mod broker_simulator;
 #[cfg(debug_assertions)]
 mod catch_up;

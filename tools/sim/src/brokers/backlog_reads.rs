@@ -1,0 +1,183 @@
+//! Counts what a broker reads from its device while a consumer reads a backlog.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, Response};
+use millrace_model::{BatchHeader, ErrorCode};
+use millrace_runtime::simulated::{ProcessId, ShardId, World};
+
+use super::calm::{code_of, leader_that_takes};
+use super::client::{Client, Link, pause};
+use super::fetched::next_batch;
+use super::machine::{End, Machine};
+use super::passing::{PRODUCE, UNANSWERED, batch, create};
+use super::told::MetadataChecker;
+
+/// An odd seed gives a machine no journal.
+const SEED: u64 = 1;
+const CLIENT: ProcessId = ProcessId(100);
+const TOPIC: &str = "backlog";
+const FETCH: i16 = 12;
+
+/// A topic that is not in memory, and a consumer with a fetch session.
+#[derive(Clone, Copy, Debug)]
+pub struct BacklogRead {
+    /// The broker's shards.
+    pub shards: u8,
+    /// The value of `shard.cache.bytes`.
+    pub cache_bytes: usize,
+    /// The topic's partitions.
+    pub partitions: usize,
+    /// The batches in each partition.
+    pub batches: usize,
+    /// The size of the only record of each batch.
+    pub record_len: usize,
+    /// The consumer's `fetch.max.bytes`.
+    pub max_bytes: i32,
+    /// Its `max.partition.fetch.bytes`.
+    pub partition_max_bytes: i32,
+}
+
+/// The totals for reading a whole backlog.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadTotals {
+    /// Bytes read from the device.
+    pub device_bytes: u64,
+    /// Bytes of batches in responses.
+    pub delivered_bytes: u64,
+    /// The number of Fetch requests.
+    pub fetches: u64,
+    /// The most responses that had records of one partition before every partition had some.
+    pub lead: u64,
+}
+
+impl BacklogRead {
+    /// Writes the topic, restarts the broker and reads the topic.
+    ///
+    /// # Panics
+    /// If a request fails, or a response is empty, exceeds its limits or skips a batch.
+    #[must_use]
+    pub fn measure(self) -> ReadTotals {
+        let world = World::new(SEED);
+        let settings = format!("shard.cache.bytes = {}", self.cache_bytes);
+        let machine = Machine::new(1, self.shards, 1, settings, SEED);
+        let client = Client {
+            brokers: std::iter::once(machine.kafka()).collect(),
+            known: Rc::new(Cell::new(1)),
+            name: TOPIC.to_owned(),
+            told: Rc::new(MetadataChecker::new(&Rc::default())),
+        };
+        machine.start(&world);
+        finish(&world, self.produce(client.clone()));
+        machine.end(&world, End::Kill, &mut fastrand::Rng::with_seed(SEED));
+        machine.start(&world);
+        finish(&world, self.consume(client, Rc::clone(&machine)))
+    }
+
+    async fn produce(self, client: Client) {
+        let partitions = i32::try_from(self.partitions).expect("the count is valid");
+        let settings = [("segment.bytes", "4194304")];
+        while !create(&client, TOPIC, partitions, 1, &settings).await {
+            pause().await;
+        }
+        // This writes one more batch to the first partition.
+        let mut link = leader_that_takes(&client, TOPIC, 0).await;
+        for partition in 0..partitions {
+            let request = batch(TOPIC, partition, -1, self.record_len);
+            for _ in 0..self.batches {
+                let response = link.ask(PRODUCE, request.clone()).await;
+                assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
+            }
+        }
+    }
+
+    async fn consume(self, client: Client, machine: Rc<Machine>) -> ReadTotals {
+        let mut ends = vec![self.batches as u64; self.partitions];
+        ends[0] += 1;
+        let mut link = self.recover(&client, &ends).await;
+        machine.pace.delay_reads();
+        machine.pace.take_read_bytes();
+        let (mut positions, mut turns) = (vec![0; ends.len()], vec![0; ends.len()]);
+        let (mut totals, mut session_id, mut session_epoch) = (ReadTotals::default(), 0, 0);
+        while positions != ends {
+            let request = FetchRequest {
+                session_id,
+                session_epoch,
+                ..self.request(&positions)
+            };
+            let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, UNANSWERED).await
+            else {
+                panic!("the Fetch has no response");
+            };
+            (session_id, session_epoch) = (response.session_id, session_epoch + 1);
+            let mut response_len = 0;
+            for data in response.responses.into_iter().flat_map(|it| it.partitions) {
+                let index = data.partition_index.unsigned_abs() as usize;
+                turns[index] += u64::from(!data.records.is_empty());
+                let (mut rest, before) = (data.records.into_bytes(), response_len);
+                while let Some(batch) = next_batch(&mut rest) {
+                    let header = BatchHeader::parse(&batch).expect("the batch is valid");
+                    assert_eq!(header.base_offset.0, positions[index]);
+                    positions[index] += 1;
+                    let len = i32::try_from(batch.len()).expect("the length is valid");
+                    let limit = self.max_bytes.min(before + self.partition_max_bytes);
+                    assert!(response_len == 0 || response_len + len <= limit, "{self:?}");
+                    response_len += len;
+                }
+            }
+            assert!(response_len > 0, "{self:?}");
+            totals.delivered_bytes += u64::from(response_len.unsigned_abs());
+            totals.fetches += 1;
+            if turns.contains(&0) {
+                totals.lead = turns.iter().copied().fold(0, u64::max);
+            }
+        }
+        totals.device_bytes = machine.pace.take_read_bytes();
+        totals
+    }
+
+    /// Returns a connection once all logs are open, so that their recovery is not counted.
+    async fn recover(self, client: &Client, ends: &[u64]) -> Link {
+        loop {
+            if let Some(mut link) = client.any().await
+                && let Some(Response::Fetch(response)) = link.ask(FETCH, self.request(ends)).await
+                && response.responses[0]
+                    .partitions
+                    .iter()
+                    .all(|it| it.high_watermark > 0)
+            {
+                return link;
+            }
+            pause().await;
+        }
+    }
+
+    fn request(self, positions: &[u64]) -> FetchRequest {
+        let wanted = |(partition, position): (i32, &u64)| FetchPartition {
+            partition,
+            fetch_offset: position.cast_signed(),
+            partition_max_bytes: self.partition_max_bytes,
+            ..FetchPartition::default()
+        };
+        FetchRequest {
+            min_bytes: 1,
+            max_bytes: self.max_bytes,
+            topics: vec![FetchTopic {
+                topic: TOPIC.to_owned(),
+                partitions: (0..).zip(positions).map(wanted).collect(),
+                ..FetchTopic::default()
+            }],
+            ..FetchRequest::default()
+        }
+    }
+}
+
+fn finish<T: 'static>(world: &World, client: impl Future<Output = T> + 'static) -> T {
+    let outcome = world.start(CLIENT, ShardId(0), client);
+    world.run_until(world.age() + Duration::from_secs(600), || {
+        outcome.is_there()
+    });
+    outcome.take().expect("the client finishes")
+}
