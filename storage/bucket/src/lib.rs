@@ -4,6 +4,7 @@
 //! back-off (`health`) and for a slot (`slots`), and then reaches a `service` or a `directory`.
 //! Nothing is written to a store before it has passed the `probe`.
 
+mod checksums;
 mod credentials;
 mod directory;
 mod health;

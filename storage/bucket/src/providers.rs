@@ -7,10 +7,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::azure::{AzureAccessKey, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
+use crate::checksums::Checksums;
 use crate::credentials::{Variables, read};
 use crate::service::Service;
 use crate::{Credentials, OpenError, StoreOptions};
@@ -56,6 +57,7 @@ fn s3(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
     let variables = Variables::of(&options.credentials)?;
     builder = match options.credentials {
         Credentials::Anonymous => builder
+            .with_http_connector(Checksums::default())
             .with_skip_signature(true)
             .with_access_key_id("")
             .with_secret_access_key(""),
@@ -94,6 +96,7 @@ fn s3(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
 
 fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
     let mut builder = GoogleCloudStorageBuilder::new()
+        .with_http_connector(Checksums::default())
         .with_bucket_name(bucket)
         .with_client_options(http(options)?)
         .with_retry(no_retries());
@@ -136,6 +139,7 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
         builder = builder.with_endpoint(endpoint.clone());
     }
     let variables = Variables::of(&options.credentials)?;
+    let mut checksums = Checksums::default();
     let (kind, builder) = match options.credentials {
         Credentials::Anonymous => (
             "bearer_token",
@@ -146,7 +150,12 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
         Credentials::File(_) | Credentials::Environment => {
             let key = variables.optional("AZURE_STORAGE_ACCOUNT_KEY")?;
             match (key, variables.optional("AZURE_STORAGE_SAS_TOKEN")?) {
-                (Some(key), None) => ("access_key", builder.with_access_key(key)),
+                (Some(key), None) => {
+                    // The builder reports a malformed key.
+                    let parsed = AzureAccessKey::try_new(&key).map(AzureCredential::AccessKey);
+                    checksums.shared_key = parsed.ok().map(|it| Arc::new((account.to_owned(), it)));
+                    ("access_key", builder.with_access_key(key))
+                }
                 (None, Some(token)) => (
                     "sas_token",
                     builder.with_config(AzureConfigKey::SasKey, token),
@@ -174,7 +183,10 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
         Credentials::Container => return Err(unsupported()),
     };
     built(
-        builder.with_credential_type(kind).build(),
+        builder
+            .with_http_connector(checksums)
+            .with_credential_type(kind)
+            .build(),
         "the account key or SAS token is malformed",
     )
 }

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use futures_lite::{StreamExt as _, stream};
 use millrace_tier::{BucketError, Condition, Listed, Object, Version};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore, PutMode, RetryError, UpdateVersion};
+use object_store::{
+    Error, GetOptions, ObjectStore, PutMode, PutOptions, PutPayload, RetryError, UpdateVersion,
+};
 
 /// The maximum number of characters that a message takes from the store or a library.
 const QUOTED_CHARS: usize = 200;
@@ -45,9 +47,12 @@ impl Service {
             }),
         };
         let is_update = matches!(mode, PutMode::Update(_));
+        let (payload, mut options) = (PutPayload::from_iter(parts), PutOptions::from(mode));
+        // `checksums` cannot read the body of a request.
+        options.extensions.insert(payload.clone());
         let stored = self
             .client
-            .put_opts(&self.path(key), parts.into_iter().collect(), mode.into())
+            .put_opts(&self.path(key), payload, options)
             .await;
         match stored.map_err(|it| translate(&it)) {
             Ok(stored) => Ok(Version {

@@ -120,3 +120,30 @@ fn rejected_credentials_are_read_again() {
     std::fs::write(&file, profile).unwrap();
     wait_until(|| put(&store, "a", "", Condition::None).is_ok());
 }
+
+#[test]
+fn each_provider_sends_the_checksum_of_an_upload() {
+    const MD5: &str = "content-md5: kAFQmDzST7DWlj99KOF/cg==";
+    let shared_key = (AZURE.0, "AZURE_STORAGE_ACCOUNT_KEY=ZHVtbXk=");
+    for (provider, header) in [
+        (S3, "x-amz-content-sha256: ba7816bf8f01cfea"),
+        ((S3.0, ""), MD5),
+        (GCS, MD5),
+        (AZURE, MD5),
+        (shared_key, MD5),
+    ] {
+        let fails = Some((header, 400, "BadDigest"));
+        let (endpoint, _) = Mock {
+            fails,
+            ..Mock::default()
+        }
+        .start();
+        let (_file, mut options) = options(&endpoint, provider);
+        if provider.1.is_empty() {
+            options.credentials = Credentials::Anonymous;
+        }
+        let (_threads, store) = open(options);
+        let error = put(&store, "a", "abc", Condition::None).unwrap_err();
+        assert!(error.to_string().contains("BadDigest"), "{error}");
+    }
+}
