@@ -4,17 +4,45 @@
 
 use super::maintain::Round;
 use super::{Log, Maintained};
-use crate::ChangeError;
-use crate::disk::{Disk, DiskError};
+use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::retention::{self, Expired};
 use crate::segment::Segment;
 use crate::start_file::{StartFile, StoredTier};
+use crate::{ChangeError, Storage};
 use millrace_model::{Offset, Timestamp};
 
 /// A disk that is short of space seals active segments from this size on, so that they can be
 /// evicted. A smaller one would free too little for the cost of a footer.
 const SEAL_EARLY_BYTES: u64 = 1 << 20;
+
+/// A file of zeros that is deleted if a full disk has no room for a log's first tiering state.
+const RESERVE_FILE: &str = "eviction-reserve";
+
+/// Enough for the layout version and 30 logs, whose eviction makes room for the others.
+const RESERVE_BYTES: usize = 256 << 10;
+
+impl<D: Disk> Storage<D> {
+    /// Sets space aside so that tiering can be enabled on a full disk, unless that has been done.
+    ///
+    /// # Errors
+    /// [`DiskError`] if the disk is full or has failed.
+    pub async fn reserve_for_eviction(&self) -> Result<(), DiskError> {
+        let (disk, path) = (&self.shared.disk, self.shared.root.join(RESERVE_FILE));
+        if let Ok(file) = disk.open(&path, OpenMode::Read).await {
+            if file.len().await? >= RESERVE_BYTES as u64 {
+                return Ok(());
+            }
+            disk.remove_file(&path).await?;
+        }
+        let file = disk
+            .open(&path, OpenMode::CreateNew(Durability::OnSync))
+            .await?;
+        file.write_at(&self.shared.page_of(&vec![0; RESERVE_BYTES]), 0)
+            .await?;
+        file.sync().await
+    }
+}
 
 impl<D: Disk> Log<D> {
     /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
@@ -60,7 +88,10 @@ impl<D: Disk> Log<D> {
                 break;
             }
             let is_stale = segment.end <= state.tiering.head.compacted_to.max(state.local_start());
-            if segment.end > end || !(is_due || is_stale || round == Round::Eviction) {
+            // An early eviction is completed by the round that follows its confirmation.
+            let is_early = round == Round::Eviction
+                || round == Round::Due && segment.end <= state.tiering.due_end;
+            if segment.end > end || !(is_due || is_stale || is_early) {
                 break;
             }
             found.segments += 1;
@@ -105,7 +136,7 @@ impl<D: Disk> Log<D> {
             let facts = state.segments.iter().map(Segment::facts);
             retention::below_start(facts, start, state.keep_from)
         };
-        let count = self.evictable(round).segments.max(below);
+        let count = self.take_confirmed(round).max(below);
         match self.advance_starts(start, count).await {
             Ok(evicted) => done.evicted = evicted,
             Err(error) => {
@@ -115,6 +146,19 @@ impl<D: Disk> Log<D> {
                 state.remove_later();
             }
         }
+    }
+
+    /// Returns how many evictable segments are confirmed, and uses up the confirmation.
+    fn take_confirmed(&self, round: Round) -> usize {
+        let due = self.evictable(round).segments;
+        let state = &mut *self.shared.state.borrow_mut();
+        let stale = state.tiering.head.compacted_to.max(state.local_start());
+        let Some(confirmed) = state.tiering.confirmed_end.as_mut().map(std::mem::take) else {
+            return due;
+        };
+        let ends = state.segments.range(..due).map(|segment| segment.end);
+        state.tiering.due_end = ends.clone().next_back().unwrap_or_default();
+        ends.take_while(|end| *end <= confirmed.max(stale)).count()
     }
 
     /// Moves the log start offset to `log_start` and removes up to `count` sealed segments. Returns
@@ -165,6 +209,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    async fn release_reserve(&self) -> Result<(), DiskError> {
+        let (disk, root) = (&self.shared.storage.disk, &self.shared.storage.root);
+        disk.remove_file(&root.join(RESERVE_FILE)).await?;
+        disk.sync_dir(root).await
+    }
+
     /// Writes the log-start file, in place if the disk is full, and then publishes its starts.
     async fn store_starts(&self, mut file: StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
@@ -178,7 +228,11 @@ impl<D: Disk> Log<D> {
             tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");
             tier.is_held = stored.is_some_and(|it| it.is_held);
         }
-        if let Err(error) = storage.replace_start_file(dir, seed, &file).await {
+        let mut replaced = storage.replace_start_file(dir, seed, &file).await;
+        if replaced.is_err() && !is_stored && self.release_reserve().await.is_ok() {
+            replaced = storage.replace_start_file(dir, seed, &file).await;
+        }
+        if let Err(error) = replaced {
             if !(error.is_full() && is_stored && storage.fits_start_file(dir, seed, &file).await?) {
                 return Err(error);
             }

@@ -41,6 +41,10 @@ pub(crate) struct Tiering {
     pub(super) evict_below: Offset,
     /// See [`Log::hold_evictions`]. Until its first call, the stored value applies.
     pub(super) is_held: Option<bool>,
+    /// See [`Log::confirm_eviction`]. `None` if evictions need no confirmation.
+    pub(super) confirmed_end: Option<Offset>,
+    /// The end of the segments that were last found due for eviction.
+    pub(super) due_end: Offset,
 }
 
 impl<D: Disk> Log<D> {
@@ -77,6 +81,22 @@ impl<D: Disk> Log<D> {
         let tiering = &mut self.shared.state.borrow_mut().tiering;
         tiering.is_held = Some(is_held);
         tiering.is_changed |= is_changed;
+    }
+
+    /// Lets the next maintenance evict the due segments below `end`, which the caller has just found
+    /// in the bucket. After the first call, the known head alone permits no eviction.
+    pub fn confirm_eviction(&self, end: Offset) {
+        let tiering = &mut self.shared.state.borrow_mut().tiering;
+        tiering.confirmed_end = Some(end);
+        tiering.is_changed |= end > Offset::ZERO;
+    }
+
+    /// Returns the end of the segments that wait for [`Log::confirm_eviction`], if there are any.
+    #[must_use]
+    pub fn unconfirmed_eviction(&self) -> Option<Offset> {
+        let state = self.shared.state.borrow();
+        let start = state.tiering.confirmed_end?.max(state.local_start());
+        Some(state.tiering.due_end).filter(|end| start < *end && *end <= self.evictable_end())
     }
 
     /// Returns whether eviction is suspended.
