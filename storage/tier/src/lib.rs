@@ -32,7 +32,9 @@ pub use error::{FormatError, TierError};
 pub use garbage::sweep;
 pub use head::{Head, Owner, Trash};
 pub use index::{AbortedRange, Block, ObjectIndex, Span};
-pub use lifecycle::{Authority, purge, take_over, tombstone};
-pub use lookup::{decode_object, find, load_head, load_index, load_object, load_page};
+pub use lifecycle::{Authority, purge, take_over, take_over_once, tombstone};
+pub use lookup::{
+    decode_object, find, load_frame_header, load_head, load_index, load_object, load_page,
+};
 pub use status::StoreStatus;
 pub use writer::{Claim, Retention, Uploaded, Writer};

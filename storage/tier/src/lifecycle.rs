@@ -31,6 +31,22 @@ pub async fn take_over(bucket: &dyn Bucket, authority: Authority) -> Result<Head
     Ok(begin_term(bucket, authority, keep).await?.0)
 }
 
+/// Like [`take_over`], but a head that the cluster already owns is returned without a write.
+///
+/// # Errors
+/// Same as [`take_over`].
+pub async fn take_over_once(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
+    let mut owned = None;
+    let keep = |head: Option<Head>| match head {
+        Some(head) if head.owner == authority.owner => {
+            Err(TierError::Fenced(owned.insert(head).leader_epoch))
+        }
+        head => Ok(head.unwrap_or_default()),
+    };
+    let result = begin_term(bucket, authority, keep).await;
+    owned.map_or(result.map(|(head, _)| head), Ok)
+}
+
 /// Marks a partition as deleted for the leaders up to `leader_epoch`. Its objects remain, and the
 /// claim of a later leader restores it. A head that such a leader has claimed is returned unchanged.
 ///

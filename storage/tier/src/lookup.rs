@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_model::LogId;
+use millrace_model::{FrameHeader, LogId, Offset};
 
 use crate::{
     Bucket, BucketError, Entry, FormatError, Head, Object, ObjectId, ObjectIndex, Priority, Seek,
@@ -140,6 +140,40 @@ pub async fn find(
         }
     }
     Ok(found)
+}
+
+/// Reads the header of the frame that contains `offset`, if the head covers that offset.
+///
+/// # Errors
+/// [`TierError`] if a request fails, or an object is missing or damaged.
+pub async fn load_frame_header(
+    bucket: &dyn Bucket,
+    head: &Head,
+    offset: Offset,
+    priority: Priority,
+) -> Result<Option<FrameHeader>, TierError> {
+    let (log, seek) = (head.log, Seek::Offset(offset));
+    let found = find(bucket, head, seek, priority).await?;
+    let Some(entry) = found.filter(|it| it.base() <= offset) else {
+        return Ok(None);
+    };
+    let Some(span) = load_index(bucket, log, &entry, priority)
+        .await?
+        .span(seek, 0)
+    else {
+        return Ok(None);
+    };
+    let decode = |object: Object| {
+        let mut frames = &object.bytes[..];
+        loop {
+            let header = FrameHeader::parse(frames, log.checksum_seed())?;
+            if offset < header.next_offset() {
+                return Ok(Some(header));
+            }
+            frames = frames.get(header.len()..).ok_or(FormatError::Short)?;
+        }
+    };
+    load(bucket, entry.key(log), Some(span.bytes), priority, decode).await
 }
 
 /// Invalid bytes are read a second time, because they may have been damaged in transit.

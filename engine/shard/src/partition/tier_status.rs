@@ -75,6 +75,17 @@ impl fmt::Display for BacklogCause {
     }
 }
 
+/// The result of comparing a log with the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// The log has only the head that its disk remembers.
+    #[default]
+    Pending,
+    Matches,
+    /// The store has records that the log lacks, so an append could reuse their offsets.
+    Differs,
+}
+
 /// The state that a partition shares with its upload task.
 #[derive(Default)]
 pub(crate) struct UploadProgress {
@@ -89,12 +100,16 @@ pub(crate) struct UploadProgress {
     /// Why the last attempt failed.
     pub(crate) failure: RefCell<Option<BacklogCause>>,
     pub(crate) awaits_quota: Cell<bool>,
+    pub(crate) is_verifying: Cell<bool>,
+    /// Why the store does not confirm a due eviction.
+    pub(crate) eviction_failure: RefCell<Option<BacklogCause>>,
 }
 
 /// A partition's link to the upload task. It stays empty unless the topic has been tiered.
 #[derive(Default)]
 pub(super) struct UploadLink {
     progress: OnceCell<Rc<UploadProgress>>,
+    comparison: Cell<Comparison>,
     pub(super) refuses_appends: Cell<bool>,
 }
 
@@ -109,10 +124,28 @@ impl Drop for UploadLink {
 impl Partition {
     /// Records a committed head, and schedules the maintenance that acts on it.
     pub fn learn_tier(&self, head: TierState) {
+        self.set_comparison(Comparison::Matches);
         self.log.set_tier(head);
         self.announce_tier();
         self.note_deadline();
         self.settle();
+    }
+
+    pub(crate) fn set_comparison(&self, comparison: Comparison) {
+        self.upload.comparison.set(comparison);
+        if comparison == Comparison::Differs && self.log.settings().tiers() {
+            // The hold makes the upload task repeat the comparison and report it.
+            self.hold_evictions(true);
+            self.refuse_for_backlog(true);
+        }
+    }
+
+    pub(crate) fn comparison(&self) -> Comparison {
+        self.upload.comparison.get()
+    }
+
+    pub(crate) fn upload_progress(&self) -> Option<&Rc<UploadProgress>> {
+        self.upload.progress.get()
     }
 
     /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
@@ -153,6 +186,9 @@ impl Partition {
             }
             None => None,
         });
+        let cause = progress
+            .and_then(|it| it.eviction_failure.borrow().clone())
+            .or(cause);
         let oldest = progress.and_then(|progress| progress.oldest.get());
         Some(TierStatus {
             log_start: self.log.log_start(),
@@ -162,7 +198,8 @@ impl Partition {
             backlog_bytes: self.log.estimate_len(backlog),
             backlog_since: oldest.filter(|_| has_backlog).map(|(_, since)| since),
             cause,
-            refuses_appends: self.upload.refuses_appends.get(),
+            refuses_appends: self.upload.refuses_appends.get()
+                && self.comparison() != Comparison::Differs,
         })
     }
 
@@ -199,7 +236,10 @@ impl Partition {
     /// Admits only markers, because their transactions may be what holds the backlog.
     #[cold]
     pub(super) fn admit_with_backlog(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
-        let why = "the disk is nearly full, and uploads to remote storage have fallen behind";
+        let why = match self.comparison() {
+            Comparison::Differs => "the log does not match the records in remote storage",
+            _ => "the disk is nearly full, and uploads to remote storage have fallen behind",
+        };
         match sent {
             BatchInput::Marker(..) => Ok(()),
             _ => Err(self.refusal(ErrorCode::KafkaStorageError, why)),
