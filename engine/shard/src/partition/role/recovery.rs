@@ -52,7 +52,12 @@ impl Partition {
         result
     }
 
-    async fn adopt(&self, epoch: LeaderEpoch, bucket: &BucketEnd) -> Result<(), Box<dyn Error>> {
+    /// Like [`Self::reconcile`], for a replica that has no role.
+    pub(crate) async fn adopt(
+        &self,
+        epoch: LeaderEpoch,
+        bucket: &BucketEnd,
+    ) -> Result<(), Box<dyn Error>> {
         let tier = bucket.tier;
         // A pending write that fails would shorten the log after the comparison.
         self.log.flush().await?;
