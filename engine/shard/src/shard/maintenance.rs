@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use millrace_model::{LogId, Timestamp, TopicSettings};
+use millrace_model::{LogId, ShardId, Timestamp, TopicSettings};
 use millrace_net::Stint;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
@@ -193,6 +193,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.note_held();
     }
     partition.see_to_damage();
+    shard.start_verification(partition);
     shard.maintenance.to_compact.consider(partition);
     let now = clock::timestamp();
     let look = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
@@ -253,6 +254,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
             .is_none_or(|it| it.index() == directory.index())
     };
     while directory.is_online() {
+        reserve_for_eviction(&shard, &directory).await;
         pass_interval(&shard).await;
         let found = match directory.storage().directories().await {
             Ok(found) => found,
@@ -296,6 +298,21 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
     }
 }
 
+/// Creates or renews the reserve of a directory, if this broker has a store.
+async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
+    if shard.id() == ShardId(0)
+        && shard.bucket().is_some()
+        && directory
+            .state()
+            .space()
+            .is_none_or(|it| it.usable >= SPACE_BACK)
+        && shard.check_mounted(directory).await.is_ok()
+        && let Err(error) = directory.storage().reserve_for_eviction().await
+    {
+        millrace_log::debug!(%error, "cannot reserve space for eviction");
+    }
+}
+
 /// Sleeps for `log.retention.check.interval.ms`, following changes to that setting.
 async fn pass_interval(shard: &Shard) {
     let begun = millrace_runtime::now();
@@ -320,7 +337,7 @@ struct Closed {
 }
 
 /// Opens a log to apply retention. Returns when it is next due.
-async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
+pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let at_last = Timestamp(clock::timestamp().0.saturating_add(UNOPENED_MS));
     // The error is already logged.
     let Ok(partition) = shard.replica(id).await else {
@@ -340,6 +357,7 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     if !shard.maintenance.to_compact.consider(&partition)
         && !partition.is_in_trouble()
         && !has_uploads
+        && partition.log().unconfirmed_eviction().is_none()
     {
         shard.partitions.close_unused(&partition);
     }

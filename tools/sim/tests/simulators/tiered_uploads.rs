@@ -178,6 +178,43 @@ fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
 }
 
 #[test]
+fn no_replica_of_an_idle_partition_evicts_what_the_store_has_lost() {
+    for name in ["/head", ".data"] {
+        let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "5000")]);
+        cluster.produce(0..10);
+        until_uploaded(&cluster, 10);
+        cluster.pass(SECOND);
+        let bucket = cluster.bucket();
+        let key = bucket
+            .keys()
+            .into_iter()
+            .find(|it| it.ends_with(name))
+            .unwrap();
+        let object = bucket.object(&key);
+        bucket.set_object(&key, None);
+        cluster.pass(15 * SECOND);
+        assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
+        bucket.set_object(&key, object);
+        cluster.until_evicted(2, 10);
+        cluster.until_evicted(3, 10);
+    }
+}
+
+#[test]
+fn tiering_can_be_enabled_on_a_full_disk() {
+    let cluster = Script::start(1, &[2], &[("remote.storage.enable", "false")]);
+    for base in (0..4000).step_by(1000) {
+        cluster.produce(base..base + 1000);
+        cluster.pass(SECOND);
+    }
+    let disk = cluster.disk(2);
+    disk.set_capacity(Some(disk.allocated()));
+    cluster.configure(&[("remote.storage.enable", "true")]);
+    cluster.until_evicted(2, 4000);
+    assert_eq!(cluster.read(2, 0..4000), Vec::from_iter(0..4000));
+}
+
+#[test]
 fn eviction_stays_suspended_after_all_replicas_restart() {
     for replicas in [&[2][..], &[2, 3]] {
         let cluster = Script::start(1, replicas, &[("local.retention.ms", "5000")]);

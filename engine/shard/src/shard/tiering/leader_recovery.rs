@@ -18,9 +18,11 @@ use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{self, ClusterTopic, LeaderRecovery};
 use millrace_runtime::{random, sleep};
-use millrace_tier::{Claim, Priority, Seek, Writer, find, load_index};
+use millrace_tier::{
+    Bucket, Claim, Head, Priority, Seek, TierError, Writer, find, keys, load_index,
+};
 
-use crate::partition::{BucketEnd, Partition};
+use crate::partition::{BucketEnd, Partition, PartitionLog};
 use crate::planted::{Planted, is_planted};
 use crate::shard::Shard;
 use crate::{clock, tasks};
@@ -62,17 +64,18 @@ impl Shard {
         }
     }
 
-    /// Starts the recoveries of a topic whose settings have changed. An untiered partition keeps its
-    /// mark until a follower joins the ISR.
+    /// Starts the recoveries and uploads of a topic whose settings have changed. An untiered
+    /// partition keeps its mark until a follower joins the ISR.
     pub(in crate::shard) fn recover_leaders(self: &Rc<Self>, topic: TopicId) {
         let cluster = self.metadata.cluster();
-        for log in cluster
-            .topic(topic)
-            .into_iter()
-            .flat_map(|it| self.own_logs(it))
-        {
-            self.recover_leader(log);
-        }
+        let logs = Vec::from_iter(
+            cluster
+                .topic(topic)
+                .into_iter()
+                .flat_map(|it| self.own_logs(it)),
+        );
+        logs.iter().for_each(|log| self.recover_leader(*log));
+        self.find_backlogs(logs);
     }
 
     /// Starts a partition's recovery if it needs one and none is running.
@@ -149,24 +152,59 @@ async fn claim(
 ) -> Result<BucketEnd, Box<dyn Error>> {
     let log = partition.id();
     let bucket = shard.bucket().ok_or("remote.storage.url is not set")?;
-    let claim = Claim {
+    let _permit = shard.verification_permit().await;
+    let mut claim = Claim {
         log,
         owner: shard.prepare_upload(log.topic).await?,
         leader_epoch,
         nonce: random(),
-        may_create: partition.log().tier().serial == 0,
+        may_create: false,
     };
-    let writer = Writer::claim(&*bucket, claim, clock::timestamp()).await?;
-    let (head, mut aborted) = (writer.head(), BTreeMap::new());
-    let last = Seek::Offset(Offset(head.tiered_end.0.saturating_sub(1)));
-    if let Some(entry) = find(&*bucket, head, last, Priority::Read).await? {
-        let listed = load_index(&*bucket, log, &entry, Priority::Read)
-            .await?
-            .aborted;
-        let unmarked = listed
-            .iter()
-            .filter(|it| it.first < head.tiered_end && it.marker >= head.tiered_end);
-        aborted.extend(unmarked.map(|it| (it.producer, it.first)));
+    let writer = match Writer::claim(&*bucket, claim, clock::timestamp()).await {
+        Err(TierError::Missing { .. }) if partition.log().tier().serial == 0 => {
+            // An empty head in place of a lost one would let the sweep delete the objects.
+            let listed = bucket.list(&keys::partition_directory(log)).await?;
+            claim.may_create = listed.objects.is_empty();
+            Writer::claim(&*bucket, claim, clock::timestamp()).await?
+        }
+        result => result?,
+    };
+    Ok(bucket_end(&*bucket, writer.head(), partition.log()).await?)
+}
+
+/// Reads the state at the end of a head. If the last objects are lost, a log without local records
+/// continues from the state of the last intact one, because nobody can read the others.
+pub(super) async fn bucket_end(
+    bucket: &dyn Bucket,
+    head: &Head,
+    log: &PartitionLog,
+) -> Result<BucketEnd, TierError> {
+    let (mut end, mut aborted, mut loss) = (head.tiered_end, BTreeMap::new(), None);
+    while end > head.log_start
+        && let Some(entry) = find(
+            bucket,
+            head,
+            Seek::Offset(Offset(end.0 - 1)),
+            Priority::Read,
+        )
+        .await?
+    {
+        match load_index(bucket, head.log, &entry, Priority::Read).await {
+            Ok(index) => {
+                let listed = index.aborted.iter();
+                let unmarked =
+                    listed.filter(|it| it.first < head.tiered_end && it.marker >= head.tiered_end);
+                aborted.extend(unmarked.map(|it| (it.producer, it.first)));
+                break;
+            }
+            Err(error @ TierError::Bucket(_)) => return Err(error),
+            Err(error) => (end, loss) = (entry.base(), Some(error)),
+        }
+    }
+    // The log may have the last copy of the lost records.
+    let has_records = log.local_start() < log.accepted_end().min(head.tiered_end);
+    if let Some(error) = loss.filter(|_| has_records) {
+        return Err(error);
     }
     Ok(BucketEnd {
         tier: head.state(),

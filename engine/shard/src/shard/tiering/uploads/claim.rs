@@ -11,7 +11,8 @@ use millrace_tier::{Bucket, Claim, Head, TierError, Writer, sweep};
 use super::compaction::Compaction;
 use super::replacement::Replacement;
 use super::reserve;
-use crate::partition::{BacklogCause, Partition};
+use super::verification::compare;
+use crate::partition::{BacklogCause, Comparison, Partition};
 use crate::shard::Shard;
 use crate::shard::tiering::document::StoreError;
 use crate::{clock, tasks};
@@ -55,6 +56,11 @@ impl Term {
             nonce: random(),
             may_create: known.serial == 0,
         };
+        let comparison = compare(shard, &**bucket, partition).await?;
+        if comparison == Comparison::Differs && log.settings().tiers() {
+            let why = "the log does not match the records in the store, so it accepts no writes; copy its local records, then run `millctl storage restore-cluster` on a new cluster";
+            return Err(BacklogCause::Stopped(why.to_owned()));
+        }
         let mut writer = Writer::claim(&**bucket, claim, clock::timestamp()).await?;
         let head = Rc::clone(writer.head());
         if head.serial <= known.serial {
@@ -62,7 +68,9 @@ impl Term {
             return Err(BacklogCause::Stopped(why.to_owned()));
         }
         let is_expired = head.tiered_end <= log.log_start();
-        let differs = !is_expired && !head.is_prefix_of(&log.leader_epochs(), log.accepted_end());
+        let differs = !is_expired
+            && (comparison == Comparison::Differs
+                || !head.is_prefix_of(&log.leader_epochs(), log.accepted_end()));
         if differs && !log.settings().tiers() && head.log_start <= log.log_start() {
             // Switching off deletes these records, and replicas must not learn of them first.
             writer.begin_anew(log.log_start());

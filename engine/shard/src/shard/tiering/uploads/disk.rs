@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_model::{Companion, LogId};
 use millrace_runtime::sleep;
 
-use crate::partition::{Partition, UploadProgress};
+use crate::partition::{Comparison, Partition, UploadProgress};
 use crate::shard::Shard;
 use crate::tasks;
 
@@ -75,17 +75,19 @@ impl Shard {
             Some(_) => 0,
             None => BEHIND_OBJECTS * self.tier_settings().object_bytes as u64,
         };
-        let refuses = level == DiskLevel::AtLimit
+        let is_behind = level == DiskLevel::AtLimit
             && partition.is_leader()
             && log.settings().uploads()
             && log.estimate_len(backlog) > tolerated;
+        let refuses =
+            is_behind || log.settings().tiers() && partition.comparison() == Comparison::Differs;
         // The producers of a topic with delayed delivery append to its waiting log.
         if let Some(waiting) = self.open_partition(partition.id().companion(Companion::Waiting)) {
             waiting.refuse_for_backlog(refuses);
         }
         let name = partition.name();
         match (partition.refuse_for_backlog(refuses), refuses) {
-            (false, true) => {
+            (false, true) if is_behind => {
                 millrace_log::error!(
                     partition = name,
                     "records are refused: the disk is nearly full and uploads have fallen behind"

@@ -9,12 +9,15 @@
 //! | `policy` | when uploads and expiry are due |
 //! | `turn` | one bounded round of requests |
 //! | `claim` | starts a term, and sweeps the orphans of earlier ones |
+//! | `verification` | compares the log with the store, and confirms evictions |
+//! | `rollback` | continues a log from an older disk at the end of the store |
+//! | `unopened` | finds the backlogs of logs that no client has opened |
 //! | `objects` | reads the log into objects |
 //! | `replacement` | uploads a log again that was compacted before tiering began |
 //! | `compaction` | compacts the objects of compacted topics |
 //! | `disk` | early eviction and backpressure on a filling disk |
 //!
-//! **Invariant:** an idle partition has no timer and causes no request.
+//! **Invariant:** an idle partition has no timer and causes no request after its first comparison.
 
 mod claim;
 mod compaction;
@@ -22,16 +25,20 @@ mod disk;
 mod objects;
 mod policy;
 mod replacement;
+mod rollback;
 mod task;
 mod turn;
+mod unopened;
+mod verification;
 
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_model::Timestamp;
+use millrace_model::{Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
+use millrace_tier::planted::{Planted, is_planted};
 
 use crate::budget::{MemoryBudget, Permit};
 use crate::partition::{BacklogCause, Directory, Partition};
@@ -55,6 +62,10 @@ pub(in crate::shard) struct Uploads {
     turns: MemoryBudget,
     probes: MemoryBudget,
     sweeps: MemoryBudget,
+    openings: MemoryBudget,
+    verifications: MemoryBudget,
+    rollbacks: rollback::RollbackChecks,
+    unopened: unopened::UnopenedLogs,
     compactions: compaction::CompactionQueue,
     evictions: disk::EvictionRounds,
     warned: Cell<Option<Instant>>,
@@ -77,6 +88,9 @@ impl Shard {
     /// Starts the upload task of a partition that is or was tiered, unless it is running.
     pub(in crate::shard) fn start_uploads(self: &Rc<Self>, partition: &Rc<Partition>) {
         if let Some(progress) = partition.link_uploads() {
+            if !is_planted(Planted::EvictionBeforeHead) {
+                partition.log().confirm_eviction(Offset::ZERO);
+            }
             let running = Uploader::new(Rc::clone(self), progress).run(Rc::downgrade(partition));
             tasks::background(named(Work::Upload.on(partition.id()), running));
         }
@@ -91,6 +105,11 @@ impl Shard {
             .min()
     }
 
+    /// Limits concurrent checks of the store, so that a throttling store lets some of them finish.
+    pub(super) async fn verification_permit(&self) -> Permit {
+        reserve(&self.uploads().verifications, 1).await
+    }
+
     fn uploads(&self) -> &Uploads {
         let budget = |limit| MemoryBudget::new(limit, usize::MAX);
         self.uploads.get_or_init(|| Uploads {
@@ -98,6 +117,10 @@ impl Shard {
             turns: budget(TURNS),
             probes: budget(PROBES),
             sweeps: budget(1),
+            openings: budget(1),
+            verifications: budget(TURNS),
+            rollbacks: rollback::RollbackChecks::default(),
+            unopened: unopened::UnopenedLogs::default(),
             compactions: compaction::CompactionQueue::default(),
             evictions: disk::EvictionRounds::default(),
             warned: Cell::default(),

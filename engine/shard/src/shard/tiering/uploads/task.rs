@@ -12,7 +12,7 @@ use super::claim::Term;
 use super::policy::{self, AT_ONCE, after};
 use super::reserve;
 use crate::clock;
-use crate::partition::{BacklogCause, Partition, UploadProgress};
+use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
 use crate::shard::Shard;
 
 /// The delay between a change of the log and its check, so that appends do not wake the task.
@@ -104,18 +104,24 @@ impl Uploader {
     pub(super) fn is_head_outdated(&self, partition: &Partition) -> bool {
         let settings = partition.log().settings();
         let is_off = !settings.tiers() && settings.remote_storage_source.is_none();
-        let is_unknown = self.term.is_none() && partition.is_unclean_leader();
+        let is_unknown = self.term.is_none()
+            && (partition.is_unclean_leader() || partition.comparison() == Comparison::Differs);
         is_off && is_unknown && self.shard.bucket().is_some()
             || policy::is_outdated(partition.log(), &self.draft(partition))
     }
 
     async fn step(&mut self, partition: &Rc<Partition>) -> Next {
         if self.epoch != partition.leads_in() {
+            if self.epoch.is_some() && partition.comparison() == Comparison::Differs {
+                // A deposed leader may have seen the uploads of its successor.
+                partition.set_comparison(Comparison::Pending);
+            }
             *self = Self::new(Rc::clone(&self.shard), Rc::clone(&self.progress));
             self.epoch = partition.leads_in();
             self.progress.oldest.set(None);
             self.progress.failure.take();
         }
+        self.shard.start_verification(partition);
         let refuses = self.shard.guard_disk(partition, &self.progress);
         let Some(epoch) = self.epoch else {
             follow_switching_off(partition);

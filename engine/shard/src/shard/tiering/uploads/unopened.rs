@@ -1,0 +1,73 @@
+//! Opens tiered logs after a start or a change of their settings, because only an open log uploads
+//! and knows its backlog. Replicated logs are always open.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::LogId;
+use millrace_runtime::sleep;
+
+use super::reserve;
+use crate::shard::Shard;
+use crate::shard::maintenance::keep_unopened;
+use crate::tasks;
+
+/// The pause between two logs of a shard.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The size that a log has until it is measured, so that it does not count as uploaded.
+const UNMEASURED_BYTES: u64 = 1;
+
+/// The sizes of the logs whose backlog is unknown.
+#[derive(Default)]
+pub(super) struct UnopenedLogs(RefCell<BTreeMap<LogId, u64>>);
+
+impl UnopenedLogs {
+    pub(super) fn remove(&self, log: LogId) {
+        self.0.borrow_mut().remove(&log);
+    }
+}
+
+impl Shard {
+    /// Returns the size of the tiered logs that may have a backlog and have not been opened.
+    pub fn unopened_backlog_bytes(&self) -> u64 {
+        let mut logs = self.uploads().unopened.0.borrow_mut();
+        logs.retain(|log, _| self.has_unknown_backlog(*log));
+        logs.values().sum()
+    }
+
+    /// Counts the closed tiered logs among `logs` as backlog, and opens them one at a time.
+    pub(in crate::shard) fn find_backlogs(self: &Rc<Self>, mut logs: Vec<LogId>) {
+        logs.retain(|log| self.has_unknown_backlog(*log));
+        if !logs.is_empty() {
+            let sizes = logs.iter().map(|log| (*log, UNMEASURED_BYTES));
+            self.uploads().unopened.0.borrow_mut().extend(sizes);
+            tasks::background(open_all(Rc::clone(self), logs));
+        }
+    }
+
+    fn has_unknown_backlog(&self, log: LogId) -> bool {
+        self.is_only_tiered_replica(log) && self.open_partition(log).is_none()
+    }
+}
+
+async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
+    shard.joined().wait().await;
+    let sizes = &shard.uploads().unopened.0;
+    let _alone = reserve(&shard.uploads().openings, 1).await;
+    for &log in &logs {
+        let bytes = shard.disk_bytes(log).await.unwrap_or(0);
+        sizes
+            .borrow_mut()
+            .entry(log)
+            .and_modify(|it| *it = bytes.max(UNMEASURED_BYTES));
+    }
+    for log in logs {
+        if shard.draining().raised().is_none() && shard.has_unknown_backlog(log) {
+            Box::pin(keep_unopened(&shard, log)).await;
+            sleep(PAUSE).await;
+        }
+    }
+}
