@@ -1,5 +1,6 @@
 //! Collects the state of this broker's data directories, stores and uploads. It does no I/O, so it
-//! works while a disk or a store hangs. Sizes cover only open logs; [`super::disk`] measures all.
+//! works while a disk or a store hangs. Directory sizes cover only open logs;
+//! [`super::disk`] measures all.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -71,6 +72,7 @@ async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
         add_uploads(&mut part, &shard, &partition);
         pace.step().await;
     }
+    part.tiering.backlog_bytes += shard.unopened_backlog_bytes();
     add_moves(&mut part, &shard).await;
     add_reads(&mut part, &shard);
     truncate(&mut part);

@@ -317,9 +317,10 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
         Ok(directory) => directory,
         Err(refusal) => return finish_opening(shard, id, Err(refusal)).await,
     };
+    let head = shard.head_for_opening(id).await;
     let turn = shard.openings.turn(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
-    let result = Box::pin(recover(&shard, directory, id, settings)).await;
+    let result = Box::pin(recover(&shard, directory, id, settings, head)).await;
     drop(turn);
     finish_opening(shard, id, result).await;
 }
@@ -329,6 +330,7 @@ async fn recover(
     directory: Rc<Directory>,
     id: LogId,
     settings: Rc<TopicSettings>,
+    head: Option<Box<millrace_tier::Head>>,
 ) -> Result<Rc<Partition>, Refusal> {
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
@@ -358,6 +360,7 @@ async fn recover(
             if !shard.has_the_only_copy(id) {
                 partition.bound_cleanup();
             }
+            shard.continue_from_store(&partition, head).await?;
             shard.assign(&partition);
             partition.note_trouble();
             partition.note_held();
