@@ -83,6 +83,13 @@ impl ProducerIds {
         }
     }
 
+    /// Discards the block if it starts below `lowest`.
+    pub(crate) const fn skip_below(&mut self, lowest: ProducerId) {
+        if self.next < lowest.0 {
+            self.left = 0;
+        }
+    }
+
     /// Requests a refill if one is needed and none is pending.
     pub(crate) fn ask(&mut self, effects: &mut Vec<Effect>) {
         if self.is_wanted && !self.is_asked {

@@ -75,6 +75,11 @@ impl Coordinator {
         self.settings = settings;
     }
 
+    /// Discards the unused producer ids below `lowest`, which a restored cluster may have issued.
+    pub const fn skip_producer_ids(&mut self, lowest: millrace_model::ProducerId) {
+        self.ids.skip_below(lowest);
+    }
+
     /// Applies a record, in log order. As in Kafka, records of unknown versions are skipped.
     ///
     /// # Errors

@@ -126,6 +126,7 @@ impl Machine for TransactionMachine {
     ) {
         let cluster = shard.metadata().cluster();
         let leaders = |topic: &str, partition| leader(&cluster, topic, partition);
+        self.0.skip_producer_ids(cluster.lowest_producer_id());
         self.0.handle(now, &leaders, input, effects);
     }
 
