@@ -21,10 +21,11 @@ use millrace_shard::shard::tiering::document::{self, StoreError};
 use millrace_shard::shard::tiering::ownership::StoreRecord;
 use millrace_tier::{Bucket, Owner, keys};
 
+use super::descriptors::{self, Descriptors};
 use super::metadata::MetadataSnapshot;
 use super::plan::RestorePlan;
 use super::topic::{self, TopicPlan};
-use super::{Backups, invalid, offsets, try_all};
+use super::{Backups, RESTORE_TIMEOUT, invalid, is_damage, offsets, try_all};
 use crate::coordinator::groups::backup::GroupBackup;
 use crate::operations::Intent;
 
@@ -34,22 +35,32 @@ struct Snapshots {
     metadata: MetadataSnapshot,
     commands: Vec<Command>,
     groups: Vec<GroupBackup>,
+    warnings: Vec<String>,
 }
 
 impl Snapshots {
     async fn read(bucket: &dyn Bucket, generation: u64) -> Result<Self, Refusal> {
-        let metadata: MetadataSnapshot = document::read(bucket, &MetadataSnapshot::key(generation))
-            .await?
-            .unwrap_or_default();
+        let (key, mut warnings) = (MetadataSnapshot::key(generation), Vec::new());
+        let metadata = match document::read(bucket, &key).await {
+            Err(StoreError::Refused(why)) if is_damage(&why) => Err(why),
+            result => result?.ok_or_else(|| format!("the object `{key}` is missing")),
+        };
+        let metadata = metadata.unwrap_or_else(|why| {
+            warnings.push(format!(
+                "users, ACLs, quotas, dynamic settings and untiered topics are not restored: {why}"
+            ));
+            MetadataSnapshot::default()
+        });
         let (commands, groups) = (
             metadata.commands()?,
-            offsets::read(bucket, generation).await?,
+            offsets::read(bucket, generation, &mut warnings).await?,
         );
         Ok(Self {
             generation,
             metadata,
             commands,
             groups,
+            warnings,
         })
     }
 
@@ -79,9 +90,16 @@ pub(super) async fn restore(
 ) -> Result<RestoreReport, Refusal> {
     let bucket = &*shard.require_bucket()?;
     let nothing = || invalid("the store holds no other cluster; check remote.storage.url");
-    let mut store: StoreRecord = document::read(bucket, keys::STORE)
-        .await?
-        .ok_or_else(nothing)?;
+    let found: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
+        Err(StoreError::Refused(why)) if is_damage(&why) => {
+            return Err(invalid(format!("{why}; to restore without it, delete it")));
+        }
+        result => result?,
+    };
+    let mut store = match found.clone() {
+        Some(store) => store,
+        None => infer_store(bucket).await?.ok_or_else(nothing)?,
+    };
     let is_ours = store.founding == shard.founding()?.to_string();
     let stored: Option<RestorePlan> = match is_ours {
         true => document::read(bucket, &RestorePlan::key(store.generation)).await?,
@@ -111,6 +129,14 @@ pub(super) async fn restore(
         }
     };
     plan.clamp(&mut snapshots.groups);
+    let mut warnings = std::mem::take(&mut snapshots.warnings);
+    if found.is_none() {
+        warnings.push(
+            "the object `store` was missing; check the bucket for rules that expire objects"
+                .to_owned(),
+        );
+    }
+    warnings.extend(offsets::warnings(&snapshots.groups));
     let summary = RestoredCluster {
         topics: plan.topics.len(),
         ..snapshots.summary()
@@ -121,14 +147,39 @@ pub(super) async fn restore(
                 .await
                 .map_err(interrupted)?;
         }
-        topic::until_ready(shard, plan.topics.iter().map(|it| it.id).collect()).await?;
+        topic::until_ready(shard, plan.topics.iter().collect()).await?;
     }
     Ok(RestoreReport {
         cluster: Some(summary),
         partitions: plan.topics.iter().flat_map(TopicPlan::partitions).collect(),
-        warnings: plan.warnings,
+        warnings: [warnings, plan.warnings].concat(),
         ..RestoreReport::default()
     })
+}
+
+/// Derives a missing `store` object, without an owner, from the generations of the other objects.
+async fn infer_store(bucket: &dyn Bucket) -> Result<Option<StoreRecord>, StoreError> {
+    let ids = descriptors::ids(bucket).await?;
+    let topics = Descriptors::read(bucket, ids, None, RESTORE_TIMEOUT)
+        .await?
+        .topics;
+    let (mut latest, mut restoring) = (topics.values().map(|it| it.generation).max(), None);
+    let names = bucket.list("cluster").await?.directories;
+    for generation in names.iter().filter_map(|it| it.parse().ok()) {
+        latest = latest.max(Some(generation));
+        // The generation of an interrupted restore has only its plan.
+        let listed = bucket.list(&keys::cluster(generation)).await?;
+        if listed.objects != ["restore"] || !listed.directories.is_empty() {
+            restoring = restoring.max(Some(generation));
+        }
+    }
+    Ok(latest.map(|generation| StoreRecord {
+        founding: String::new(),
+        cluster_id: String::new(),
+        generation,
+        restoring,
+        id: millrace_runtime::random() as u32,
+    }))
 }
 
 /// Checks that this cluster can take the stored one, before that is fenced.
@@ -173,14 +224,15 @@ async fn take_over(
     replace_store(shard, &store, next).await
 }
 
-/// Replaces `store` if it is as expected, and verifies that this cluster owns it afterwards.
+/// Replaces `store` if it is missing or as expected, and verifies that this cluster then owns it.
 async fn replace_store(
     shard: &Shard,
     expected: &StoreRecord,
     next: StoreRecord,
 ) -> Result<StoreRecord, StoreError> {
-    let change =
-        |stored: Option<&StoreRecord>| Ok((stored == Some(expected)).then(|| next.clone()));
+    let change = |stored: Option<&StoreRecord>| {
+        Ok(stored.is_none_or(|it| it == expected).then(|| next.clone()))
+    };
     document::update(&*shard.require_bucket()?, keys::STORE, change).await?;
     shard.verify_store().await
 }
@@ -244,7 +296,7 @@ async fn load(
             .map(|(it, command)| topic::create(shard, it.id, command)),
     )
     .await?;
-    offsets::restore(shard, generation, snapshots.groups).await?;
+    offsets::restore(shard, generation, snapshots.groups, &plan.topics).await?;
     MetadataSnapshot::take(shard)
         .await
         .write(shard, generation)

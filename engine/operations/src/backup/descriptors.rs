@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_console::restore::{StoredTopic, StoredTopics};
 use millrace_model::TopicId;
@@ -12,7 +13,7 @@ use millrace_shard::shard::tiering::document::{self, StoreError};
 use millrace_tier::{Bucket, keys};
 
 use super::deletion::purge_time;
-use super::{invalid, try_all};
+use super::{invalid, retry, try_all};
 
 /// Maximum topics per page. Each costs one request.
 const PAGE_LEN: usize = 500;
@@ -26,11 +27,12 @@ pub(super) struct Descriptors {
 
 impl Descriptors {
     /// Reads descriptors. With a `fence`, also raises their generation to it, so that earlier
-    /// owners can no longer purge the topics.
+    /// owners can no longer purge the topics. Failed requests are repeated until `timeout`.
     pub(super) async fn read(
         bucket: &dyn Bucket,
         ids: impl IntoIterator<Item = TopicId>,
         fence: Option<u64>,
+        timeout: Duration,
     ) -> Result<Self, StoreError> {
         let raise = |stored: Option<&Descriptor>| {
             let outdated = stored
@@ -41,9 +43,12 @@ impl Descriptors {
                 ..it.clone()
             }))
         };
-        let read = async |id| match document::update(bucket, &keys::topic(id), raise).await {
-            Err(error @ StoreError::Unavailable(_)) => Err(error),
-            result => Ok((id, result)),
+        let read = async |id| {
+            let key = keys::topic(id);
+            match retry(timeout, || document::update(bucket, &key, raise)).await {
+                Err(error @ StoreError::Unavailable(_)) => Err(error),
+                result => Ok((id, result)),
+            }
         };
         let mut all = Self::default();
         for (id, result) in try_all(ids.into_iter().map(&read)).await? {
@@ -108,6 +113,7 @@ pub(super) async fn list(
         &*bucket,
         ids.iter().copied().filter(|id| !known.contains_key(id)),
         None,
+        Duration::ZERO,
     )
     .await?;
     let topics = ids.iter().filter_map(|id| {

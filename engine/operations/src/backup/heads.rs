@@ -1,18 +1,31 @@
 //! Reads and fences the heads of partitions that have no leader in this cluster.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use millrace_model::{LogId, PartitionId, TopicId};
 use millrace_shard::clock;
 use millrace_shard::shard::tiering::document::StoreError;
-use millrace_tier::{Authority, Bucket, Head, Owner, Priority, TierError, keys, load_head};
+use millrace_tier::{
+    Authority, Bucket, Head, Owner, Priority, TierError, keys, load_head, take_over_once,
+};
 use serde::{Deserialize, Serialize};
 
+use super::{RESTORE_TIMEOUT, retry};
+
 /// The part of a head that a restore needs.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct HeadSummary {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) last_timestamp: Option<i64>,
     pub(super) leader_epoch: u32,
+    /// Why the head cannot be read. The partition is unavailable until it can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) failure: Option<String>,
+    /// The offsets whose objects are missing.
+    #[serde(skip)]
+    pub(super) missing: Vec<Range<u64>>,
 }
 
 impl From<Head> for HeadSummary {
@@ -22,43 +35,72 @@ impl From<Head> for HeadSummary {
             end: head.tiered_end.0,
             last_timestamp: Some(head.max_timestamp().0).filter(|ms| *ms >= 0),
             leader_epoch: head.leader_epoch.0,
+            ..Self::default()
         }
     }
 }
 
-/// Reads a head. A partition without any object is empty.
-pub(super) async fn read(bucket: &dyn Bucket, log: LogId) -> Result<HeadSummary, StoreError> {
-    if let Some(head) = load_head(bucket, log, Priority::Upload).await? {
-        return Ok(head.into());
-    }
-    if bucket
-        .list(&keys::partition_directory(log))
-        .await?
-        .objects
-        .is_empty()
-    {
-        return Ok(HeadSummary::default());
-    }
-    // A head precedes all other objects, so it has either just been created or been lost.
-    let head = load_head(bucket, log, Priority::Upload).await?;
-    Ok(head
-        .ok_or_else(|| TierError::Missing {
-            key: keys::head(log),
-        })?
-        .into())
-}
-
-/// Fences the leaders of earlier owners.
-pub(super) async fn take_over(
+/// Reads a head, and with an `owner` fences the leaders of earlier ones. Fails only if the store
+/// stays unavailable.
+pub(super) async fn load(
     bucket: &dyn Bucket,
     log: LogId,
-    owner: Owner,
+    owner: Option<Owner>,
 ) -> Result<HeadSummary, StoreError> {
-    // An empty head in place of a lost one would let the sweep delete the partition's records.
-    read(bucket, log).await?;
-    Ok(millrace_tier::take_over(bucket, authority(log, owner))
-        .await?
-        .into())
+    match retry(RESTORE_TIMEOUT, || load_once(bucket, log, owner)).await {
+        Err(StoreError::Refused(why)) => Ok(HeadSummary {
+            failure: Some(why),
+            ..HeadSummary::default()
+        }),
+        result => result,
+    }
+}
+
+async fn load_once(
+    bucket: &dyn Bucket,
+    log: LogId,
+    owner: Option<Owner>,
+) -> Result<HeadSummary, StoreError> {
+    let mut stored = stored_keys(bucket, log).await?;
+    // A head precedes all other objects. An empty one in its place would let the sweep delete them.
+    if !stored.is_empty() && !stored.contains(&keys::head(log)) {
+        return Err(TierError::Missing {
+            key: keys::head(log),
+        }
+        .into());
+    }
+    let head = match owner {
+        Some(owner) => take_over_once(bucket, authority(log, owner)).await?,
+        None => load_head(bucket, log, Priority::Upload)
+            .await?
+            .unwrap_or_default(),
+    };
+    if head.entries.iter().any(|it| !stored.contains(&it.key(log))) {
+        // The former owner may have uploaded after the listing.
+        stored = stored_keys(bucket, log).await?;
+    }
+    let mut missing: Vec<Range<u64>> = Vec::new();
+    for entry in head
+        .entries
+        .iter()
+        .filter(|it| !stored.contains(&it.key(log)))
+    {
+        let adjacent = missing.pop_if(|it| it.end == entry.base().0);
+        missing.push(adjacent.map_or(entry.base().0, |it| it.start)..entry.end.0);
+    }
+    Ok(HeadSummary {
+        missing,
+        ..head.into()
+    })
+}
+
+async fn stored_keys(bucket: &dyn Bucket, log: LogId) -> Result<BTreeSet<String>, StoreError> {
+    let directory = keys::partition_directory(log);
+    let names = bucket.list(&directory).await?.objects;
+    Ok(names
+        .iter()
+        .map(|name| format!("{directory}/{name}"))
+        .collect())
 }
 
 pub(super) fn authority(log: LogId, owner: Owner) -> Authority {

@@ -19,7 +19,9 @@ use millrace_shard::shard::tiering::descriptor::{
 use millrace_shard::shard::tiering::document::{self, Document, StoreError};
 use serde::{Deserialize, Serialize};
 
-use super::{digest, invalid, is_responsible, snapshot_generation, try_all};
+use super::{
+    RESTORE_TIMEOUT, digest, invalid, is_responsible, retry, snapshot_generation, try_all,
+};
 
 /// ACLs per command, which keeps the longest ones within the command size limit.
 const ACLS_PER_COMMAND: usize = 200;
@@ -92,7 +94,7 @@ impl MetadataSnapshot {
                 },
             );
             Some(async move {
-                match descriptor.write(bucket, id).await {
+                match retry(RESTORE_TIMEOUT, || descriptor.write(bucket, id)).await {
                     // The topic's uploads report this. It must not stop the snapshots of all others.
                     Err(StoreError::Refused(_)) => Ok(()),
                     result => result,

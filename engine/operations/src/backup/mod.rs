@@ -32,11 +32,12 @@ use futures_lite::future::or;
 use millrace_model::{ErrorCode, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Changed;
-use millrace_runtime::sleep;
+use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::join;
 use millrace_shard::notice::Notice;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
+use millrace_tier::document::DocumentError;
 
 pub use requests::{answer, answer_json, authorize};
 
@@ -45,6 +46,10 @@ const CONCURRENCY: usize = 64;
 
 /// The longest pause of a background task after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// A step of a restore is repeated for this long after its first failure, with this pause.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
+const RESTORE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The state of the tasks.
 #[derive(Default)]
@@ -168,6 +173,28 @@ async fn try_all<T, E>(
         }
     }
     Ok(values)
+}
+
+/// Repeats a step while the store is unavailable, for up to `timeout` after the first failure.
+async fn retry<T, E: Clone + Into<Refusal>, F: Future<Output = Result<T, E>>>(
+    timeout: Duration,
+    step: impl Fn() -> F,
+) -> Result<T, E> {
+    let mut failed_at = None;
+    loop {
+        match step().await {
+            Err(error)
+                if error.clone().into().code == ErrorCode::KafkaStorageError
+                    && elapsed(*failed_at.get_or_insert_with(now)) < timeout => {}
+            result => return result,
+        }
+        sleep(RESTORE_PAUSE).await;
+    }
+}
+
+/// Returns whether a document is unreadable because of damage, and not because of a later format.
+fn is_damage(why: &str) -> bool {
+    !why.ends_with(&DocumentError::Version.to_string())
 }
 
 /// Returns a hash that detects changes within one process.

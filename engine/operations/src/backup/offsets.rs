@@ -6,23 +6,31 @@ use std::time::Duration;
 
 use millrace_model::{ErrorCode, LogId, PartitionId};
 use millrace_replication::Refusal;
-use millrace_runtime::sleep;
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::join;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::document::{self, Document, StoreError};
 use millrace_tier::Bucket;
 use serde::{Deserialize, Serialize};
 
-use super::{digest, snapshot_generation, try_all};
+use super::topic::TopicPlan;
+use super::{
+    CONCURRENCY, RESTORE_TIMEOUT, digest, heads, is_damage, retry, snapshot_generation, try_all,
+};
 use crate::cluster_queries::{ClusterQueries, ClusterQuery};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::groups::backup::{self, CoordinatorPosition, GroupBackup};
+use crate::coordinator::groups::share::peer::{PeerRequest, PeerStart, ask_coordinator};
 use crate::operations::Caller;
 
 /// Offsets per commit, which fit in one batch with 4 KiB of metadata each.
 const OFFSETS_PER_COMMIT: usize = 128;
 
-/// Attempts of a commit while its coordinator loads or learns of the restored topics.
-const COMMIT_ATTEMPTS: usize = 300;
+/// Group names per warning, because a report has a limited number of warnings.
+const GROUPS_PER_WARNING: usize = 100;
+
+/// How long a commit is repeated while its coordinator loads or learns of the restored topics.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 const COMMIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The contents of `cluster/<generation>/offsets/<partition>`.
@@ -112,26 +120,51 @@ impl OffsetsWriter {
     }
 }
 
-/// Reads all groups of a generation.
+/// Reads all groups of a generation, and adds a warning for each damaged snapshot.
 pub(super) async fn read(
     bucket: &dyn Bucket,
     generation: u64,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<GroupBackup>, StoreError> {
-    let directory = directory(generation);
-    let keys = bucket
-        .list(&directory)
-        .await?
-        .objects
-        .into_iter()
-        .map(|name| format!("{directory}/{name}"));
-    let snapshots =
-        try_all(keys.map(async |key| document::read::<OffsetsSnapshot>(bucket, &key).await))
-            .await?;
-    Ok(snapshots
-        .into_iter()
-        .flatten()
-        .flat_map(|it| it.groups)
-        .collect())
+    let (directory, mut groups) = (directory(generation), Vec::new());
+    let names = bucket.list(&directory).await?.objects;
+    let keys = Vec::from_iter(names.iter().map(|name| format!("{directory}/{name}")));
+    let reads = keys.iter().map(|key| {
+        retry(RESTORE_TIMEOUT, move || {
+            document::read::<OffsetsSnapshot>(bucket, key)
+        })
+    });
+    for result in join::all(reads, CONCURRENCY).await {
+        match result {
+            Err(StoreError::Refused(why)) if is_damage(&why) => warnings.push(format!(
+                "some groups are not restored, and may skip records unless you set their offsets: {why}"
+            )),
+            result => groups.extend(result?.unwrap_or_default().groups),
+        }
+    }
+    Ok(groups)
+}
+
+/// Names the groups that repeat work, and those whose work may be lost. Offsets and records reach
+/// the store independently, and the store does not record which topics a group's application writes.
+pub(super) fn warnings(groups: &[GroupBackup]) -> Vec<String> {
+    let list = |text: &str, applies: fn(&GroupBackup) -> bool| {
+        let names = groups.iter().filter(|it| applies(it));
+        let names = Vec::from_iter(names.map(|it| format!("`{}`", it.group.escape_debug())));
+        Vec::from_iter(
+            names
+                .chunks(GROUPS_PER_WARNING)
+                .map(|it| format!("{text}: {}", it.join(", "))),
+        )
+    };
+    let repeating =
+        "these share groups start at the first record, and receive finished records again";
+    let skipping = "these groups may resume after records whose results were not uploaded; if a group writes to topics, reset it to a time before their last restored records";
+    let mut warnings = list(repeating, |it| !it.share_topics.is_empty());
+    warnings.extend(list(skipping, |it| {
+        it.offsets.iter().any(|it| it.offset > 0)
+    }));
+    warnings
 }
 
 /// Commits the groups' offsets, and writes the first snapshots of the new generation.
@@ -139,7 +172,14 @@ pub(super) async fn restore(
     shard: &Rc<Shard>,
     generation: u64,
     groups: Vec<GroupBackup>,
+    topics: &[TopicPlan],
 ) -> Result<(), Refusal> {
+    let topics = &BTreeMap::from_iter(topics.iter().map(|it| (it.id.to_string(), it)));
+    let queues = groups.iter().flat_map(|it| {
+        let topics = it.share_topics.iter().filter_map(move |id| topics.get(id));
+        topics.map(move |topic| rewind(shard, &it.group, topic))
+    });
+    try_all(queues).await?;
     let mut snapshots = BTreeMap::<PartitionId, OffsetsSnapshot>::new();
     for group in groups {
         let partition = Groups::of(shard).partition_of(&group.group).await?;
@@ -150,6 +190,7 @@ pub(super) async fn restore(
         chunks.map(|offsets| GroupBackup {
             group: it.group.clone(),
             offsets: offsets.to_vec(),
+            ..GroupBackup::default()
         })
     });
     let (queries, bucket) = (ClusterQueries::new(shard), shard.require_bucket()?);
@@ -161,6 +202,22 @@ pub(super) async fn restore(
     )
     .await?;
     Ok(())
+}
+
+/// Starts a share group at the first record, because its state does not reach the store.
+async fn rewind(shard: &Rc<Shard>, group: &str, plan: &TopicPlan) -> Result<(), Refusal> {
+    let attempt = async || {
+        let logs = heads::logs(plan.id, plan.topic.partitions);
+        let starts = logs.map(|log| (log.into(), PeerStart::Earliest)).collect();
+        match ask_coordinator(shard, group, PeerRequest::Reset(starts)).await {
+            // The coordinator keeps the change until the unavailable partitions return.
+            Err(it) if it.code == ErrorCode::RequestTimedOut && plan.unreadable_heads() > 0 => {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    };
+    until_committed(group, attempt).await
 }
 
 async fn commit(
@@ -177,17 +234,25 @@ async fn commit(
                 .await
         }
     };
-    let mut attempts = 0;
+    until_committed(&part.group, attempt).await
+}
+
+async fn until_committed(
+    group: &str,
+    attempt: impl AsyncFn() -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let begun = now();
     while let Err(Refusal { code, message }) = attempt().await {
-        attempts += 1;
-        if attempts == COMMIT_ATTEMPTS
+        if elapsed(begun) >= COMMIT_TIMEOUT
             || !(code.is_retriable() || code == ErrorCode::BrokerNotAvailable)
         {
             let why = match code {
-                ErrorCode::UnknownMemberId => "it has members, which must be stopped",
+                ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup => {
+                    "it has members, which must be stopped"
+                }
                 _ => &message,
             };
-            let group = part.group.escape_debug();
+            let group = group.escape_debug();
             return Err(Refusal::new(
                 code,
                 format!("cannot restore the offsets of group `{group}`: {why}"),

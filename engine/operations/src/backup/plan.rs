@@ -8,13 +8,13 @@ use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::descriptor::{Revision, TopicRecord, TopicState};
 use millrace_shard::shard::tiering::document::{Document, StoreError};
-use millrace_tier::Owner;
+use millrace_tier::{Owner, keys};
 use serde::{Deserialize, Serialize};
 
 use super::descriptors::{self, Descriptors, parse_id};
 use super::metadata::MetadataSnapshot;
 use super::topic::TopicPlan;
-use super::{heads, try_all};
+use super::{RESTORE_TIMEOUT, heads, is_damage, try_all};
 use crate::coordinator::groups::backup::GroupBackup;
 
 /// The contents of `cluster/<generation>/restore`. It is stored before any topic is created, so
@@ -39,7 +39,7 @@ impl Document for RestorePlan {
 
 impl RestorePlan {
     pub(super) fn key(generation: u64) -> String {
-        format!("{}/restore", millrace_tier::keys::cluster(generation))
+        format!("{}/restore", keys::cluster(generation))
     }
 
     /// Selects the `wanted` topics, or all, from the snapshot and the descriptors. With an `owner`,
@@ -51,19 +51,35 @@ impl RestorePlan {
         owner: Option<Owner>,
     ) -> Result<Self, Refusal> {
         let bucket = &*shard.require_bucket()?;
-        let stored = Descriptors::read(
-            bucket,
+        let (ids, fence) = (
             descriptors::ids(bucket).await?,
             owner.map(|it| it.generation),
-        )
-        .await?;
-        let (mut plan, mut names) = (Self::default(), BTreeSet::new());
-        plan.warnings.extend(
-            stored
-                .damaged
-                .values()
-                .map(|why| format!("a topic is not restored: {why}")),
         );
+        let stored = Descriptors::read(bucket, ids.clone(), fence, RESTORE_TIMEOUT).await?;
+        let (mut plan, mut names) = (Self::default(), BTreeSet::new());
+        for id in ids.into_iter().filter(|id| !stored.topics.contains_key(id)) {
+            let (key, damage) = (keys::topic(id), stored.damaged.get(&id));
+            let why = damage
+                .cloned()
+                .unwrap_or_else(|| format!("the object `{key}` is missing"));
+            let Some(topic) = snapshot
+                .topics
+                .get(&id.to_string())
+                .filter(|_| is_damage(&why))
+            else {
+                plan.warnings
+                    .push(format!("a topic is not restored: {why}"));
+                continue;
+            };
+            plan.warnings.push(format!(
+                "topic `{}` is taken from the last snapshot: {why}",
+                topic.name
+            ));
+            if damage.is_some() && owner.is_some() {
+                // The topic's leaders write a new descriptor.
+                bucket.delete(vec![key]).await.map_err(StoreError::from)?;
+            }
+        }
         for (id, topic) in newest_first(snapshot, stored)? {
             let (name, state) = (topic.name.clone(), topic.state);
             let topic = TopicPlan {
@@ -101,7 +117,7 @@ impl RestorePlan {
         Ok(plan)
     }
 
-    /// Reads all heads, or claims them for `owner`. Omits topics with a damaged head.
+    /// Reads all heads, or claims them for `owner`. Omits topics without a readable head.
     pub(super) async fn load_heads(
         &mut self,
         shard: &Shard,
@@ -116,24 +132,16 @@ impl RestorePlan {
         let all = Vec::from_iter(
             all.filter(|it| it.topic.was_tiered() && it.topic.state != TopicState::Purging),
         );
-        let load = async |log| {
-            let result = match owner {
-                Some(owner) => heads::take_over(bucket, log, owner).await,
-                None => heads::read(bucket, log).await,
-            };
-            match result {
-                Err(error @ StoreError::Unavailable(_)) => Err(error),
-                result => Ok(result),
-            }
-        };
         let logs = all
             .iter()
             .flat_map(|it| heads::logs(it.id, it.topic.partitions));
-        let mut results = try_all(logs.map(&load)).await?.into_iter();
+        let mut results = try_all(logs.map(|log| heads::load(bucket, log, owner)))
+            .await?
+            .into_iter();
         for plan in all {
             let own = Vec::from_iter(results.by_ref().take(plan.topic.partitions as usize));
-            match own.into_iter().collect() {
-                Ok(heads) => plan.heads = heads,
+            match plan.set_heads(own) {
+                Ok(warnings) => self.warnings.extend(warnings),
                 Err(error) => self.warnings.push(format!(
                     "topic `{}` is not restored: {error}",
                     plan.topic.name
@@ -152,6 +160,7 @@ impl RestorePlan {
     pub(super) fn clamp(&self, groups: &mut Vec<GroupBackup>) {
         let topics = BTreeMap::from_iter(self.topics.iter().map(|it| (it.id.to_string(), it)));
         for group in groups.iter_mut() {
+            group.share_topics.retain(|id| topics.contains_key(id));
             group.offsets.retain_mut(|it| {
                 let Some(plan) = topics.get(&it.topic_id) else {
                     return false;
@@ -166,7 +175,7 @@ impl RestorePlan {
                 it.partition < plan.topic.partitions
             });
         }
-        groups.retain(|it| !it.offsets.is_empty());
+        groups.retain(|it| !it.offsets.is_empty() || !it.share_topics.is_empty());
     }
 
     fn add(&mut self, mut plan: TopicPlan) -> Result<(), Refusal> {
@@ -204,7 +213,8 @@ fn newest_first(
         all.push((snapshot.revision, parse_id(id)?, topic.clone()));
     }
     all.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
-    let mut seen = BTreeSet::from_iter(stored.damaged.into_keys());
+    let later = stored.damaged.iter().filter(|(_, why)| !is_damage(why));
+    let mut seen = BTreeSet::from_iter(later.map(|(id, _)| *id));
     Ok(all
         .into_iter()
         .filter_map(|(_, id, topic)| seen.insert(id).then_some((id, topic)))

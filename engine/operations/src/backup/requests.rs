@@ -16,7 +16,7 @@ use millrace_shard::notice::Notice;
 use millrace_shard::shard::Shard;
 use serde::Serialize;
 
-use super::{Backups, cluster, descriptors, invalid, topic};
+use super::{Backups, RESTORE_TIMEOUT, cluster, descriptors, invalid, retry, topic};
 use crate::operations::{Caller, Intent};
 
 /// How long a request waits for its job. Clients time out later than this.
@@ -153,9 +153,17 @@ fn start(shard: &Rc<Shard>, target: RestoreTarget, intent: Intent) -> Result<u64
 async fn run(shard: Rc<Shard>, job: Rc<Job>) {
     let result = match &job.target {
         RestoreTarget::Cluster(target) => {
-            Box::pin(cluster::restore(&shard, target, job.intent)).await
+            retry(RESTORE_TIMEOUT, || {
+                Box::pin(cluster::restore(&shard, target, job.intent))
+            })
+            .await
         }
-        RestoreTarget::Topic(target) => Box::pin(topic::restore(&shard, target, job.intent)).await,
+        RestoreTarget::Topic(target) => {
+            retry(RESTORE_TIMEOUT, || {
+                Box::pin(topic::restore(&shard, target, job.intent))
+            })
+            .await
+        }
     };
     match (job.result.get_or_init(|| result), job.intent) {
         (_, Intent::Rehearse) => {}

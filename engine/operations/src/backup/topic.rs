@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::descriptors::{self, Descriptors, parse_id};
 use super::heads::{self, HeadSummary};
-use super::{invalid, try_all};
+use super::{RESTORE_TIMEOUT, invalid, try_all};
 use crate::operations::{Intent, as_text, topics};
 
 /// The distance from the leader epochs in the store to those of a restored topic. Clients may have
@@ -55,6 +55,34 @@ impl TopicPlan {
             true => READ_ONLY_EPOCH.saturating_add(least),
             false => above_heads.fold(least, u32::max),
         })
+    }
+
+    /// Adopts the heads and returns warnings about lost objects. Fails if no head can be read.
+    pub(super) fn set_heads(&mut self, heads: Vec<HeadSummary>) -> Result<Vec<String>, String> {
+        if heads.iter().all(|it| it.failure.is_some()) {
+            return Err(heads
+                .into_iter()
+                .find_map(|it| it.failure)
+                .unwrap_or_default());
+        }
+        let (name, mut warnings) = (&self.topic.name, Vec::new());
+        for (partition, head) in heads.iter().enumerate() {
+            if let Some(why) = &head.failure {
+                warnings.push(format!(
+                    "partition {name}-{partition} is unavailable: {why}"
+                ));
+            }
+            for offsets in &head.missing {
+                let (first, last) = (offsets.start, offsets.end - 1);
+                warnings.push(format!("partition {name}-{partition}: the objects of offsets {first} to {last} are missing, and consumers must seek past them"));
+            }
+        }
+        self.heads = heads;
+        Ok(warnings)
+    }
+
+    pub(super) fn unreadable_heads(&self) -> usize {
+        self.heads.iter().filter(|it| it.failure.is_some()).count()
     }
 
     /// Adapts the topic to this cluster's brokers and defaults. Returns warnings.
@@ -170,17 +198,18 @@ pub(super) async fn restore(
         topic,
         heads: Vec::new(),
     };
-    let warnings = plan.adapt(shard);
-    plan.heads =
-        try_all(heads::logs(id, plan.topic.partitions).map(|log| heads::read(&*bucket, log)))
+    let mut warnings = plan.adapt(shard);
+    let heads =
+        try_all(heads::logs(id, plan.topic.partitions).map(|log| heads::load(&*bucket, log, None)))
             .await?;
+    warnings.extend(plan.set_heads(heads).map_err(invalid)?);
     let mut cluster = projection(shard)?;
     let command = plan.command(&cluster, generation)?;
     cluster.apply(cluster.applied().next(), &command)?;
     if intent == Intent::Make {
         shard.require_feature_level(TIERED_STORAGE).await?;
         create(shard, id, command).await?;
-        until_ready(shard, vec![id]).await?;
+        until_ready(shard, vec![&plan]).await?;
     }
     Ok(RestoreReport {
         partitions: plan.partitions().collect(),
@@ -211,15 +240,16 @@ pub(super) async fn create(shard: &Shard, id: TopicId, command: Command) -> Resu
     }
 }
 
-/// Waits until all partitions of the topics accept reads and writes.
-pub(super) async fn until_ready(shard: &Shard, mut topics: Vec<TopicId>) -> Result<(), Refusal> {
+/// Waits until all partitions with a readable head accept reads and writes.
+pub(super) async fn until_ready(shard: &Shard, mut topics: Vec<&TopicPlan>) -> Result<(), Refusal> {
     let (mut fewest, mut since) = (usize::MAX, now());
     loop {
         let (cluster, mut waiting) = (shard.metadata().cluster().clone(), 0);
-        topics.retain(|id| {
+        topics.retain(|plan| {
             let count = cluster
-                .topic(*id)
-                .map_or(0, |topic| unready(&cluster, topic));
+                .topic(plan.id)
+                .map_or(0, |topic| unready(&cluster, topic))
+                .saturating_sub(plan.unreadable_heads());
             waiting += count;
             count > 0
         });
@@ -264,7 +294,7 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
         .await?
         .into_iter()
         .filter(|id| is_wanted(id) && !is_known(id));
-    let stored = Descriptors::read(&*bucket, ids, None)
+    let stored = Descriptors::read(&*bucket, ids, None, RESTORE_TIMEOUT)
         .await?
         .topics
         .into_iter();

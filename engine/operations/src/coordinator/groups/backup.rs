@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use millrace_groups::share::ShareOperation;
 use millrace_groups::{
     AlterOffsets, Client, CommitOffset, CommittedOffset, FetchOffsets, GroupType, Request,
     Response, SaidOffset,
@@ -16,10 +17,13 @@ use super::{GroupMachine, Groups, answer_here};
 use crate::coordinator::ShardCoordinators;
 
 /// The committed offsets of a group. This is a stored format.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct GroupBackup {
     pub(crate) group: String,
     pub(crate) offsets: Vec<OffsetBackup>,
+    /// The IDs of the topics in which a share group has state.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) share_topics: BTreeSet<String>,
 }
 
 /// A committed offset. Its leader epoch is omitted, because a restored log may lack that epoch.
@@ -61,10 +65,22 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
         other => return Err(refusal(other)),
     };
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
-    for listed in listed
-        .into_iter()
-        .filter(|it| it.group_type != GroupType::Share)
-    {
+    for listed in listed {
+        if listed.group_type == GroupType::Share {
+            let (group, operation) = (listed.group.clone(), ShareOperation::ListPartitions);
+            let logs = match ask(Request::Share { group, operation }).await {
+                Response::SharePartitions(logs) => logs,
+                other => return Err(refusal(other)),
+            };
+            let topics = BTreeSet::from_iter(logs.iter().map(|log| log.topic));
+            groups.push(GroupBackup {
+                group: listed.group,
+                offsets: Vec::new(),
+                share_topics: topics.iter().map(ToString::to_string).collect(),
+            });
+            pace.step().await;
+            continue;
+        }
         // Taken first, so that a deleted topic's offsets never get the ID of its successor.
         let cluster = shard.metadata().cluster().clone();
         let offsets = match ask(fetch(&listed.group, None)).await {
@@ -81,7 +97,11 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
             })
         });
         let (group, offsets) = (listed.group, offsets.await);
-        groups.extend((!offsets.is_empty()).then_some(GroupBackup { group, offsets }));
+        groups.extend((!offsets.is_empty()).then_some(GroupBackup {
+            group,
+            offsets,
+            ..GroupBackup::default()
+        }));
         pace.step().await;
     }
     groups.sort_by(|a, b| a.group.cmp(&b.group));
