@@ -1,6 +1,7 @@
 //! Tests the ownership of a store and the restore of a cluster from it.
 
 use millrace_testkit::group_client;
+use millrace_testkit::queue_worker::{Worker, create_group};
 use millrace_testkit::transactional_producer::{Flow, Producer};
 use serde_json::json;
 
@@ -13,12 +14,13 @@ fn groups(rig: &Rig) -> group_client::Kafka {
 }
 
 /// Returns the store of a stopped cluster. Topic `t` has 40 records, and group `g` is beyond them.
-fn abandoned_store() -> Store {
+pub(super) fn abandoned_store() -> Store {
     let store = Store::new();
     let rig = store.broker();
     uploaded_topic(&rig, "t", 40);
     groups(&rig).commit("g", "t", &[(0, 45)]);
     wait_stored(&store, "/offsets/", "\"offset\":45");
+    wait_stored(&store, "/metadata", "\"t\"");
     drop(rig);
     store.moved()
 }
@@ -282,4 +284,49 @@ fn a_store_of_version_1_is_restored() {
         commands("cluster/2/metadata"),
         commands("cluster/1/metadata")
     );
+}
+
+#[test]
+fn a_share_group_starts_at_the_first_record_and_the_report_names_all_groups() {
+    let store = Store::new();
+    let old = store.broker();
+    uploaded_topic(&old, "t", 8);
+    create_group(&mut connect(&old), "workers", &[]);
+    groups(&old).commit("billing", "t", &[(0, 5)]);
+    wait_stored(&store, "/offsets/", "share_topics");
+    wait_stored(&store, "/offsets/", "billing");
+    let new = store.broker();
+    let warnings = restore(&new, "cluster", &json!({})).unwrap()["warnings"].to_string();
+    assert!(
+        warnings.contains("`workers`") && warnings.contains("`billing`"),
+        "{warnings}"
+    );
+    let mut worker = Worker::new(new.broker().kafka().unwrap(), "workers", "a");
+    assert_eq!(worker.take()[0].0.start, 0);
+}
+
+#[test]
+fn a_coordinator_discards_the_producer_ids_from_before_the_restore() {
+    let store = abandoned_store();
+    let rig = store.broker_with(|config| {
+        config.transaction_state_log_num_partitions = 1.try_into().unwrap();
+    });
+    Producer::begin(&mut connect(&rig), "before", Flow::Tv2);
+    restore(&rig, "cluster", &json!({})).unwrap();
+    assert!(Producer::begin(&mut connect(&rig), "after", Flow::Tv2).pid >= 1 << 40);
+}
+
+#[test]
+fn a_restore_waits_for_the_store() {
+    let store = abandoned_store();
+    let rig = store.broker();
+    store.begin_outage();
+    let report = api(&rig, "POST storage/restore-cluster", "{}").unwrap();
+    assert_eq!(report["state"], "running");
+    store.end_outage();
+    let request = format!("GET storage/restore?job={}", report["job"]);
+    wait_until("the restore", || {
+        api(&rig, &request, "").unwrap()["state"] == "done"
+    });
+    assert_filled(&mut connect(&rig), "t", 0, 0..40);
 }

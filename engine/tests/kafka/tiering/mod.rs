@@ -2,7 +2,9 @@
 
 mod cluster_restore;
 mod compaction;
+mod damaged_store;
 mod deleted_topics;
+mod older_disk;
 mod read_only;
 mod reads;
 mod restore_api;

@@ -125,3 +125,19 @@ fn delayed_records_are_tiered_after_their_delivery() {
         .filter(|key| key.ends_with("/head"));
     assert_eq!(heads.count(), 1, "companion logs are not tiered");
 }
+
+#[test]
+fn the_backlog_includes_logs_that_no_client_has_opened() {
+    let store = Store::new();
+    let mut rig = store.broker_with(|config| {
+        config.remote_upload_interval = Period(Duration::from_secs(3_600));
+        config.log_retention_check = config.remote_upload_interval;
+    });
+    create(&mut connect(&rig), "t", 1, &[]);
+    fill(&mut connect(&rig), "t", 0, 0..4);
+    rig.shut_down();
+    rig.start_again();
+    let status = restore_api::api(&rig, "GET disks", "").unwrap();
+    let backlog = status["disks"][0]["storage"]["tiering"]["backlog_bytes"].as_u64();
+    assert!(backlog > Some(0), "{status}");
+}
