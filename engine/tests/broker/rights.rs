@@ -374,9 +374,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 ClusterAsk::RemoveVoter { broker: other },
             ];
             let restore = Request::Restore(r#"{"topics":{}}"#.to_owned());
+            let scrub = Request::Logs(Box::new(millrace_wire::LogRequest::Scrub { start: false }));
             asks.into_iter()
                 .map(Request::Cluster)
-                .chain([restore])
+                .chain([restore, scrub])
                 .map(request)
                 .collect()
         }

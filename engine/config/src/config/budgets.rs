@@ -2,7 +2,7 @@
 //!
 //! Every budget is a multiple of one *unit*, up to its default. The unit is the largest with which all budgets, full at the same
 //! time, fit into the limit. A setting that was set explicitly is never changed: it is counted, and the others make room for it.
-//! `docs/tuning.md` has the table of budgets.
+//! `docs/limits.md` has the table of budgets.
 
 use std::fmt;
 use std::num::{NonZeroU8, NonZeroU32};

@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod groups;
+mod logs;
 mod queues;
 mod replica;
 mod transactions;
@@ -100,6 +101,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
     .chain(groups::requests())
     .chain(transactions::requests())
     .chain(access::requests())
+    .chain(logs::requests())
     .chain([(
         "introduce",
         Request::Introduce {
@@ -222,6 +224,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     .chain(groups::responses())
     .chain(transactions::responses())
     .chain(access::responses())
+    .chain(logs::responses())
     .collect()
 }
 
