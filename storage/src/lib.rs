@@ -53,8 +53,8 @@ pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
     Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, FrameRun, Log, LogEnds, LogMove,
-    LogStats, MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, ReplicaSource, SetAside,
-    TieredStart,
+    LogStats, MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, ReplicaSource, Replicas,
+    SetAside, TieredStart,
 };
 pub use lost_file::Lost;
 pub use millrace_model::EpochStart;

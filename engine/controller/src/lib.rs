@@ -77,7 +77,7 @@ pub use metadata_log::{
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
-pub use stored::{RecordedTopics, stored_cluster};
+pub use stored::{RecordedReplicas, stored_cluster};
 
 /// Default of `broker.heartbeat.interval.ms`. Three heartbeats fit in one session.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 250;

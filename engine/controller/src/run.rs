@@ -56,7 +56,7 @@ pub struct Controller<J, T> {
     pub(super) time: T,
     pub(super) client: ControllerClient,
     pub(super) inbox: Inbox,
-    pub(super) recorded_topics: super::RecordedTopics,
+    pub(super) recorded_replicas: super::RecordedReplicas,
 }
 
 impl<J: MetadataLog, T: Time> Controller<J, T> {
@@ -66,10 +66,10 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         self.client.clone()
     }
 
-    /// Returns the topics that the stored metadata named at startup.
+    /// Returns the partitions that the stored metadata had assigned to this broker at startup.
     #[must_use]
-    pub fn recorded_topics(&self) -> super::RecordedTopics {
-        self.recorded_topics.clone()
+    pub fn recorded_replicas(&self) -> super::RecordedReplicas {
+        self.recorded_replicas.clone()
     }
 
     /// Returns the current state, from which the shards start.

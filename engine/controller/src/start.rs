@@ -23,7 +23,7 @@ use super::metadata_log::{
 use super::outside::Time;
 use super::run::Controller;
 use super::state::foundings::Foundings;
-use super::stored::recorded_topics;
+use super::stored::recorded_replicas;
 use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
@@ -98,7 +98,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let former = former_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let foundings = Foundings::new(&cluster, &recovered.entries, now);
-        let recorded_topics = recorded_topics(&cluster, &recovered.entries);
+        let recorded_replicas = recorded_replicas(identity.broker, &cluster, &recovered.entries);
         let places = places(&identity, &cluster, &recovered.entries);
         let quorum = Quorum::new(
             identity.broker,
@@ -123,7 +123,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             time,
             client,
             inbox,
-            recorded_topics,
+            recorded_replicas,
         })
     }
 }

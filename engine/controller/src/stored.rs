@@ -3,34 +3,56 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_model::TopicId;
+use millrace_model::{BrokerId, LogId, PartitionId, TopicId};
 use millrace_replication::cluster::{Cluster, Command, RemoteChange};
 use millrace_replication::quorum::{Entry, Index, Payload, Recovered};
 
 use super::ControllerError;
 
-/// The topics that the stored metadata named at startup. If later metadata lacks one of them, it
-/// has been deleted.
-pub type RecordedTopics = Arc<BTreeSet<TopicId>>;
+/// The partitions that the stored metadata had assigned to this broker at startup. If later
+/// metadata does not, they have been deleted or reassigned.
+pub type RecordedReplicas = Arc<BTreeSet<LogId>>;
 
-pub(super) fn recorded_topics(snapshot: &Cluster, entries: &[Entry]) -> RecordedTopics {
-    let created = |entry: &Entry| {
-        let Payload::Command(bytes) = &entry.payload else {
-            return None;
-        };
-        match Command::from_bytes(bytes).ok()? {
-            Command::CreateTopic(topic) => Some(topic.id),
-            Command::AlterRemote(change) => match *change {
-                RemoteChange::Undelete(topic) | RemoteChange::Import { topic, .. } => {
-                    Some(topic.id)
-                }
-                _ => None,
-            },
-            _ => None,
-        }
+pub(super) fn recorded_replicas(
+    broker: BrokerId,
+    snapshot: &Cluster,
+    entries: &[Entry],
+) -> RecordedReplicas {
+    let logs = snapshot.topics().flat_map(|topic| topic.logs());
+    let mut recorded: BTreeSet<_> = logs
+        .filter_map(|(log, it)| it.replicas.contains(&broker).then_some(log))
+        .collect();
+    for (topic, first, assignments) in entries.iter().filter_map(assignments) {
+        let numbered = (first..u32::MAX).map(PartitionId).zip(assignments);
+        let own = numbered.filter(|(_, replicas)| replicas.contains(&broker));
+        recorded.extend(own.map(|(partition, _)| LogId { topic, partition }));
+    }
+    Arc::new(recorded)
+}
+
+/// Returns the topic, the first partition and the replicas that an entry assigns.
+fn assignments(entry: &Entry) -> Option<(TopicId, u32, Vec<Vec<BrokerId>>)> {
+    let Payload::Command(bytes) = &entry.payload else {
+        return None;
     };
-    let existing = snapshot.topics().map(|topic| topic.id);
-    Arc::new(existing.chain(entries.iter().filter_map(created)).collect())
+    match Command::from_bytes(bytes).ok()? {
+        Command::CreateTopic(topic) => Some((topic.id, 0, topic.assignments)),
+        Command::CreatePartitions {
+            topic,
+            present,
+            assignments,
+        } => Some((topic, present, assignments)),
+        Command::Reassign { partition, target } => {
+            Some((partition.topic, partition.partition.0, vec![target?]))
+        }
+        Command::AlterRemote(change) => match *change {
+            RemoteChange::Undelete(topic) | RemoteChange::Import { topic, .. } => {
+                Some((topic.id, 0, topic.assignments))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
 }
 
 /// Returns the state at the end of a stopped broker's metadata log.

@@ -12,8 +12,8 @@ pub enum Stage {
     Append,
     /// From the append until the batch is durable on this broker, or accepted with `write.caching`.
     Device,
-    /// From then until every in-sync replica has the batch. Batches that did not wait for another
-    /// broker are not counted.
+    /// From then until every in-sync replica has the batch. It is zero if the followers were faster
+    /// than the leader's disk.
     Replicate,
     /// From then until the acknowledgement is handed to the connection.
     Ack,

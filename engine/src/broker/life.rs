@@ -9,7 +9,7 @@ use millrace_config::config::Config;
 use millrace_config::data_dir::{DirectorySet, METADATA_DIR};
 use millrace_controller::{
     Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published,
-    RecordedTopics, ShardTime,
+    RecordedReplicas, ShardTime,
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
@@ -134,7 +134,7 @@ pub(crate) struct ShardSockets {
 #[derive(Clone)]
 pub(crate) struct InitialMetadata {
     pub(crate) published: Arc<Published>,
-    pub(crate) recorded_topics: RecordedTopics,
+    pub(crate) recorded_replicas: RecordedReplicas,
     pub(crate) controller: ControllerClient,
 }
 
@@ -246,7 +246,7 @@ fn compose(
         directories,
         epoch: inputs.epoch,
         published: founding.published,
-        recorded_topics: founding.recorded_topics,
+        recorded_replicas: founding.recorded_replicas,
         controller: founding.controller,
         stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
@@ -346,7 +346,7 @@ async fn found(
             .await?;
             let founding = InitialMetadata {
                 published: Arc::new(controller.published()),
-                recorded_topics: controller.recorded_topics(),
+                recorded_replicas: controller.recorded_replicas(),
                 controller: controller.client(),
             };
             bootstrap::check(&inputs.config, &founding.published.cluster).await?;

@@ -88,7 +88,7 @@ use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
-pub use rebuild::ReplicaSource;
+pub use rebuild::{ReplicaSource, Replicas};
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
 pub use remote::CacheLoan;
 pub use replica::LogEnds;

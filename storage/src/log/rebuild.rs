@@ -13,7 +13,7 @@ use crate::compaction::{RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, File};
 use crate::layout::clean_name;
 use crate::segment::Segment;
-use crate::{ChangeError, Latch};
+use crate::{ChangeError, Latch, filler, frames};
 use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -22,7 +22,21 @@ use std::sync::Arc;
 /// The other replicas of a log.
 pub trait ReplicaSource {
     /// Returns the first result of [`Log::read_copy`] on another replica that is not empty.
-    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>>;
+    fn read(
+        &self,
+        request: CopyRequest,
+        replicas: Replicas,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>>;
+}
+
+/// The replicas that may supply frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replicas {
+    /// Any that shares the request's anchor.
+    Any,
+    /// Only those with all committed records. The anchor precedes the frames, so another replica
+    /// may have uncommitted ones at the same offsets.
+    Complete,
 }
 
 /// What to do about frames that no replica supplies.
@@ -119,9 +133,13 @@ impl<D: Disk> Log<D> {
 
     /// Returns the base and end offsets of the damaged or missing segments.
     async fn damaged_segments(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
+        let files = self.segment_files().await?;
         let (mut damaged, last, place) = {
             let state = self.shared.state.borrow();
-            let suspects = state.suspects.iter().filter_map(|it| state.segment(*it));
+            let suspects = state.segments.iter().filter(|it| {
+                state.suspects.contains(&it.base)
+                    || it.is_sealed() && files.binary_search(&it.base).is_err()
+            });
             let damaged: BTreeMap<_, _> = suspects.map(|it| (it.base, it.end)).collect();
             (
                 damaged,
@@ -130,12 +148,7 @@ impl<D: Disk> Log<D> {
             )
         };
         if matches!(self.latched(), Some(Latch::Damaged { .. })) {
-            let end = match self
-                .segment_files()
-                .await?
-                .into_iter()
-                .find(|it| *it > place)
-            {
+            let end = match files.into_iter().find(|it| *it > place) {
                 Some(next) => next,
                 None => self.end_of_last_file(place).await?,
             };
@@ -258,13 +271,29 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             let upper = self.log.epoch_at(last).map(|epoch| (last, epoch));
             let upper = upper.or(following.map(|epoch| (end, epoch)));
             let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
-            let request = CopyRequest {
-                offsets: start..end,
-                anchor: upper.or(lower),
+            let attempts = match (upper, self.unavailable) {
+                (Some(_), Unavailable::Abort) => vec![(upper, Replicas::Any)],
+                (None, Unavailable::Abort) => vec![(lower, Replicas::Complete)],
+                // The later frames may never have reached another replica.
+                (_, Unavailable::LeaveGap) => {
+                    vec![(upper.or(lower), Replicas::Any), (lower, Replicas::Any)]
+                }
             };
-            let copy = self.source.read(request).await;
-            self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
-                .await?;
+            for (anchor, replicas) in attempts {
+                if self.next == start {
+                    let copy = self
+                        .read(
+                            CopyRequest {
+                                offsets: start..end,
+                                anchor,
+                            },
+                            replicas,
+                        )
+                        .await?;
+                    self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
+                        .await?;
+                }
+            }
             if self.next == start {
                 self.rewriter.leave_gap();
                 self.next = end;
@@ -272,6 +301,37 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             }
         }
         Ok(true)
+    }
+
+    /// Reads frames from the source. Deleted ones that it no longer has are added as empty frames.
+    async fn read(
+        &mut self,
+        mut request: CopyRequest,
+        replicas: Replicas,
+    ) -> Result<Vec<u8>, DiskError> {
+        let mut copy = self.source.read(request.clone(), replicas).await;
+        let (start, seed) = (self.log.log_start(), self.log.shared.id.checksum_seed());
+        if !copy.is_empty() || self.next >= start {
+            return Ok(copy);
+        }
+        let mut deleted_end = request.offsets.end;
+        if start < deleted_end {
+            request.offsets.start = start;
+            copy = self.source.read(request, replicas).await;
+            deleted_end =
+                FrameHeader::parse(&copy, seed).map_or(self.next, |it| it.base_offset.min(start));
+        }
+        if self.next < deleted_end {
+            let (epoch, now) = (
+                self.last_epoch().unwrap_or_default(),
+                self.log.shared.state.borrow().clock,
+            );
+            for frame in frames::each(&filler::over(self.next..deleted_end, epoch, now, seed)) {
+                self.add(&Frame::check_stored(frame, seed).expect("the frame was just built"))
+                    .await?;
+            }
+        }
+        Ok(copy)
     }
 
     /// Adds another replica's frames for as long as they continue the segment.

@@ -3,7 +3,7 @@
 //! Sealed segments are read from their trailers. The last segment is scanned, as is any other with
 //! an invalid trailer, or with an invalid footer that the log's state depends on.
 //! [`crate::recovery`] decides what to do where a scan stops, and this module does it. A damaged
-//! log is never written to, except that an empty file takes the place of a missing first segment.
+//! log is never written to, except to turn a missing start or end into ordinary damage.
 
 mod checkpoint;
 mod files;
@@ -63,6 +63,8 @@ struct Recovery<'a, D: Disk> {
     lost: Vec<Lost>,
     has_lost_file: bool,
     has_checkpoint: bool,
+    /// The end of the active segment according to its checkpoint.
+    checkpoint_end: Offset,
     /// The offsets of the [start markers](crate::layout::START_MARKER_SUFFIX).
     start_markers: Vec<Offset>,
     set_aside: Vec<SetAside>,
@@ -100,6 +102,7 @@ pub(crate) async fn recover<D: Disk>(
         lost: Vec::new(),
         has_lost_file: false,
         has_checkpoint: false,
+        checkpoint_end: Offset::ZERO,
         start_markers: Vec::new(),
         set_aside: Vec::new(),
         is_empty: false,
@@ -114,8 +117,12 @@ pub(crate) async fn recover<D: Disk>(
     let mut files = recovery.close_gaps(files).await?;
     recovery.list_segments(&files);
     let mut state = recovery.replay().await?;
-    if let Some(base) = recovery.missing_start(is_tiered) {
+    let lacks_end = recovery.confirm_missing_end(&state).await?;
+    let missing_start = recovery.missing_start(is_tiered);
+    if let Some(base) = missing_start {
         files.insert(0, recovery.create_placeholder(base).await?);
+    }
+    if lacks_end || missing_start.is_some() {
         recovery.segments.clear();
         recovery.damage = None;
         recovery.list_segments(&files);

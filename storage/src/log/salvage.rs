@@ -119,7 +119,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the leader epoch of an offset that recovery has reached.
-    pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+    #[must_use]
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let state = self.shared.state.borrow();
         let found = state
             .epochs

@@ -51,7 +51,7 @@ fn a_damaged_checkpoint_is_ignored() {
 }
 
 #[test]
-fn a_checkpoint_does_not_hide_a_shortened_segment() {
+fn a_checkpoint_reveals_a_shortened_segment() {
     let machine = closed();
     let (disk, path) = (machine.disk.clone(), segments(&machine).remove(0).0);
     let len = place(&machine, &path, b"MRW1", 200);
@@ -59,5 +59,8 @@ fn a_checkpoint_does_not_hide_a_shortened_segment() {
         let file = disk.open(&path, OpenMode::Write(Durability::OnSync)).await;
         file.unwrap().truncate(len).await.unwrap();
     });
-    check(&machine, &machine.open().0, &[], 200 * FRAME);
+    let (log, _) = machine.open();
+    let lost = crate::skip(&machine, &log).unwrap();
+    assert_eq!((lost[0].from.0, lost[0].to.0), (200 * FRAME, END));
+    check(&machine, &log, &lost, END);
 }

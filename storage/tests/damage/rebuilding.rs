@@ -4,9 +4,9 @@ use std::pin::Pin;
 
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::disk::Disk;
-use millrace_storage::{CopyRequest, ReplicaSource};
+use millrace_storage::{CopyRequest, ReplicaRun, ReplicaSource, Replicas};
 
-use crate::support::{Machine, small};
+use crate::support::{ID, Machine, now, small};
 use crate::{MemoryLog, check, place, segments, skip};
 
 const FRAMES: u64 = 100;
@@ -15,7 +15,11 @@ const END: u64 = FRAMES * crate::FRAME;
 struct Source(MemoryLog);
 
 impl ReplicaSource for Source {
-    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+    fn read(
+        &self,
+        request: CopyRequest,
+        _: Replicas,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
         Box::pin(async move { self.0.read_copy(&request).await.unwrap() })
     }
 }
@@ -101,6 +105,26 @@ fn a_missing_first_segment_is_copied_or_reported() {
             assert_eq!((log.log_start(), log.accepted_end()), (start, Offset(END)));
         }
     }
+}
+
+#[test]
+fn deleted_frames_need_no_source() {
+    let ((mut machine, log), (other, source)) = (filled(1, 1), filled(2, 1));
+    let start = Offset(50);
+    let kept = ReplicaRun::check(ID, vec![other.read_all(&source, start).into()]).unwrap();
+    machine
+        .run(async move { log.set_log_start(start).await })
+        .unwrap();
+    let restarted = source.clone();
+    other
+        .run(async move { restarted.reset(start).await })
+        .unwrap();
+    source.append_replica(now(), &kept).unwrap();
+    other.write(&source);
+    (2..8).for_each(|frame| flip(&machine, 0, frame));
+    let (log, _) = machine.restart();
+    machine.run(repair(log.clone(), source.clone())).unwrap();
+    assert_eq!(machine.records(&log, start), other.records(&source, start));
 }
 
 #[test]

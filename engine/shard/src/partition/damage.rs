@@ -146,7 +146,11 @@ impl Partition {
     }
 
     fn own_proposal(&self, epoch: BrokerEpoch) -> Option<Proposal> {
-        if !self.is_damaged() || !self.awaits_other_copy() {
+        // A repaired leader that cannot resume its epoch also needs a successor.
+        let is_stranded =
+            self.role.has_failed() && !self.log.is_latched() && !self.log.has_damage();
+        let wants_successor = is_stranded || self.is_damaged() && self.awaits_other_copy();
+        if !wants_successor {
             return None;
         }
         self.repair

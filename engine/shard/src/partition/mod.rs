@@ -76,7 +76,7 @@ pub use held_back::BlockingTransaction;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 pub(crate) use other_copies::RESTART_TIMEOUT;
-pub(crate) use rebuild::{CopyResponse, OtherReplica, OtherReplicas};
+pub(crate) use rebuild::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 pub use records::{BatchRefusal, ValidationLevel, ValidationSampler};
 pub(crate) use remote::RemoteStores;
 pub use remote::{Access, LogRead, RemoteReadFailure, RemoteReadStats, Residence, time_of};

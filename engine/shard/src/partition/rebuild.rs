@@ -1,4 +1,4 @@
-//! Copies the damaged ranges of a log from the other replicas, whatever their role.
+//! Copies the damaged ranges of a log from the other replicas, whatever their role, or the bucket.
 //!
 //! This removes nothing, so it precedes the remedies of [`super::damage`], which truncate or skip.
 
@@ -8,10 +8,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_model::{BrokerId, ErrorCode, LogId};
+use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_storage::{CopyRequest, ReplicaSource};
+use millrace_storage::{CopyRequest, ReplicaSource, Replicas};
 
 use super::other_copies::RESTART_TIMEOUT;
 use super::{Partition, Remedy};
@@ -22,8 +22,9 @@ use crate::planted::{Planted, is_planted};
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
-/// The frames that another broker sends, which are empty if it lacks them. An earlier release
-/// responds with `INVALID_REQUEST`.
+/// The frames that a source sends, which are empty if it has lost them or never had them.
+/// `OFFSET_OUT_OF_RANGE` means that its log does not match the request, and `INVALID_REQUEST` comes
+/// from an earlier release.
 pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, Refusal>>>>;
 
 /// A shard's access to the replicas on other brokers.
@@ -34,6 +35,9 @@ pub(crate) trait OtherReplicas {
     /// Reads frames from a broker's replica.
     fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse;
 
+    /// Reads frames from the bucket, if the topic is tiered.
+    fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse;
+
     /// Returns whether the topic prefers a loss to waiting for a replica.
     fn accepts_loss(&self, log: LogId) -> bool;
 }
@@ -42,48 +46,75 @@ pub(crate) trait OtherReplicas {
 pub(crate) struct OtherReplica {
     pub(crate) broker: BrokerId,
     pub(crate) is_leader: bool,
+    /// Whether it is in sync or eligible.
+    pub(crate) is_complete: bool,
     pub(crate) is_online: bool,
 }
 
 /// The sources of one attempt.
-pub(super) struct Sources {
+pub(crate) struct Sources {
     replicas: Rc<dyn OtherReplicas>,
     log: LogId,
     /// The brokers that did not respond, and may have the frames.
     unreachable: RefCell<BTreeSet<BrokerId>>,
+    /// The error of a bucket that may have them.
+    pub(crate) bucket_error: RefCell<Option<Refusal>>,
     /// Whether every other replica has responded that it lacks the same frame.
     is_lost: Cell<bool>,
 }
 
 impl ReplicaSource for Sources {
-    fn read(&self, request: CopyRequest) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+    fn read(
+        &self,
+        request: CopyRequest,
+        wanted: Replicas,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
         Box::pin(async move {
-            let mut is_certain = true;
-            for OtherReplica {
-                broker, is_online, ..
-            } in self.replicas.of(self.log)
-            {
-                if is_online && !self.unreachable.borrow().contains(&broker) {
-                    match self.replicas.read(broker, self.log, request.clone()).await {
-                        Ok(frames) if frames.is_empty() => continue,
-                        Ok(frames) => return frames,
-                        Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {
-                            is_certain = false;
-                            continue;
-                        }
-                        Err(_) => {}
+            let mut is_lost = true;
+            for replica in self.replicas.of(self.log) {
+                match self.read_from(&replica, request.clone()).await {
+                    Some(frames) if frames.is_empty() => {}
+                    Some(frames) if replica.is_complete || wanted == Replicas::Any => {
+                        return frames;
                     }
+                    _ => is_lost = false,
                 }
-                self.unreachable.borrow_mut().insert(broker);
             }
-            self.is_lost
-                .set(is_certain && self.unreachable.borrow().is_empty());
+            match self.replicas.read_bucket(self.log, request).await {
+                Ok(frames) if !frames.is_empty() => return frames,
+                result => self.bucket_error.replace(result.err()),
+            };
+            self.is_lost.set(is_lost);
             Vec::new()
         })
     }
 }
 
 impl Sources {
+    pub(crate) fn new(replicas: Rc<dyn OtherReplicas>, log: LogId) -> Self {
+        Self {
+            replicas,
+            log,
+            unreachable: RefCell::default(),
+            bucket_error: RefCell::default(),
+            is_lost: Cell::new(false),
+        }
+    }
+
+    /// Returns `None` if the replica may have the frames but does not supply them.
+    async fn read_from(&self, replica: &OtherReplica, request: CopyRequest) -> Option<Vec<u8>> {
+        if replica.is_online && !self.unreachable.borrow().contains(&replica.broker) {
+            let response = self.replicas.read(replica.broker, self.log, request).await;
+            match response.map_err(|it| it.code) {
+                Ok(frames) => return Some(frames),
+                Err(ErrorCode::InvalidRequest | ErrorCode::OffsetOutOfRange) => return None,
+                Err(_) => {}
+            }
+        }
+        self.unreachable.borrow_mut().insert(replica.broker);
+        None
+    }
+
     /// Returns the unreachable replicas that are worth waiting for before `remedy` is applied.
     fn awaited(&self, remedy: Remedy) -> Vec<OtherReplica> {
         let mut awaited = self.replicas.of(self.log);
@@ -102,12 +133,31 @@ impl Sources {
 impl Partition {
     pub(super) fn sources(&self) -> Option<Sources> {
         let replicas = Rc::clone(self.context.other_replicas.get()?);
-        (!self.is_alone() && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources {
-            replicas,
-            log: self.id,
-            unreachable: RefCell::default(),
-            is_lost: Cell::new(false),
-        })
+        let exist = !self.is_alone() || self.log.settings().tiers();
+        (exist && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources::new(replicas, self.id))
+    }
+
+    /// Returns whether the leader has this log's record at `offset`. An earlier release is trusted.
+    pub(super) async fn leader_has(&self, offset: Offset) -> bool {
+        let Some((replicas, epoch)) = self
+            .context
+            .other_replicas
+            .get()
+            .zip(self.log.epoch_at(offset))
+        else {
+            return true;
+        };
+        let Some(leader) = replicas.of(self.id).into_iter().find(|it| it.is_leader) else {
+            return false;
+        };
+        let request = CopyRequest {
+            offsets: offset..offset.plus(1),
+            anchor: Some((offset, epoch)),
+        };
+        match replicas.read(leader.broker, self.id, request).await {
+            Ok(frames) => !frames.is_empty(),
+            Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
+        }
     }
 
     /// Returns whether to try the other replicas now. A leader with a successor resigns first, so
@@ -133,7 +183,7 @@ impl Partition {
                     millrace_log::warn!(
                         partition = self.name(),
                         bytes,
-                        "stored records were damaged and have been copied from other replicas"
+                        "stored records were damaged and have been restored from another copy"
                     );
                     continue;
                 }
@@ -151,11 +201,15 @@ impl Partition {
             let failed_at = now();
             while self.wants_rebuild() && self.repair.remedy() == remedy {
                 let awaited = sources.awaited(remedy);
-                if awaited.is_empty() || elapsed(started_at) >= RESTART_TIMEOUT {
+                let awaits_bucket =
+                    remedy == Remedy::Skip && sources.bucket_error.borrow().is_some();
+                if awaited.is_empty() && !awaits_bucket || elapsed(started_at) >= RESTART_TIMEOUT {
                     self.repair.is_lost.set(sources.is_lost.get());
                     return self.repair.failed_rebuild.set(Some(remedy));
                 }
-                if elapsed(failed_at) >= backoff && awaited.iter().any(|it| it.is_online) {
+                if elapsed(failed_at) >= backoff
+                    && (awaits_bucket || awaited.iter().any(|it| it.is_online))
+                {
                     break;
                 }
                 sleep(MIN_BACKOFF).await;

@@ -6,14 +6,14 @@
 //! removed at the next start.
 //!
 //! **Invariant:** a log is removed only if the metadata shows its deletion or reassignment. A log
-//! that the metadata has never listed is *unexplained*, and stays where it is.
+//! that the metadata has never assigned to this broker is *unexplained*, and stays where it is.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_config::data_dir::DirectoryIndex;
-use millrace_controller::RecordedTopics;
+use millrace_controller::RecordedReplicas;
 use millrace_model::LogId;
 use millrace_net::Stint;
 use millrace_replication::cluster::TIERED_STORAGE;
@@ -34,15 +34,15 @@ const ENTRIES_PER_LOOKUP: usize = 100;
 /// Deleted logs whose directories have to be removed.
 pub(super) struct DeletedLogs {
     queues: RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>,
-    recorded_topics: RecordedTopics,
+    recorded_replicas: RecordedReplicas,
     unexplained: RefCell<BTreeSet<LogId>>,
 }
 
 impl DeletedLogs {
-    pub(super) fn new(recorded_topics: RecordedTopics) -> Self {
+    pub(super) fn new(recorded_replicas: RecordedReplicas) -> Self {
         Self {
             queues: RefCell::default(),
-            recorded_topics,
+            recorded_replicas,
             unexplained: RefCell::default(),
         }
     }
@@ -101,14 +101,13 @@ impl Shard {
         }
     }
 
-    /// Returns whether the metadata lists a log, or has listed its topic until a deletion.
+    /// Returns whether the metadata assigns a log to this broker, or did so until a deletion or
+    /// reassignment.
     pub(super) fn is_explained(&self, log: LogId) -> bool {
-        let cluster = self.metadata.cluster();
-        match cluster.topic(log.topic) {
-            _ if is_planted(Planted::UnknownLogsRemoved) => true,
-            Some(_) => cluster.partition_of(log).is_some(),
-            None => self.deleted_logs.recorded_topics.contains(&log.topic),
-        }
+        let was_held = self.deleted_logs.recorded_replicas.contains(&log.parent());
+        self.metadata.is_held(log)
+            || was_held && !self.metadata.is_held(log.parent())
+            || is_planted(Planted::UnknownLogsRemoved)
     }
 
     /// Removes this shard's logs in a directory that were deleted or reassigned, and reports the
@@ -127,7 +126,7 @@ impl Shard {
                 remove_if_obsolete(self, directory, log).await;
             } else if directory.storage().may_have_log(log).await && !self.partitions.is_in_use(log)
             {
-                millrace_log::warn!(%log, "a log belongs to no known topic and is kept; see `millctl log set-aside`");
+                millrace_log::warn!(%log, "a log is not assigned to this broker, but no deletion is recorded, so it is kept; see `millctl log set-aside`");
                 self.deleted_logs.unexplained.borrow_mut().insert(log);
             }
         }

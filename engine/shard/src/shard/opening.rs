@@ -15,11 +15,11 @@ use millrace_storage::{OpenError, RecoveryReport};
 use super::access::is_about_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
-use super::recovery::Candidates;
+use super::recovery::{Candidates, repair_only_replica};
 use super::{Shard, dynamic, partition_count};
 use crate::clock;
 use crate::partition::replicas::FindPartition;
-use crate::partition::{Directory, Partition, Remedy, partition_name, skip_damage};
+use crate::partition::{Directory, Partition, Remedy, partition_name};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
@@ -357,7 +357,7 @@ async fn recover(
                     .is_ok_and(|it| it.replicas.len() == 1)
             };
             if log.has_damage() && is_alone() {
-                skip_damage(&name, &log, None).await;
+                Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
             shard.check_mounted(&directory).await?;
             let partition = Partition::new(id, log, directory, shard.replicas());

@@ -41,11 +41,11 @@ impl Shard {
         self.replicas.get_or_init(|| {
             let context = ReplicaContext::new(self.replica_context_parts());
             context.remote.connect(Rc::downgrade(self));
+            context
+                .other_replicas
+                .get_or_init(|| Rc::new(PeerReplicas(Rc::downgrade(self))));
             if let Some(peers) = self.peers.clone() {
                 let shard = Rc::downgrade(self);
-                context
-                    .other_replicas
-                    .get_or_init(|| Rc::new(PeerReplicas(shard.clone())));
                 context.link(PeerLink { peers, shard });
             }
             context

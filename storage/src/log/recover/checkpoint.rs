@@ -14,7 +14,7 @@ use crate::scan::{Item, Scanner, Step};
 use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
 use crate::start_file::MAX_START_FILE_LEN;
-use millrace_model::FRAME_HEADER_LEN;
+use millrace_model::{FRAME_HEADER_LEN, WriteHeader};
 use std::rc::Rc;
 
 /// A smaller segment is scanned with one read, so it gets no checkpoint.
@@ -85,6 +85,7 @@ impl<D: Disk> Recovery<'_, D> {
         let Some((segment, state)) = self.read_checkpoint(&self.segments[n]).await else {
             return Ok(None);
         };
+        self.checkpoint_end = segment.end;
         // The last frame must be followed by the header that confirms it, and by nothing else.
         let file = self.open(segment.base, OpenMode::Read).await?;
         let page = file
@@ -106,6 +107,42 @@ impl<D: Disk> Recovery<'_, D> {
         self.last_file_len = file.len().await?;
         self.segments[n] = segment;
         Ok(Some(state))
+    }
+
+    /// If the scan has ended below the checkpoint, appends a gap and a write header that confirms
+    /// the missing records, so that every later recovery finds the damage. Returns whether it did.
+    pub(super) async fn confirm_missing_end(
+        &mut self,
+        (epochs, _): &ReplayState,
+    ) -> Result<bool, DiskError> {
+        let end = self.checkpoint_end;
+        let Some(last) = self
+            .segments
+            .back()
+            .filter(|it| it.end < end && self.damage.is_none())
+        else {
+            return Ok(false);
+        };
+        let header = WriteHeader {
+            magic: WriteHeader::MAGIC,
+            checksum: 0,
+            frames_len: 0,
+            leader_epoch: epochs.latest().unwrap_or_default(),
+            next_offset: end,
+            durable_end: end,
+            log_start: self.log_start_seen,
+            timestamp: self.now,
+            reserved: [0; 2],
+        };
+        let file = self
+            .open(last.base, OpenMode::Write(Durability::OnSync))
+            .await?;
+        let at = last.data_end.block_ceil().plus(BLOCK_LEN);
+        file.write_at(&self.storage.page_of(&header.seal(self.seed)), at.0)
+            .await?;
+        file.sync().await?;
+        self.has_checkpoint = false;
+        Ok(true)
     }
 
     async fn read_checkpoint(&self, active: &Segment) -> Option<(Segment, ReplayState)> {

@@ -46,7 +46,9 @@ impl Partition {
             // An in-sync follower's leader has stayed up or compared its log.
             _ if self.role.in_sync.get() => {}
             // Such a replica is routinely reset to copy records that the leader has.
-            Cut::Reset(_) if settings.cleanup_policy.compacts() || settings.tiers() => {}
+            Cut::Reset(to)
+                if (settings.cleanup_policy.compacts() || settings.tiers())
+                    && self.leader_has(to.max(self.log.local_start())).await => {}
             Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
         }
         match (cut, snapshot.cloned()) {
@@ -57,13 +59,27 @@ impl Partition {
         }
     }
 
-    /// Keeps a copy of the records from `from` on.
+    /// Keeps a copy of the records from `from` on. Only committed ones are worth an error.
     pub(super) async fn set_aside(
         &self,
         from: Offset,
         is_committed: bool,
     ) -> Result<(), ChangeError> {
-        match self.log.set_aside(from, is_committed).await? {
+        let len = self.log.estimate_len(from..self.log.ack_end());
+        let kept = match self.directory().state().space() {
+            // An attempt would fill the disk for the other logs.
+            Some(space) if space.usable < len => Err(Latch::Full.into()),
+            _ => self
+                .log
+                .set_aside(from, is_committed)
+                .await
+                .map_err(ChangeError::from),
+        };
+        if let (Err(error), false) = (&kept, is_committed) {
+            millrace_log::warn!(partition = self.name(), %from, %error, "cannot keep a copy of the truncated records");
+            return Ok(());
+        }
+        match kept? {
             Some(file) if is_committed => {
                 millrace_log::error!(
                     partition = self.name(),

@@ -31,6 +31,9 @@ use crate::{clock, join, tasks};
 /// How long a candidate waits for replicas without which it could accept writes.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
+/// How long it waits for an eligible one if the others are behind.
+const ELIGIBLE_WAIT: Duration = Duration::from_secs(30);
+
 /// The bounds of the pause between rounds, which doubles while nothing changes.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
@@ -270,9 +273,17 @@ fn decide(
     if !awaited.is_empty() && !rivals.iter().any(Rival::is_witness) {
         let better = this.unverified.borrow().get(&log).copied().flatten();
         let expects_more = is_opening || better.is_some_and(|it| awaited.contains(&it));
+        // No replica that has responded reaches as far, so none shows that this log is complete.
+        let is_unconfirmed = !rivals.iter().any(|it| it.contains_all(own))
+            && awaited.iter().any(|it| state.eligible.contains(it));
+        let wait = match (expects_more, is_unconfirmed) {
+            (true, _) => RESTART_TIMEOUT,
+            (false, true) => ELIGIBLE_WAIT,
+            (false, false) => SHORT_WAIT,
+        };
         election.started_at.update(|it| it.or(Some(now())));
         if election.started_at.get().map(elapsed)
-            < Some(max_wait(shard, log, &state, &awaited, expects_more))
+            < Some(max_wait(shard, log, &state, &awaited, wait))
         {
             election.awaited.replace(awaited);
             return;
@@ -290,7 +301,7 @@ fn max_wait(
     log: LogId,
     state: &cluster::Partition,
     awaited: &[BrokerId],
-    expects_more: bool,
+    usual: Duration,
 ) -> Duration {
     let cluster = shard.metadata.cluster();
     let topic = cluster.topic(log.topic).expect("the partition exists");
@@ -305,8 +316,8 @@ fn max_wait(
         };
     }
     // Waiting costs little while too few replicas are present to commit anything.
-    match expects_more || state.replicas.len() - awaited.len() < cluster.min_in_sync(topic) {
+    match state.replicas.len() - awaited.len() < cluster.min_in_sync(topic) {
         true => RESTART_TIMEOUT,
-        false => SHORT_WAIT,
+        false => usual,
     }
 }

@@ -80,18 +80,19 @@ impl Rival {
 
     /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
     pub(super) fn plan(&self, own: &[OwnLog], epoch: LeaderEpoch) -> Option<Plan> {
-        let pairs = || own.iter().zip(&self.logs);
-        let contains_all = pairs().all(|(own, other)| self.view(other).contains(own.position));
+        let contains_all = self.contains_all(own);
         let may_lead = self.is_witness() || self.is_sound() && contains_all;
         // Records of a later epoch mean that this broker has been replaced.
-        pairs()
+        own.iter()
+            .zip(&self.logs)
             .filter(|(_, it)| it.last_epoch < Some(epoch))
             .find_map(|(own, other)| {
                 let end = own.position.end;
                 // A copy of compacted records may lack the tombstones of the candidate's keys.
                 let is_far = other.end > end.plus(MAX_COPIED_OFFSETS) || other.compacted_end > end;
                 let step = match self.view(other).catch_up(own.position, &own.epochs)? {
-                    CatchUp::Append if is_far && may_lead => CatchUp::HandOver,
+                    CatchUp::Append if is_far && may_lead && contains_all => CatchUp::HandOver,
+                    CatchUp::HandOver if !self.is_sound() => return None,
                     step => step,
                 };
                 Some(Plan {
@@ -102,6 +103,13 @@ impl Rival {
                     may_lead,
                 })
             })
+    }
+
+    /// Returns whether each of the candidate's logs is a prefix of this replica's.
+    pub(super) fn contains_all(&self, own: &[OwnLog]) -> bool {
+        own.iter()
+            .zip(&self.logs)
+            .all(|(own, other)| self.view(other).contains(own.position))
     }
 
     fn is_sound(&self) -> bool {
@@ -129,7 +137,10 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
     let (name, from, step) = (partition.name(), partition.position().0.end, plan.step);
     millrace_log::info!(partition = name, broker = %plan.broker, %from, to = %plan.end, ?step, "another replica has records that the elected leader lacks");
     let result = match step {
-        CatchUp::Truncate(to) => partition.truncate_diverged(state.leader_epoch, to).await,
+        CatchUp::Truncate(to) => match partition.truncate_diverged(state.leader_epoch, to).await {
+            Err(_) => hand_over(shard, plan, state).await,
+            done => done,
+        },
         CatchUp::HandOver => hand_over(shard, plan, state).await,
         CatchUp::Append => match append(shard, &partition, plan, state.leader_epoch).await {
             Ok(Outcome::CompareAgain) => Ok(()),
@@ -162,7 +173,12 @@ async fn append(
         };
         let frames = match read(shard, plan.broker, plan.log, request).await {
             Ok(frames) => frames,
-            Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
+            Err(refusal)
+                if matches!(
+                    refusal.code,
+                    ErrorCode::KafkaStorageError | ErrorCode::OffsetOutOfRange
+                ) =>
+            {
                 return Ok(Outcome::Unusable);
             }
             // A replica that does not respond must not be made the leader.

@@ -2,16 +2,19 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | `bucket` | reads uploaded records for a repair |
 //! | `candidates` | keeps a restarted replica from leading until its logs are compared |
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
 
+mod bucket;
 mod candidates;
 mod catch_up;
 mod requests;
 pub(super) mod scrubber;
 
+pub(super) use bucket::repair_only_replica;
 pub(super) use candidates::Candidates;
 pub(super) use requests::PeerReplicas;
 pub use requests::respond;
@@ -29,8 +32,14 @@ pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
 /// Describes the records that the shard keeps without serving them.
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
     let unknown = shard.deleted_logs.unexplained().into_iter();
+    let unknown = unknown.filter(|log| !shard.metadata.is_held(*log));
     let mut all: Vec<_> = unknown
-        .map(|log| (log, format!("the log {log} belongs to no known topic")))
+        .map(|log| {
+            (
+                log,
+                format!("the log {log} is kept although it is not assigned to this broker"),
+            )
+        })
         .collect();
     for partition in shard.open_partitions() {
         let files = partition.log().set_aside_files().into_iter();

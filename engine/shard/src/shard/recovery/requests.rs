@@ -15,7 +15,7 @@ use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
 };
 
-use super::scrubber;
+use super::{bucket, scrubber};
 use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
 use crate::peers::strange;
 use crate::shard::Shard;
@@ -105,7 +105,17 @@ async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Ve
     let partition = shard.open_partition(log).ok_or_else(closed)?;
     let frames = partition.log().read_copy(request).await;
     partition.see_to_damage();
-    frames.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
+    let frames =
+        frames.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
+    let (log, from) = (partition.log(), request.offsets.start);
+    if frames.is_empty() && !log.has_damage() && !partition.is_lost_at(from) && from < log.ack_end()
+    {
+        return Err(Refusal::new(
+            ErrorCode::OffsetOutOfRange,
+            "the log starts later or has other epochs",
+        ));
+    }
+    Ok(frames)
 }
 
 /// Returns the shard that has a broker's replica, if it can be expected to respond.
@@ -208,15 +218,20 @@ impl OtherReplicas for PeerReplicas {
         let replica = |broker| OtherReplica {
             broker,
             is_leader: state.leader == Some(broker),
+            is_complete: state.in_sync.contains(&broker) || state.eligible.contains(&broker),
             is_online: online_shard(&shard.metadata.cluster(), broker, log).is_some(),
         };
         state.replicas.into_iter().map(replica).collect()
     }
 
     fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse {
-        let stopped = || Refusal::new(ErrorCode::BrokerNotAvailable, "the shard has stopped");
         let shard = self.0.upgrade().ok_or_else(stopped);
         Box::pin(async move { read(&*shard?, broker, log, request).await })
+    }
+
+    fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse {
+        let shard = self.0.upgrade().ok_or_else(stopped);
+        Box::pin(async move { bucket::read(&*shard?, log, &request).await })
     }
 
     fn accepts_loss(&self, log: LogId) -> bool {
@@ -227,4 +242,8 @@ impl OtherReplicas for PeerReplicas {
                 .is_some_and(|it| cluster.allows_unclean_leader(it))
         })
     }
+}
+
+fn stopped() -> Refusal {
+    Refusal::new(ErrorCode::BrokerNotAvailable, "the shard has stopped")
 }

@@ -58,7 +58,7 @@ pub(super) enum LogCommand {
     },
     /// List, export or purge the records that a broker keeps without serving them.
     ///
-    /// These are logs that belong to no known topic, and records that a follower had to truncate.
+    /// These are logs that are not assigned to the broker, and records that a follower had to truncate.
     SetAside(set_aside::Options),
 }
 

@@ -63,8 +63,8 @@ struct Report {
 }
 
 /// The content of `meta.properties`.
-struct Identity {
-    broker: BrokerId,
+pub(super) struct Identity {
+    pub(super) broker: BrokerId,
     cluster: ClusterId,
     layout: u32,
 }
@@ -141,7 +141,7 @@ fn recover(
     Ok(report)
 }
 
-fn identity(dir: &Path) -> Option<Identity> {
+pub(super) fn identity(dir: &Path) -> Option<Identity> {
     let text = fs::read_to_string(dir.join("meta.properties")).ok()?;
     let value = |key| text.lines().find_map(|line| line.strip_prefix(key));
     Some(Identity {

@@ -17,6 +17,7 @@ use super::directories::{LogDirectory, Logs, metadata_directory};
 use super::dump::record_json;
 use super::look;
 use super::names::read_metadata;
+use super::recover::identity;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Options {
@@ -77,16 +78,22 @@ pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
 
 fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
     let cluster = read_metadata(&metadata_directory(dir).unwrap_or_else(|| dir.to_owned()))?;
-    if cluster.id().is_none() {
+    let Some(identity) = identity(dir).filter(|_| cluster.id().is_some()) else {
         return Err(Failure::not_found(format!(
             "{} is not a data directory with metadata",
             dir.display()
         )));
-    }
+    };
     let mut entries = Vec::new();
     for log in &logs.logs {
-        if cluster.partition_of(log.id).is_none() {
-            let reason = "belongs to no known topic".to_owned();
+        if cluster
+            .partition_of(log.id)
+            .is_none_or(|it| !it.replicas.contains(&identity.broker))
+        {
+            let reason = format!(
+                "{} is not assigned to this broker",
+                log.name.as_deref().unwrap_or("the log")
+            );
             entries.push(Entry {
                 entry: log.id.to_string(),
                 reason,

@@ -164,3 +164,29 @@ fn logs_survive_the_loss_of_all_metadata() {
         },
     );
 }
+
+#[test]
+fn the_only_replica_is_repaired_from_the_bucket() {
+    for is_running in [true, false] {
+        let settings = [("local.retention.ms", "3600000"), ("segment.ms", "3600000")];
+        let script = super::Script::start_with(1, &[2], &settings, "log.scrub.interval.ms = 1000");
+        (0..4).for_each(|it| assert_eq!(script.produce(10 * it..10 * it + 10), 10 * it));
+        script.until("all records are uploaded", || {
+            script.head().tiered_end.0 == 40
+        });
+        if !is_running {
+            script.stop(2);
+        }
+        let id = script.metadata().log.topic.to_string();
+        assert!(files::apply(
+            &script.disk(2),
+            &id,
+            Target::ActiveSegment,
+            Damage::Flipped(50),
+            &[].into()
+        ));
+        script.restart(2);
+        script.pass(Duration::from_secs(5));
+        assert_eq!(script.read(2, 0..40), Vec::from_iter(0..40));
+    }
+}

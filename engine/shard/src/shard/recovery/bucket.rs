@@ -1,0 +1,86 @@
+//! Repairs a damaged local log with the records that it has uploaded.
+
+use std::rc::Rc;
+
+use millrace_model::{ErrorCode, FrameHeader, LogId, Offset};
+use millrace_replication::Refusal;
+use millrace_storage::CopyRequest;
+use millrace_tier::{Bucket, Priority, Seek, TierError, find, load_head, load_object};
+
+use super::PeerReplicas;
+use crate::partition::{PartitionLog, Sources, skip_damage};
+use crate::shard::Shard;
+
+/// Repairs a partition's only replica while it is opened, and skips what the bucket lacks too.
+///
+/// # Errors
+/// The bucket may have the records, but cannot be read.
+pub(in crate::shard) async fn repair_only_replica(
+    shard: &Rc<Shard>,
+    name: &str,
+    log: &PartitionLog,
+) -> Result<(), Refusal> {
+    if !log.settings().tiers() {
+        skip_damage(name, log, None).await;
+        return Ok(());
+    }
+    let sources = Sources::new(Rc::new(PeerReplicas(Rc::downgrade(shard))), log.id());
+    while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
+    if log.has_damage() {
+        sources.bucket_error.take().map_or(Ok(()), Err)?;
+        skip_damage(name, log, Some(&sources)).await;
+    }
+    Ok(())
+}
+
+/// Returns an object's frames from the one with the first requested offset, or none.
+pub(super) async fn read(
+    shard: &Shard,
+    log: LogId,
+    request: &CopyRequest,
+) -> Result<Vec<u8>, Refusal> {
+    let is_tiered = shard.metadata.settings(log).is_ok_and(|it| it.tiers());
+    let Some(bucket) = shard.bucket().filter(|_| is_tiered) else {
+        return Ok(Vec::new());
+    };
+    match read_object(&*bucket, log, request).await {
+        Err(error @ TierError::Bucket(_)) => {
+            let message = format!("a damaged log waits for its records in remote storage: {error}");
+            Err(Refusal::new(ErrorCode::KafkaStorageError, message))
+        }
+        frames => Ok(frames.unwrap_or_default()),
+    }
+}
+
+async fn read_object(
+    bucket: &dyn Bucket,
+    log: LogId,
+    request: &CopyRequest,
+) -> Result<Vec<u8>, TierError> {
+    let from = request.offsets.start;
+    let Some(head) = load_head(bucket, log, Priority::Read).await? else {
+        return Ok(Vec::new());
+    };
+    let epoch_at = |offset: Offset| {
+        head.epochs
+            .starts()
+            .iter()
+            .rfind(|it| it.start <= offset)
+            .map(|it| it.epoch)
+    };
+    let matches = request
+        .anchor
+        .is_none_or(|(at, epoch)| [epoch_at(at), epoch_at(from)].contains(&Some(epoch)));
+    let entry = find(bucket, &head, Seek::Offset(from), Priority::Read).await?;
+    let Some(entry) = entry.filter(|it| matches && it.base() <= from) else {
+        return Ok(Vec::new());
+    };
+    let (_, object) = load_object(bucket, log, &entry, Priority::Read).await?;
+    let mut frames = &object[..];
+    while let Ok(header) = FrameHeader::parse(frames, log.checksum_seed())
+        && header.next_offset() <= from
+    {
+        frames = &frames[header.len()..];
+    }
+    Ok(frames.to_vec())
+}
