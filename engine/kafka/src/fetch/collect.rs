@@ -345,12 +345,16 @@ impl<'a> FetchState<'a> {
     /// Fills the response from the backlogs that surveys have found. This may be cancelled.
     async fn read_backlog(&mut self, limit: Limit) {
         let mut held_before = None;
+        // Otherwise, every partition would be read in turn for the last bytes of a full response.
+        let min_bytes = self
+            .min_bytes
+            .min(limit.max_bytes - limit.max_bytes / UNUSED_PART);
         loop {
             let rest = self.rest_of(limit);
             let space = Space {
                 bytes: rest.max_bytes,
                 at_least_one: rest.at_least_one,
-                needs_more: self.held < self.min_bytes.max(1),
+                needs_more: self.held < min_bytes.max(1),
             };
             let was_futile = held_before.replace(self.held) == Some(self.held);
             let is_full = |part: usize| !space.needs_more && space.bytes <= limit.max_bytes / part;

@@ -194,7 +194,7 @@ async fn retry<T, E: Clone + Into<Refusal>, F: Future<Output = Result<T, E>>>(
 
 /// Returns whether a document is unreadable because of damage, and not because of a later format.
 fn is_damage(why: &str) -> bool {
-    !why.ends_with(&DocumentError::Version.to_string())
+    why.ends_with(&DocumentError::Damaged.to_string())
 }
 
 /// Returns a hash that detects changes within one process.

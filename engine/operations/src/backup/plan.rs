@@ -65,7 +65,7 @@ impl RestorePlan {
             let Some(topic) = snapshot
                 .topics
                 .get(&id.to_string())
-                .filter(|_| is_damage(&why))
+                .filter(|_| damage.is_none_or(|why| is_damage(why)))
             else {
                 plan.warnings
                     .push(format!("a topic is not restored: {why}"));

@@ -69,7 +69,7 @@ impl TopicPlan {
         for (partition, head) in heads.iter().enumerate() {
             if let Some(why) = &head.failure {
                 warnings.push(format!(
-                    "partition {name}-{partition} is unavailable: {why}"
+                    "partition {name}-{partition} is unavailable: {why}; a cluster restore sets its group offsets to 0, so reset them before consumers resume"
                 ));
             }
             for offsets in &head.missing {

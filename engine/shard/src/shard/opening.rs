@@ -17,6 +17,7 @@ use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
 use super::recovery::{Candidates, repair_only_replica};
 use super::{Shard, dynamic, partition_count};
+use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
 use crate::partition::{Directory, Partition, Remedy, partition_name};
@@ -324,8 +325,7 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
     let head = shard.head_for_opening(id).await;
     let turn = shard.openings.turn(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
-    let result = Box::pin(recover(&shard, directory, id, settings, head)).await;
-    drop(turn);
+    let result = Box::pin(recover(&shard, directory, id, settings, head, turn)).await;
     finish_opening(shard, id, result).await;
 }
 
@@ -335,6 +335,7 @@ async fn recover(
     id: LogId,
     settings: Rc<TopicSettings>,
     head: Option<Box<millrace_tier::Head>>,
+    turn: Permit,
 ) -> Result<Rc<Partition>, Refusal> {
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
@@ -364,6 +365,8 @@ async fn recover(
             if !shard.has_the_only_copy(id) {
                 partition.bound_cleanup();
             }
+            // A slow store must not delay the opening of other logs.
+            drop(turn);
             shard.continue_from_store(&partition, head).await?;
             shard.assign(&partition);
             partition.note_trouble();

@@ -239,6 +239,8 @@ impl<I: Incoming> Reader<'_, I> {
         if let Some((partition, _)) = self.puller.in_session(log, session) {
             partition.hold_evictions(bytes.get(TierState::LEN) == Some(&1));
             partition.learn_tier(TierState::decode(tier));
+            // The leader may not have compared this head with the store.
+            partition.set_comparison(crate::partition::Comparison::Pending);
         }
         Ok(())
     }

@@ -78,7 +78,8 @@ impl Shard {
         let is_behind = level == DiskLevel::AtLimit
             && partition.is_leader()
             && log.settings().uploads()
-            && log.estimate_len(backlog) > tolerated;
+            && (log.estimate_len(backlog) > tolerated
+                || progress.eviction_failure.borrow().is_some());
         let refuses =
             is_behind || log.settings().tiers() && partition.comparison() == Comparison::Differs;
         // The producers of a topic with delayed delivery append to its waiting log.

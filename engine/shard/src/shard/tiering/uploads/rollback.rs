@@ -114,6 +114,10 @@ impl Shard {
         partition: &Partition,
     ) -> Result<Comparison, Box<dyn Error>> {
         let (bucket, log) = (&*self.require_bucket()?, partition.log());
+        if partition.is_damaged() {
+            // The log may continue after the damage.
+            return Ok(Comparison::Pending);
+        }
         let local_end = log.accepted_end();
         match has_diverged(bucket, head, partition).await {
             Ok(false) => self.skip_epochs(head).await?,

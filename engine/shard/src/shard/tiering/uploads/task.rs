@@ -68,11 +68,11 @@ impl Uploader {
     }
 
     /// Runs until the partition is closed. A waiting task does not keep it open.
-    pub(super) async fn run(mut self, partition: Weak<Partition>) {
+    pub(super) async fn run(mut self, weak: Weak<Partition>) {
         // The settings may be outdated until then.
         self.shard.joined().wait().await;
         let progress = Rc::clone(&self.progress);
-        while let Some(partition) = partition.upgrade().filter(|it| it.ended_with().is_none()) {
+        while let Some(partition) = weak.upgrade().filter(|it| it.ended_with().is_none()) {
             let (changed, woken) = (partition.changed(), progress.wake.notified());
             let ended = async {
                 partition.ended().await;
@@ -88,7 +88,15 @@ impl Uploader {
                 Next::Continue => sleep(MIN_PAUSE).await,
                 Next::Wait(None) => or(woken, changed).await,
                 Next::Wait(Some(wait)) => or(or(woken, changed), sleep(wait)).await,
-                Next::Retry(wait) => sleep(wait).await,
+                Next::Retry(wait) => {
+                    // A failure of one leadership must not keep the next from accepting records.
+                    let replaced = async {
+                        while weak.upgrade().is_some_and(|it| it.leads_in() == self.epoch) {
+                            sleep(BUSY_CHECK_PAUSE).await;
+                        }
+                    };
+                    or(sleep(wait), replaced).await;
+                }
             }
         }
     }

@@ -12,7 +12,8 @@ use millrace_model::{FrameHeader, LeaderEpoch, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 use millrace_tier::{
-    Bucket, Head, Priority, Seek, TierError, find, keys, load_frame_header, load_head, load_index,
+    Bucket, BucketError, Head, Priority, Seek, TierError, find, keys, load_frame_header, load_head,
+    load_index,
 };
 
 use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
@@ -184,7 +185,9 @@ pub(super) async fn has_diverged(
     let runs = log
         .read_for_replica(last, 1, Offset(u64::MAX))
         .await
-        .unwrap_or_default();
+        .map_err(|error| {
+            BucketError::Unavailable(format!("the local log cannot be compared with it: {error}"))
+        })?;
     let parse = |bytes| FrameHeader::parse(bytes, head.log.checksum_seed()).ok();
     // Compaction merges empty frames, so they do not identify a batch.
     let has_records = |frame: &FrameHeader| frame.record_count > 0;
