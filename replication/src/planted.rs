@@ -4,6 +4,8 @@
 millrace_model::planted_faults! {
     /// A voter elects a candidate whose log is shorter than its own.
     VoteForShorterLog,
+    /// After a restart, a majority elects a leader although another voter has a longer log.
+    RestartTrustsMajority,
     /// The in-sync set is changed without checking the partition epoch.
     BlindAlterPartition,
     /// A fenced replica may enter the in-sync set.

@@ -30,6 +30,9 @@ use super::{ControllerError, ControllerIdentity};
 /// process has used its broker ID.
 const ROUNDS: usize = 3;
 
+/// How long a restarted majority waits for the other voters. It covers several election timeouts.
+const VOTERS_WAIT_MS: u64 = 2_000;
+
 impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
     /// Opens the metadata log in `metadata`, a subdirectory of the data directory. `epoch`
     /// identifies this run of the broker on the data directory.
@@ -100,13 +103,14 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let foundings = Foundings::new(&cluster, &recovered.entries, now);
         let recorded_replicas = recorded_replicas(identity.broker, &cluster, &recovered.entries);
         let places = places(&identity, &cluster, &recovered.entries);
-        let quorum = Quorum::new(
+        let mut quorum = Quorum::new(
             identity.broker,
             identity.quorum,
             recovered,
             seed(&identity),
             now,
         )?;
+        quorum.await_all_voters(VOTERS_WAIT_MS);
         let voters = quorum.status().membership.voters;
         let votes_alone = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;

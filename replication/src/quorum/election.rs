@@ -8,7 +8,26 @@ use super::role::{Candidate, Leader};
 use super::{Body, Effect, HardState, Index, Message, Payload, Quorum, Role, Term};
 use crate::planted::{Planted, is_planted};
 
+/// A restarted node's wait for the pre-votes of all voters.
+#[derive(Debug)]
+pub(super) struct Unanimity {
+    wait_ms: u64,
+    /// Set when a majority first supports the node.
+    until: Option<Timestamp>,
+}
+
 impl Quorum {
+    /// Makes a restarted node wait up to `wait_ms` for the support of all voters, until it has seen
+    /// a leader. If one voter's disk has lost entries, a majority may lack committed ones.
+    pub fn await_all_voters(&mut self, wait_ms: u64) {
+        let has_run = self.log.last_term() > Term::default();
+        self.unanimity =
+            (has_run && !is_planted(Planted::RestartTrustsMajority)).then_some(Unanimity {
+                wait_ms,
+                until: None,
+            });
+    }
+
     /// Returns the leader of the current term, if it is known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
@@ -85,6 +104,13 @@ impl Quorum {
         let voters = &self.log.membership().voters;
         let granted = candidate.granted.intersection(voters).count();
         if !self.log.membership().is_majority(granted) {
+            return;
+        }
+        if matches!(self.role, Role::PreCandidate(_))
+            && granted < voters.len()
+            && let Some(Unanimity { wait_ms, until }) = &mut self.unanimity
+            && now < *until.get_or_insert(later(now, *wait_ms))
+        {
             return;
         }
         match self.role {
@@ -246,6 +272,7 @@ impl Quorum {
             return;
         }
         self.announced = (term, leader);
+        self.unanimity.take_if(|_| leader.is_some());
         effects.push(match leader {
             Some(leader) if leader == self.id => Effect::BecameLeader { term },
             _ => Effect::BecameFollower { term, leader },

@@ -77,6 +77,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millrace_model::{BrokerId, Timestamp};
 
+use election::Unanimity;
 use log::Log;
 use role::Role;
 use snapshot::Incoming;
@@ -126,6 +127,8 @@ pub struct Quorum {
     /// Until this time, the node supports the leader that it last heard from and ignores
     /// candidates.
     loyal_until: Timestamp,
+    /// See [`Quorum::await_all_voters`].
+    unanimity: Option<Unanimity>,
     incoming: Option<Incoming>,
     /// A snapshot from the leader that is being written. Nothing is applied meanwhile.
     restoring: Option<(WriteId, Snapshot)>,
@@ -182,6 +185,7 @@ impl Quorum {
             election_deadline: now,
             grace_ms: 0,
             loyal_until: now,
+            unanimity: None,
             incoming: None,
             restoring: None,
             compacting: None,

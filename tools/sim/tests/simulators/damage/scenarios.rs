@@ -190,3 +190,21 @@ fn the_only_replica_is_repaired_from_the_bucket() {
         assert_eq!(script.read(2, 0..40), Vec::from_iter(0..40));
     }
 }
+
+#[test]
+fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
+    use millrace_replication::planted::{Planted, plant};
+    passes_unless(
+        || plant(Some(Planted::RestartTrustsMajority)),
+        || {
+            let mut cluster = Cluster::start(1, Topic::Plain, "2");
+            cluster.script.crash(3);
+            cluster.write(2, 10);
+            [1, 2].iter().for_each(|it| cluster.script.crash(*it));
+            assert!(cluster.damage(1, Target::WholeDisk, Damage::Older));
+            [1, 3].iter().for_each(|it| cluster.script.restart(*it));
+            cluster.script.pass(Duration::from_millis(1200));
+            cluster.check();
+        },
+    );
+}
