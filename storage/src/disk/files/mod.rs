@@ -177,6 +177,9 @@ impl Disk for FileDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
+        self.durable
+            .borrow_mut()
+            .retain(|dir, _| !dir.starts_with(from));
         let (old, new) = (from.to_owned(), to.to_owned());
         let renamed = blocking_in(self.queue.as_ref(), move || fs::rename(old, new)).await;
         renamed.map_err(|source| error("rename", from, source))

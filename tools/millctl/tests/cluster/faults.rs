@@ -261,7 +261,7 @@ fn damage(file: &Path) {
 }
 
 #[test]
-fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
+fn a_voter_with_damaged_metadata_keeps_it_aside_and_copies_the_quorum() {
     let cluster = TestCluster::new();
     let made = cluster.millctl(&["topic", "create", "orders"]).output();
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
@@ -271,22 +271,14 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
     let logs = data.join("metadata/quorum/logs");
     let log = fs::read_dir(&logs).unwrap().next().unwrap().unwrap().path();
     damage(&log.join("00000000000000000000.log"));
-    cluster
-        .start(3)
-        .ends_with("remove this voter with `millctl cluster remove-voter`");
     cluster.until_health("it is missed", |_, text| {
         text.contains("broker 3 is fenced")
     });
     cluster.produce("orders", "meanwhile\n");
 
-    let forgotten = cluster.millctl(&["cluster", "remove-voter", "3"]).output();
-    assert!(
-        forgotten.as_ref().unwrap().status.success(),
-        "{forgotten:?}"
-    );
-    fs::remove_dir_all(&data).unwrap();
     let _back = cluster.start(3);
     cluster.until_healthy();
+    assert!(data.join("metadata/quorum.damaged-2").is_dir());
     assert_eq!(cluster.read("orders"), "before\nmeanwhile\n");
 }
 
@@ -342,7 +334,7 @@ fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
         let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options, flags);
         let _eligible = cluster.start(3);
         until("it is repaired", || {
-            corrupt.said().contains("copying them from its leader")
+            corrupt.said().contains("restored from another copy")
         });
         cluster.until_healthy();
         cluster.produce("orders", "after\n");
