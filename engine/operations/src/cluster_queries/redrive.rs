@@ -20,7 +20,7 @@ use std::time::Instant;
 use millrace_model::batch::BuildError;
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, CompressionType, ErrorCode, LogId, PartitionId,
-    ProducerEpoch, ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
+    ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
 };
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -39,7 +39,7 @@ use super::dead_letters::{
 use super::{AT_A_TIME, ClusterQueries, ClusterQuery};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
 use crate::operations::{Caller, produce, queue_admin, records};
-use crate::queues::BatchLimit;
+use crate::queues::{BatchLimit, REDRIVE_EPOCH};
 
 /// Maximum bytes of records per step. In base64, they must fit in a message between brokers.
 const MAX_STEP_LEN: usize = 2 << 20;
@@ -404,7 +404,7 @@ impl RedriveRun {
     ) -> Result<(), Refusal> {
         let producer = Some(ProducerStamp {
             id,
-            epoch: ProducerEpoch(0),
+            epoch: REDRIVE_EPOCH,
             base_sequence: Sequence(0),
         });
         let spec = BatchSpec {

@@ -9,6 +9,7 @@ use millrace_groups::share::ShareSettings;
 use millrace_model::batch::{BatchSlice, FILTER_LIMIT};
 use millrace_model::{
     BatchHeader, Compression, Decompressor, ErrorCode, FRAME_HEADER_LEN, Offset, RecordBatch,
+    TopicSettings,
 };
 use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run};
@@ -16,6 +17,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
+use super::REDRIVE_EPOCH;
 use crate::log_io::{Source, aborted_in, headers, is_aborted, may_stall, try_read};
 
 /// Smaller batches are copied, which is cheaper than a reference and an entry in a vectored write.
@@ -61,6 +63,13 @@ impl Batch {
 
     pub(super) fn len(&self) -> usize {
         self.header.len
+    }
+
+    /// Returns whether the broker chose the size of this batch, which no client can then limit.
+    pub(super) fn is_built_by_broker(&self, topic: &TopicSettings) -> bool {
+        topic.delays()
+            || topic.dead_letter_group_enable
+            || self.header.producer_epoch == REDRIVE_EPOCH
     }
 
     /// Runs `work` on a copy of the batch, on another thread if decoding it may take long.

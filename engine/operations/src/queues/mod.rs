@@ -36,7 +36,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId};
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, ProducerEpoch};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
@@ -62,6 +62,10 @@ pub use session::ShareSession;
 /// The first and the longest pause before a failed load or write is repeated.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// Marks the batches of a redrive. A producer that reaches this epoch only has its batches divided
+/// among more fetches.
+pub(crate) const REDRIVE_EPOCH: ProducerEpoch = ProducerEpoch(32_766);
 
 type Work = Box<dyn FnOnce(&Rc<Shard>)>;
 

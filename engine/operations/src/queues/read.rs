@@ -218,6 +218,7 @@ impl Visit {
         portion: &Portion,
         taken: &mut Taken,
     ) {
+        let topic = queue.partition().log().settings();
         queue.apply(shard, group, |state, context| {
             for hole in &portion.holes {
                 state.skip(hole.clone());
@@ -226,6 +227,9 @@ impl Visit {
                 if self.len > 0 && batch.len() > self.limits.max_bytes {
                     self.limits.max_bytes = 0;
                     break;
+                }
+                if batch.is_built_by_broker(&topic) {
+                    taken.acquisition.enforce_record_limit();
                 }
                 if let Some(offsets) =
                     state.acquire(&mut taken.acquisition, batch.offsets(), context)

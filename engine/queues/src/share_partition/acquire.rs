@@ -82,6 +82,11 @@ impl Acquisition {
         }
     }
 
+    /// Applies the record limit inside batches from now on, in either mode.
+    pub fn enforce_record_limit(&mut self) {
+        self.limit = self.limit.min(self.request.max_records.into());
+    }
+
     /// Returns the number of records that it still wants.
     pub fn remaining(&self) -> u64 {
         let wanted = self.limit.min(self.request.max_records.into());

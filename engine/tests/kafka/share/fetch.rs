@@ -6,11 +6,13 @@ use millrace_engine::config::Period;
 use millrace_kafka::{AclCreation, CreateAclsRequest, MetadataRequest};
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::{Operation, Permission, ResourceType};
+use millrace_testkit::delays;
 
 use super::consumer::*;
 use crate::client::batch;
 use crate::logins::{connect, connect_as, give_password};
 use crate::quotas::limit;
+use crate::rig::Rig;
 
 #[test]
 fn the_limits_apply_to_all_shards_together() {
@@ -134,4 +136,16 @@ fn a_permission_that_is_revoked_during_the_wait_withholds_the_records() {
         partitions(&a.fetch())[0].error_code,
         ErrorCode::TopicAuthorizationFailed as i16
     );
+}
+
+#[test]
+fn records_that_are_due_together_respect_the_record_limit() {
+    let rig = Rig::start();
+    let kafka = &mut connect(&rig);
+    delays::create(kafka, &[]);
+    kafka.produce("t", 0, delays::delayed([("job", 1); 10]));
+    reset(std::slice::from_ref(&rig), "g", "t", 1);
+    let mut a = ShareConsumer::new(&rig, "a", &[0]);
+    a.next.share_acquire_mode = 0;
+    assert_eq!(a.take(2), [(0, 1), (1, 1)]);
 }
