@@ -7,6 +7,7 @@ use millrace_model::ErrorCode;
 use millrace_testkit::share_group::{delete_offsets, join, offsets, reset};
 
 use crate::client::{Kafka, base_time, batch};
+use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password};
 use crate::rig::Rig;
 
@@ -144,6 +145,27 @@ fn a_group_that_starts_at_the_end_skips_nothing_later() {
     assert_eq!(progress(kafka, "g"), []);
     visit(kafka, "g", 2);
     assert_eq!(progress(kafka, "g"), [(3, 0), (3, 0)]);
+}
+
+#[test]
+fn every_member_gets_a_part_of_each_topic() {
+    let (_rig, kafka) = &mut start();
+    kafka.topic("quiet");
+    visit(kafka, "g", 1);
+    eventually("both topics for both members", || {
+        let topics = ["a", "b"].map(|member| {
+            let request = ShareGroupHeartbeatRequest {
+                member_id: member.to_owned(),
+                subscribed_topic_names: Some(vec!["t".to_owned(), "quiet".to_owned()]),
+                ..join("g", "t")
+            };
+            let Response::ShareGroupHeartbeat(joined) = kafka.ask(1, request) else {
+                panic!("another response")
+            };
+            joined.assignment.map(|it| it.topic_partitions.len())
+        });
+        topics == [Some(2); 2]
+    });
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The assignor of share groups.
 //!
-//! The partitions are sorted by leader and shard, and the list is divided into equal intervals, one
-//! for each member. A member gets every partition that its interval overlaps. An even load can
-//! therefore be shared evenly by any number of members, and most members fetch from one shard.
+//! A topic's partitions are sorted by leader and shard, and the list is divided into equal
+//! intervals, one for each subscriber. A member gets every partition that its interval overlaps.
+//! Each topic's load can therefore be shared evenly by any number of members, however busy the other
+//! topics are, and most members fetch a topic from one shard.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use millrace_model::{BrokerId, LogId, ShardId};
@@ -13,18 +13,14 @@ use millrace_model::{BrokerId, LogId, ShardId};
 pub type Placement = dyn Fn(LogId) -> Option<(BrokerId, ShardId)>;
 
 /// Returns the sorted partitions of each member. `topics` yields the subscribers of each topic, as
-/// indexes below `members`, with its partitions. Topics with the same subscribers form one list.
+/// indexes below `members`, with its partitions.
 pub(super) fn assign(
     members: usize,
     topics: impl Iterator<Item = (Vec<usize>, Vec<LogId>)>,
     placement: &Placement,
 ) -> Vec<Vec<LogId>> {
-    let mut lists: BTreeMap<Vec<usize>, Vec<LogId>> = BTreeMap::new();
-    for (subscribers, partitions) in topics {
-        lists.entry(subscribers).or_default().extend(partitions);
-    }
     let mut assignments = vec![Vec::new(); members];
-    for (subscribers, mut partitions) in lists {
+    for (subscribers, mut partitions) in topics {
         partitions.sort_by_cached_key(|log| placement(*log));
         for (rank, member) in subscribers.iter().enumerate() {
             let interval = interval(rank, subscribers.len(), partitions.len());
