@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_model::{LogId, Timestamp, TopicId};
 
-use super::record::{GroupValue, MemberValue, PartitionValue};
+use super::record::{GROUP_SUBSCRIPTION, GroupValue, MemberValue, PartitionValue};
 use super::state::Waiter;
 use super::{PendingChange, Placement, ShareRecord, ShareSettings};
 use crate::deadlines::Deadlines;
@@ -35,6 +35,8 @@ pub(crate) struct ShareContext<'a> {
 pub(crate) struct ShareGroup {
     pub(super) value: Option<GroupValue>,
     pub(super) members: BTreeMap<String, Member>,
+    /// The sorted names of the topics that the group follows even without members.
+    pub(super) subscription: Vec<String>,
     /// For each topic, the number of partitions to which `share.auto.offset.reset` applies.
     pub(super) topics: BTreeMap<TopicId, u32>,
     pub(super) initialized: BTreeSet<LogId>,
@@ -61,6 +63,9 @@ impl ShareGroup {
     pub(crate) fn replay(&mut self, record: ShareRecord) {
         match record {
             ShareRecord::Group(value) => self.value = value,
+            ShareRecord::Member(id, value) if id == GROUP_SUBSCRIPTION => {
+                self.subscription = value.unwrap_or_default().topics;
+            }
             ShareRecord::Member(id, Some(value)) => {
                 self.members.entry(id).or_default().value = value
             }
@@ -161,10 +166,14 @@ impl ShareGroup {
         let partitions = initialized
             .chain(pending)
             .map(|(log, value)| ShareRecord::Partition(log, Some(value)));
+        let subscription = std::iter::once(&self.subscription)
+            .filter(|names| !names.is_empty())
+            .map(|names| ShareRecord::subscription(names.clone()));
         let group = self.value.map(|value| ShareRecord::Group(Some(value)));
         group
             .into_iter()
             .chain(topics)
+            .chain(subscription)
             .chain(members)
             .chain(partitions)
     }

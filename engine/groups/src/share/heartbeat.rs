@@ -128,8 +128,9 @@ impl ShareGroup {
         let image = context.topics;
         for topic in topics.iter().filter_map(|name| image.by_name.get(name)) {
             self.add_topic(context, topic.id, topic.partitions);
-            self.initialize(context, *topic);
+            self.initialize(context, *topic, 0);
         }
+        self.extend_subscription(context, topics.iter());
         let value = MemberValue {
             topics,
             ..before.unwrap_or_default()

@@ -14,6 +14,9 @@ const TOPIC_KEY: i16 = 1002;
 const PARTITION_KEY: i16 = 1003;
 const VERSION: i16 = 0;
 
+/// The member id under which the group's own subscription is stored. No client can use it.
+pub(super) const GROUP_SUBSCRIPTION: &str = "";
+
 /// A record without its group id. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ShareRecord {
@@ -49,6 +52,15 @@ pub(crate) enum PartitionValue {
 }
 
 impl ShareRecord {
+    /// Returns the record of the group's own subscription.
+    pub(super) fn subscription(topics: Vec<String>) -> Self {
+        let value = (!topics.is_empty()).then(|| MemberValue {
+            topics,
+            ..MemberValue::default()
+        });
+        Self::Member(GROUP_SUBSCRIPTION.to_owned(), value)
+    }
+
     pub(crate) fn encode(&self, group: &str) -> Record {
         let kind = match self {
             Self::Group(_) => GROUP_KEY,

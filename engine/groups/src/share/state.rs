@@ -7,8 +7,8 @@ use millrace_model::{ErrorCode, LogId, PartitionId, Timestamp, TopicId};
 
 use super::record::{GroupValue, PartitionValue};
 use super::{
-    JOIN_WAIT_MS, OffsetReset, PendingChange, STATE_CHANGE_TIMEOUT_MS, ShareContext, ShareGroup,
-    ShareOperation, ShareRecord, StartOffset, StateChange, failure,
+    JOIN_WAIT_MS, MAX_SHARE_TOPICS, OffsetReset, PendingChange, STATE_CHANGE_TIMEOUT_MS,
+    ShareContext, ShareGroup, ShareOperation, ShareRecord, StartOffset, StateChange, failure,
 };
 use crate::deadlines::after;
 use crate::{Failure, GroupState, Response, Ticket, TopicImage};
@@ -64,6 +64,7 @@ impl ShareGroup {
         ticket: Ticket,
     ) -> Result<(), Failure> {
         let logs = self.delete_topics(context, |_| true)?;
+        self.set_subscription(context, Vec::new());
         let value = GroupValue {
             epoch: self.epoch(),
             is_deleted: true,
@@ -100,7 +101,14 @@ impl ShareGroup {
         for topic in changed {
             // If the topic is unknown, it was created after the subscription.
             self.add_topic(context, topic.id, 0);
-            self.initialize(context, *topic);
+            self.initialize(context, *topic, 0);
+        }
+        let changed = self.subscription.iter().filter(|name| has_changed(name));
+        let changed: Vec<_> = changed.filter_map(|name| image.by_name.get(name)).collect();
+        for topic in changed {
+            self.add_topic(context, topic.id, 0);
+            // Partitions that a reset has left out wait for the first member.
+            self.initialize(context, *topic, self.topics[&topic.id]);
         }
     }
 
@@ -147,11 +155,37 @@ impl ShareGroup {
         }
     }
 
-    /// Initializes the partitions of a known topic that have no state. Those that were added after
-    /// the group first used the topic start at their beginning, so that no record is skipped.
-    pub(super) fn initialize(&mut self, context: &mut ShareContext<'_>, topic: TopicImage) {
+    /// Adds names to the group's subscription, at the expense of others if it is full. Their
+    /// existing topics must have been added, or they would count as created later.
+    pub(super) fn extend_subscription<'a>(
+        &mut self,
+        context: &mut ShareContext<'_>,
+        names: impl Iterator<Item = &'a String>,
+    ) {
+        let names = BTreeSet::from_iter(names);
+        let others = self.subscription.iter().filter(|it| !names.contains(it));
+        let mut all: Vec<_> = names
+            .iter()
+            .copied()
+            .chain(others)
+            .take(MAX_SHARE_TOPICS)
+            .cloned()
+            .collect();
+        all.sort_unstable();
+        self.set_subscription(context, all);
+    }
+
+    /// Initializes the partitions of a known topic that have no state, from `first` on. Those that
+    /// were added after the group first used the topic start at their beginning, so that no record
+    /// is skipped.
+    pub(super) fn initialize(
+        &mut self,
+        context: &mut ShareContext<'_>,
+        topic: TopicImage,
+        first: u32,
+    ) {
         let existing = self.topics[&topic.id];
-        for partition in 0..topic.partitions {
+        for partition in first..topic.partitions {
             let log = LogId {
                 topic: topic.id,
                 partition: PartitionId(partition),
@@ -165,6 +199,12 @@ impl ShareGroup {
                 _ => StartOffset::Earliest,
             };
             self.start_at(context, log, start);
+        }
+    }
+
+    fn set_subscription(&mut self, context: &mut ShareContext<'_>, names: Vec<String>) {
+        if names != self.subscription {
+            self.write(context, ShareRecord::subscription(names));
         }
     }
 
@@ -191,6 +231,10 @@ impl ShareGroup {
             self.add_topic(context, log.topic, count);
             self.start_at(context, log, start);
         }
+        let names = starts
+            .iter()
+            .filter_map(|(log, _)| image.by_id.get(&log.topic));
+        self.extend_subscription(context, names);
         Ok(starts.iter().map(|(log, _)| *log).collect())
     }
 
@@ -223,6 +267,9 @@ impl ShareGroup {
         is_deleted: impl Fn(TopicId) -> bool,
     ) -> Result<Vec<LogId>, Failure> {
         self.check_empty()?;
+        let (mut names, topics) = (self.subscription.clone(), &context.topics.by_name);
+        names.retain(|name| !topics.get(name).is_some_and(|it| is_deleted(it.id)));
+        self.set_subscription(context, names);
         let value = PartitionValue::Pending(context.state_epoch, StateChange::Delete);
         Ok(self.remove_topics(context, is_deleted, Some(value)))
     }

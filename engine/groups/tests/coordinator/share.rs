@@ -266,6 +266,25 @@ fn added_partitions_and_recreated_topics_start_at_their_beginning() {
 }
 
 #[test]
+fn an_empty_group_follows_its_topic_until_its_offsets_are_deleted() {
+    let mut world = World::new();
+    assert!(world.beat("a", 0).is_ok() && world.beat("a", -1).is_ok());
+    world.commit();
+    world.topics = Arc::default();
+    world.fail_over();
+    world.checkpoint();
+    world.fail_over();
+    for partitions in [1, 2] {
+        world.set_topic(2, partitions);
+        assert_eq!(world.commit(), [Initialize(Earliest)]);
+    }
+    world.operate(ShareOperation::DeleteTopics(vec![TopicId([2; 16])]));
+    assert_eq!(world.commit(), [Delete; 2]);
+    world.set_topic(3, 1);
+    assert_eq!(world.pending(), []);
+}
+
+#[test]
 fn a_reset_outlives_its_request_and_its_coordinator() {
     let mut world = World::new();
     assert_eq!(world.operate(reset(5)), None);
