@@ -1,9 +1,11 @@
 //! The loaded share state of one partition, with its timer and its waiting consumers.
 //!
-//! The timer runs only while there is a lock or a backoff, and is only ever moved earlier.
+//! The timer runs only while there is a lock, a backoff or a wait for the object store, and is only
+//! ever moved earlier.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +27,9 @@ use super::session::{Consumer, Consumers};
 use super::share_log::ShareLog;
 use super::{dead_letters, not_leader};
 
+/// How long a group waits for the object store before local records overtake the remote ones.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+
 /// The loaded share state of one partition.
 pub(super) struct Queue {
     partition: Rc<Partition>,
@@ -44,6 +49,8 @@ pub(super) struct Group {
     pub(super) consumers: RefCell<Consumers>,
     pub(super) backlog: Backlog,
     settings: RefCell<Option<Rc<ShareSettings>>>,
+    /// The remote offset that the group waits for, and the end of its [`STORE_WAIT`].
+    store_wait: Cell<Option<(Offset, Instant)>>,
     is_replaced: Cell<bool>,
     is_writing_letters: Cell<bool>,
 }
@@ -117,6 +124,7 @@ impl Queue {
                 consumers: RefCell::default(),
                 backlog: Backlog::default(),
                 settings: RefCell::default(),
+                store_wait: Cell::default(),
                 is_replaced: Cell::new(false),
                 is_writing_letters: Cell::new(false),
             };
@@ -208,7 +216,9 @@ impl Queue {
         });
         // The end of a load notifies the watcher. Asking at the end releases the last remote records.
         let is_loading = self.partition.is_loading(next.flatten().unwrap_or(end));
-        let is_available = next.flatten().is_some() && !is_loading;
+        let is_available = next
+            .flatten()
+            .is_some_and(|next| !is_loading || self.can_overtake(shard, group, next..end));
         let mut consumers = group.consumers.borrow_mut();
         if is_available {
             consumers.wake_one(self.partition.id());
@@ -262,6 +272,20 @@ impl Queue {
     pub(super) fn check_leads(&self) -> Result<(), Refusal> {
         let leads = self.ended.raised().is_none() && self.partition.leads_in() == Some(self.epoch);
         leads.then_some(()).ok_or_else(not_leader)
+    }
+
+    /// Returns whether local records are to be delivered while the first of `offsets` is loading.
+    fn can_overtake(&self, shard: &Shard, group: &Group, offsets: Range<Offset>) -> bool {
+        let wait = group.remaining_store_wait(offsets.start);
+        if !wait.is_zero() {
+            self.alarm.set(wait);
+            return false;
+        }
+        let local = self.partition.local_start()..offsets.end;
+        let next = self.apply(shard, group, |it, context| {
+            it.next_available(local, &context.settings)
+        });
+        next.flatten().is_some()
     }
 
     fn watch(&self) {
@@ -326,6 +350,23 @@ impl Group {
             backoff_max_ms: settings.retry_backoff_max_ms.into(),
             has_dead_letters: settings.dead_letter_topic.is_some(),
         }
+    }
+
+    /// Starts to wait for a remote offset, unless the group already waits, and returns the time left.
+    pub(super) fn remaining_store_wait(&self, offset: Offset) -> Duration {
+        let now = millrace_runtime::now();
+        let end = self
+            .store_wait
+            .get()
+            .map_or(now + STORE_WAIT, |(_, end)| end);
+        self.store_wait.set(Some((offset, end)));
+        end.saturating_duration_since(now)
+    }
+
+    /// Ends the wait for the store if a remote read has reached its offset.
+    pub(super) fn end_store_wait(&self, read_end: Offset) {
+        self.store_wait
+            .update(|wait| wait.filter(|(offset, _)| *offset >= read_end));
     }
 
     fn retire(&self, log: LogId) {

@@ -157,6 +157,7 @@ impl Visit {
         let partition = queue.partition();
         // The first read is a single batch, whose record size determines the length of the next.
         let (mut position, mut read_len) = (Offset::ZERO, 1);
+        let mut remote_result = Ok(());
         for _ in 0..MAX_READS {
             let end = queue.readable_end(shard, group);
             let next = queue.apply(shard, group, |it, context| {
@@ -165,7 +166,7 @@ impl Visit {
             let Some(from) = next.flatten() else {
                 return match partition.is_damaged() {
                     true => Err(ErrorCode::CorruptMessage),
-                    false => Ok(()),
+                    false => remote_result,
                 };
             };
             if partition.is_lost_at(from) {
@@ -189,9 +190,20 @@ impl Visit {
             .await
             {
                 Err(ErrorCode::OffsetOutOfRange) if from < partition.log_start() => continue,
+                read @ (Ok(None) | Err(_)) if partition.is_remote(from) => {
+                    if read.is_ok() && !group.remaining_store_wait(from).is_zero() {
+                        break;
+                    }
+                    // A failing store must not block the records on the disk.
+                    (position, remote_result) = (partition.local_start(), read.map(drop));
+                    continue;
+                }
                 portion => portion?,
             };
             let Some(portion) = portion else { break };
+            if partition.is_remote(from) {
+                group.end_store_wait(portion.end);
+            }
             queue.check_leads().map_err(|it| it.code)?;
             if !self.consumer.may_acquire(self.fetch, partition.id()) {
                 self.limits.max_records = 0;

@@ -196,6 +196,23 @@ fn a_share_group_reads_rejects_and_redrives_remote_records() {
     assert_eq!(worker.values[&100], value(0));
 }
 
+#[test]
+fn a_share_group_gets_local_records_during_an_outage() {
+    let store = Store::new();
+    let rig = store.broker();
+    let kafka = &mut connect(&rig);
+    create(kafka, "t", 1, &[("segment.ms", "100")]);
+    fill(kafka, "t", 0, 0..4);
+    wait_evicted(kafka, "t", 0, 4);
+    queue_worker::create_group(kafka, "g", &[]);
+    store.begin_outage();
+    fill(kafka, "t", 0, 4..8);
+    let mut worker = Worker::new(rig.broker().kafka().unwrap(), "g", "m");
+    accept(&mut worker, 4..8);
+    store.end_outage();
+    accept(&mut worker, 0..4);
+}
+
 /// Returns the offsets of a page of the record browser.
 pub(super) fn browsed(rig: &Rig, query: &str) -> Vec<u64> {
     let page = api(rig, &format!("topics/t/records?{query}"), "");
