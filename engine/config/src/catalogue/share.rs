@@ -18,6 +18,7 @@ pub(super) const GROUP: &[Family] = &[Family {
         int("share.retry.backoff.ms").is("0").from(0).defaults_from(&["group.share.retry.backoff.ms"]).says("Delay before the second delivery of a record, or 0 for none. It doubles with each further delivery. Kafka does not have this setting."),
         int("share.retry.backoff.max.ms").is("900000").from(0).defaults_from(&["group.share.retry.backoff.max.ms"]).says("Maximum delay between two deliveries of a record. Kafka does not have this setting."),
         boolean("errors.deadletterqueue.copy.record.enable").is("false").says("Whether a dead letter contains the key, value and headers of its record."),
+        boolean("errors.deadletterqueue.redrive.overwrite.enable").is("false").says("Whether dead letters are sent back to compacted topics, where they replace newer values of their keys. Kafka does not have this setting."),
         string("errors.deadletterqueue.topic.name").is("").says("The topic for records that were rejected or reached the delivery limit, or empty for none."),
     ],
 }];
