@@ -54,6 +54,8 @@ pub struct ShareSettings {
     pub dead_letter_topic: Option<String>,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub dead_letter_copy_record: bool,
+    /// `errors.deadletterqueue.redrive.overwrite.enable`.
+    pub redrive_overwrites: bool,
     /// The broker's `errors.deadletterqueue.auto.create.topics.enable`.
     pub dead_letter_auto_create: bool,
 }
@@ -99,6 +101,7 @@ impl ShareSettings {
                 self.dead_letter_topic = (!value.is_empty()).then(|| value.to_owned());
             }
             "errors.deadletterqueue.copy.record.enable" => self.dead_letter_copy_record = is_true,
+            "errors.deadletterqueue.redrive.overwrite.enable" => self.redrive_overwrites = is_true,
             "errors.deadletterqueue.auto.create.topics.enable" => {
                 self.dead_letter_auto_create = is_true
             }
@@ -126,6 +129,7 @@ impl Default for ShareSettings {
             retry_backoff_max_ms: 900_000,
             dead_letter_topic: None,
             dead_letter_copy_record: false,
+            redrive_overwrites: false,
             dead_letter_auto_create: false,
         }
     }

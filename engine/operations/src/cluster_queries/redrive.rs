@@ -14,6 +14,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -26,8 +27,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_security::rules::Resource;
-use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
+use millrace_shard::shard::{Shard, longest_batch};
 use millrace_shard::{clock, join};
 use millrace_wire::{DeadLetter, Redriven};
 use serde::{Deserialize, Serialize};
@@ -181,8 +182,9 @@ impl Drop for RedriveRun {
 #[derive(Default)]
 struct Step {
     batches: BTreeMap<LogId, (BatchBuilder, Compression)>,
-    /// The original positions. A failover can write a record's letter twice.
-    sources: BTreeSet<(LogId, u64)>,
+    /// The original positions and hashes of the records. A failover can write a record's letter
+    /// twice, and a recreated topic has other records at the same offsets.
+    sources: BTreeSet<(LogId, u64, u64)>,
     len: usize,
     skipped: u64,
     /// The offset after the step's letters.
@@ -339,6 +341,15 @@ impl RedriveRun {
             topic,
             partition: PartitionId(letter.source_partition),
         };
+        let settings = records::admit_producer(&shard, &as_broker(&shard), log)?.settings;
+        // A search for newer values would race with the topic's producers.
+        if settings.cleanup_policy.compacts()
+            && !shard.share_settings(&self.redrive.group).redrive_overwrites
+        {
+            return Ok(Err(
+                "it could replace a newer value in its compacted topic, which requires the group setting errors.deadletterqueue.redrive.overwrite.enable=true",
+            ));
+        }
         if (record.key.is_some() || record.value.is_some()) && header(&record, "omitted").is_none()
         {
             record
@@ -347,6 +358,11 @@ impl RedriveRun {
             record.offset = letter.source_offset.0;
         } else {
             record = match self.read_original(log, letter.source_offset.0).await {
+                Ok(Some(original)) if original.append_time > Some(letter.timestamp.0) => {
+                    return Ok(Err(
+                        "it has no copy of its record, whose offset now belongs to a newer record",
+                    ));
+                }
                 Ok(Some(original)) => original,
                 Ok(None) => return Ok(Err("it has no copy of its record, which has been deleted")),
                 Err(refusal) => {
@@ -358,7 +374,10 @@ impl RedriveRun {
                 }
             };
         }
-        let max_batch_len = records::admit_producer(&shard, &as_broker(&shard), log)?.longest_batch;
+        if record.is_truncated {
+            return Ok(Err(TOO_LARGE));
+        }
+        let max_batch_len = longest_batch(&shard, &settings);
         let original = OriginalRecord {
             log,
             max_batch_len,
@@ -368,10 +387,7 @@ impl RedriveRun {
         if Step::default().has_room(&original) {
             return Ok(Ok(original));
         }
-        let allowed = shard
-            .metadata()
-            .settings_for_producers(log)?
-            .compression_type;
+        let allowed = settings.compression_type;
         Ok(blocking(move || original.compressed(allowed))
             .await
             .ok_or(TOO_LARGE))
@@ -498,7 +514,9 @@ impl Step {
         }: &OriginalRecord,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        if self.sources.insert((*log, record.offset)) {
+        let mut hasher = DefaultHasher::new();
+        (record.key(), record.value()).hash(&mut hasher);
+        if self.sources.insert((*log, record.offset, hasher.finish())) {
             let (batch, _) = self
                 .batches
                 .entry(*log)

@@ -1,11 +1,11 @@
-//! Reads complete records for the broker's own use. The caller authorizes the read.
+//! Reads records for the broker's own use. The caller authorizes the read.
 
 use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::batch::{BatchError, Header, RecordBatch};
-use millrace_model::{Decompressor, LogId, Offset};
+use millrace_model::{Decompressor, FRAME_HEADER_LEN, FrameHeader, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 use millrace_shard::partition::Access;
@@ -19,6 +19,14 @@ use crate::log_io::refresh_offsets;
 
 /// Bytes per page. The last record may exceed it.
 const PAGE_LEN: usize = 256 << 10;
+
+/// Larger records are truncated, so that every page fits in a message between brokers.
+const MAX_RECORD_LEN: usize = (2 << 20) + (64 << 10);
+
+/// The bytes of each field and the number of final headers that a truncated record keeps. They are
+/// enough to describe a dead letter.
+const TRUNCATED_FIELD_LEN: usize = 2 << 10;
+const TRUNCATED_HEADERS: usize = 16;
 
 /// Upper bounds on the encoded size of a record and a header without their contents.
 const RECORD_OVERHEAD: usize = 36;
@@ -48,9 +56,29 @@ pub(crate) struct StoredRecord {
     pub key: Option<Base64>,
     pub value: Option<Base64>,
     pub headers: Vec<(Base64, Option<Base64>)>,
+    /// When the leader stored the record, if known.
+    pub append_time: Option<i64>,
+    #[serde(default)]
+    pub is_truncated: bool,
 }
 
 impl StoredRecord {
+    fn truncate(&mut self) {
+        self.is_truncated = true;
+        self.headers
+            .drain(..self.headers.len().saturating_sub(TRUNCATED_HEADERS));
+        let headers = self
+            .headers
+            .iter_mut()
+            .flat_map(|(key, value)| [Some(key), value.as_mut()]);
+        for field in headers
+            .chain([self.key.as_mut(), self.value.as_mut()])
+            .flatten()
+        {
+            field.0.truncate(TRUNCATED_FIELD_LEN);
+        }
+    }
+
     pub(crate) fn key(&self) -> Option<&[u8]> {
         self.key.as_ref().map(|it| it.0.as_slice())
     }
@@ -114,7 +142,14 @@ pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<Sto
                 .map(|it| it.runs);
             let mut batches = Vec::new();
             for run in runs.map_err(|error| refuse(&partition, &error))? {
-                batches.extend(run.batches().map(|batch| run.as_bytes()[batch].to_vec()));
+                for batch in run.batches() {
+                    let frame = &run.as_bytes()[batch.start - FRAME_HEADER_LEN..];
+                    let header = FrameHeader::parse(frame, log.checksum_seed()).ok();
+                    batches.push(StoredBatch {
+                        append_time: header.map(|it| it.append_timestamp.0),
+                        bytes: run.as_bytes()[batch].to_vec(),
+                    });
+                }
                 page.next = run.next.0;
             }
             blocking(move || fill(page, &batches, from))
@@ -126,11 +161,20 @@ pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<Sto
     ask_owner(shard, log, read).await
 }
 
-fn fill(mut page: StoredPage, batches: &[Vec<u8>], from: Offset) -> Result<StoredPage, BatchError> {
+struct StoredBatch {
+    append_time: Option<i64>,
+    bytes: Vec<u8>,
+}
+
+fn fill(
+    mut page: StoredPage,
+    batches: &[StoredBatch],
+    from: Offset,
+) -> Result<StoredPage, BatchError> {
     let (mut scratch, mut len) = (Decompressor::new(), 0);
     let copy = |bytes: &[u8]| Base64(bytes.to_vec());
-    for batch in batches {
-        let batch = RecordBatch::check(batch)?;
+    for stored in batches {
+        let batch = RecordBatch::check(&stored.bytes)?;
         if batch.header().attributes.is_control() {
             continue;
         }
@@ -143,7 +187,7 @@ fn fill(mut page: StoredPage, batches: &[Vec<u8>], from: Offset) -> Result<Store
                 });
             }
             if record.offset >= from {
-                let record = StoredRecord {
+                let mut record = StoredRecord {
                     offset: record.offset.0,
                     timestamp: record.timestamp.0,
                     key: record.key.map(copy),
@@ -152,8 +196,13 @@ fn fill(mut page: StoredPage, batches: &[Vec<u8>], from: Offset) -> Result<Store
                         .headers()
                         .map(|it| (copy(it.key), it.value.map(copy)))
                         .collect(),
+                    append_time: stored.append_time,
+                    is_truncated: false,
                 };
                 len += record.len_bound();
+                if record.len_bound() > MAX_RECORD_LEN {
+                    record.truncate();
+                }
                 page.records.push(record);
             }
         }

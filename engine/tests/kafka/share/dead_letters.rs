@@ -1,13 +1,15 @@
 //! Tests dead letters and redrives together with other features.
 
 use millrace_client::Client;
-use millrace_model::{BatchSpec, ErrorCode};
+use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
+use millrace_testkit::delays::append;
 
 use super::consumer::*;
-use crate::client::keyed;
+use crate::client::{PRODUCE, keyed, only, produce_request};
+use crate::listeners::cluster::start_three;
 use crate::listeners::eventually;
 use crate::logins::connect;
-use crate::rig::Rig;
+use crate::rig::{Rig, consume_all, texts};
 
 const ACCEPTS_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 
@@ -64,4 +66,63 @@ async fn letters_and_redriven_records_respect_the_record_limit() {
         consumer.next.share_acquire_mode = 0;
         assert_eq!(consumer.take(2).len(), 2, "{topic}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redrive_to_a_compacted_topic_must_be_enabled() {
+    let (rig, client) = start_queue(&[("cleanup.policy", "compact")]).await;
+    reject(&rig, &["old"]);
+    let error = client.redrive("g", false).await.unwrap_err().to_string();
+    assert!(error.contains("redrive.overwrite.enable"), "{error}");
+    configure(&client, "redrive.overwrite.enable", "true").await;
+    assert_eq!(client.redrive("g", false).await.unwrap().sent, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redrive_does_not_confuse_the_records_of_a_recreated_topic() {
+    for (copy, skipped, expected) in [
+        ("false", 1, &["new", "new"][..]),
+        ("true", 0, &["new", "old", "new"]),
+    ] {
+        let (rig, client) = start_queue(&[]).await;
+        configure(&client, "copy.record.enable", copy).await;
+        reject(&rig, &["old"]);
+        client.delete_topic("t").await.unwrap();
+        client.create_topic("t", Some(1), &[]).await.unwrap();
+        reject(&rig, &["new"]);
+        assert_eq!(client.redrive("g", true).await.unwrap().skipped, skipped);
+        assert_eq!(texts(&consume_all(&client, "t").await), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_letter_on_another_broker_does_not_hide_later_ones() {
+    let rigs = start_three(|config| config.offsets_topic_num_partitions = 1.try_into().unwrap());
+    let client = rigs[0].client().await;
+    let settings = [ACCEPTS_LETTERS, ("max.message.bytes", "4000000")];
+    client.create_topic("t", Some(1), &[]).await.unwrap();
+    client
+        .create_topic("dlq.t", Some(2), &settings)
+        .await
+        .unwrap();
+    configure(&client, "topic.name", "dlq.t").await;
+    reset(&rigs, "g", "t", 1);
+    let headers = [
+        ("__dlq.errors.group", "g"),
+        ("__dlq.errors.topic", "t"),
+        ("__dlq.errors.partition", "0"),
+        ("__dlq.errors.offset", "0"),
+        ("__dlq.errors.delivery.count", "1"),
+    ];
+    for partition in 0..2 {
+        let mut builder = BatchBuilder::new();
+        append(&mut builder, &"x".repeat(3 << 20), &headers);
+        append(&mut builder, "small", &headers);
+        let batch = builder.build(&BatchSpec::default()).unwrap();
+        let request = produce_request(-1, "dlq.t", [(partition, Some(batch.into()))]);
+        let accepts = |rig| only(connect(rig).ask(PRODUCE, request.clone())).error_code == 0;
+        eventually("the leader", || rigs.iter().any(accepts));
+    }
+    let result = client.redrive("g", true).await.unwrap();
+    assert_eq!((result.sent, result.skipped), (2, 2));
 }
