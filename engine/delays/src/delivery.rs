@@ -16,6 +16,10 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The bytes that a record must leave free for its ticket and its cursor. Only repeated backward
+    /// jumps of the clock make a cursor longer than this allows.
+    pub const HEADERS_LEN: usize = 192;
+
     /// Returns the records.
     #[must_use]
     pub fn records(&self) -> &[WaitingRecord] {

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::batch::BuildError;
+use millrace_model::delay_headers::{CURSOR, TICKET};
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, CompressionType, ErrorCode, LogId, PartitionId,
     ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
@@ -27,8 +28,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
-use millrace_shard::shard::{Shard, longest_batch};
 use millrace_shard::{clock, join};
 use millrace_wire::{DeadLetter, Redriven};
 use serde::{Deserialize, Serialize};
@@ -377,7 +378,13 @@ impl RedriveRun {
         if record.is_truncated {
             return Ok(Err(TOO_LARGE));
         }
-        let max_batch_len = longest_batch(&shard, &settings);
+        if settings.delays() {
+            // The next delivery replaces these headers.
+            record
+                .headers
+                .retain(|(key, _)| key.0 != TICKET.as_bytes() && key.0 != CURSOR.as_bytes());
+        }
+        let max_batch_len = BatchLimit::max_len_of(&shard, &settings);
         let original = OriginalRecord {
             log,
             max_batch_len,

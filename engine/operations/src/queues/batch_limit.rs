@@ -1,6 +1,10 @@
 //! Compresses a record that the broker copies to a topic in which it would not fit otherwise.
 
-use millrace_model::{BatchBuilder, BatchSpec, Compression, CompressionType, Header, Timestamp};
+use millrace_delays::Delivery;
+use millrace_model::{
+    BatchBuilder, BatchSpec, Compression, CompressionType, Header, Timestamp, TopicSettings,
+};
+use millrace_shard::shard::{Shard, longest_batch};
 
 /// Maximum size before compression. A redrive must be able to pass the record between brokers.
 const MAX_UNCOMPRESSED_LEN: usize = 2 << 20;
@@ -13,6 +17,12 @@ pub(crate) struct BatchLimit {
 }
 
 impl BatchLimit {
+    /// Returns the size up to which a topic accepts a batch, even of a single record.
+    pub(crate) fn max_len_of(shard: &Shard, settings: &TopicSettings) -> usize {
+        let reserved = usize::from(settings.delays()) * Delivery::HEADERS_LEN;
+        longest_batch(shard, settings).saturating_sub(reserved)
+    }
+
     /// Returns a codec with which a batch of this one record fits, and that batch.
     pub(crate) fn compress(
         self,
@@ -22,8 +32,10 @@ impl BatchLimit {
         now: Timestamp,
     ) -> Option<(Compression, Vec<u8>)> {
         let codecs = match &self.compression {
-            // Older consumers cannot read zstd.
-            CompressionType::Producer => &[Compression::Lz4, Compression::Zstd][..],
+            // Callers overestimate the uncompressed size. Older consumers cannot read zstd.
+            CompressionType::Producer => {
+                &[Compression::None, Compression::Lz4, Compression::Zstd][..]
+            }
             CompressionType::Codec(codec) => std::slice::from_ref(codec),
         };
         codecs.iter().find_map(|&compression| {

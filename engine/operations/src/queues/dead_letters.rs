@@ -17,7 +17,7 @@ use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
 use millrace_shard::partition::ValidationLevel;
 use millrace_shard::peers::strange;
-use millrace_shard::shard::{Shard, default_replication, longest_batch, partition_count};
+use millrace_shard::shard::{Shard, default_replication, partition_count};
 use millrace_wire::{MAX_MESSAGE_LEN, Request, Response};
 
 use super::batches::Batch;
@@ -97,7 +97,7 @@ async fn write(
     }
     let target = target(shard, topic, source)?;
     let limit = check_enabled(shard, target).map(|it| BatchLimit {
-        max_len: longest_batch(shard, &it).min(MAX_BATCH_LEN),
+        max_len: BatchLimit::max_len_of(shard, &it).min(MAX_BATCH_LEN),
         compression: it.compression_type,
     })?;
     let _turn = shard.service::<Queues>().letter_writers.0.acquire(1).await;

@@ -126,3 +126,15 @@ async fn a_large_letter_on_another_broker_does_not_hide_later_ones() {
     let result = client.redrive("g", true).await.unwrap();
     assert_eq!((result.sent, result.skipped), (2, 2));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_delayed_record_is_sent_back() {
+    let (rig, client) = start_queue(&[
+        ("max.message.bytes", "1000"),
+        ("compression.type", "uncompressed"),
+        ("delivery.delay.max.ms", "1"),
+    ])
+    .await;
+    reject(&rig, &[&"v".repeat(737)]);
+    assert_eq!(client.redrive("g", false).await.unwrap().sent, 1);
+}
