@@ -60,7 +60,7 @@ fn one_invalid_delay_rejects_its_batch_in_every_codec() {
 }
 
 #[test]
-fn the_limits_of_the_topic_apply_to_producers_and_not_to_delivery() {
+fn the_limits_of_the_topic_apply_to_produced_and_delivered_records() {
     let (_rig, mut kafka) = start(&[("max.message.bytes", "1000"), ("cleanup.policy", "compact")]);
     let batch = |len| {
         keyed(
@@ -73,8 +73,15 @@ fn the_limits_of_the_topic_apply_to_producers_and_not_to_delivery() {
         ErrorCode::InvalidRecord
     );
     assert_eq!(code(&mut kafka, batch(1000)), ErrorCode::MessageTooLarge);
-    assert_eq!(code(&mut kafka, batch(925)), ErrorCode::None);
-    assert_eq!(visible(&mut kafka, 0, 1), ["v".repeat(925)]);
+    assert_eq!(code(&mut kafka, batch(738)), ErrorCode::MessageTooLarge);
+    assert_eq!(code(&mut kafka, batch(737)), ErrorCode::None);
+    assert_eq!(visible(&mut kafka, 0, 1), ["v".repeat(737)]);
+    assert!(kafka.fetch(TOPIC, 0, 0).records.into_bytes().len() <= 1000);
+    let full = keyed(
+        &[(Some("k"), Some(&*"v".repeat(450))); 2],
+        &BatchSpec::default(),
+    );
+    assert_eq!(code(&mut kafka, full), ErrorCode::None);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_delays::{Delay, MAX_BATCH_HEADERS, MAX_BATCH_RECORDS};
-use millrace_model::batch::{RecordFault, Unpacked};
+use millrace_delays::{Delay, Delivery, MAX_BATCH_HEADERS, MAX_BATCH_RECORDS};
+use millrace_model::batch::{BATCH_HEADER_LEN, RecordFault, Unpacked};
 use millrace_model::{Companion, ErrorCode, LogId, Offset, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
@@ -163,4 +163,32 @@ pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), Batc
     };
     let refusal = Refusal::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));
     Err(BatchRefusal { refusal, records })
+}
+
+/// Rejects a record that would exceed `max.message.bytes` with the headers of its delivery. A full
+/// batch of smaller records is accepted, because delivery divides it.
+pub(super) fn check_delivered_len(
+    batch: &Unpacked<'_>,
+    batch_len: usize,
+    max_message_bytes: usize,
+) -> Result<(), BatchRefusal> {
+    /// Upper bounds on the bytes that encode a batch's only record and a header, without contents.
+    const RECORD_OVERHEAD: usize = 20;
+    const HEADER_OVERHEAD: usize = 8;
+    let max_len = max_message_bytes.saturating_sub(Delivery::HEADERS_LEN);
+    let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+    let mut lens = batch.records().flatten().map(|record| {
+        let headers = record
+            .headers()
+            .map(|it| HEADER_OVERHEAD + it.key.len() + len(it.value));
+        RECORD_OVERHEAD + len(record.key) + len(record.value) + headers.sum::<usize>()
+    });
+    if batch_len <= max_len || lens.all(|len| BATCH_HEADER_LEN + len <= max_len) {
+        return Ok(());
+    }
+    let message = format!(
+        "with delayed delivery, a record must be {} bytes below max.message.bytes",
+        Delivery::HEADERS_LEN
+    );
+    Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
 }

@@ -41,7 +41,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 
 use super::Partition;
-use super::delays::check_delays;
+use super::delays::{check_delays, check_delivered_len};
 use crate::budget::{MemoryBudget, Permit};
 use crate::clock;
 
@@ -395,7 +395,13 @@ impl TopicRequirements {
                 }
             };
             if self.max_delay_ms > 0
-                && let Err(refused) = check_delays(&records, self.max_delay_ms)
+                && let Err(refused) = check_delays(&records, self.max_delay_ms).and_then(|()| {
+                    check_delivered_len(
+                        &records,
+                        batch.bytes().len(),
+                        self.limits.max_message_bytes,
+                    )
+                })
             {
                 return Inspection::Refused(refused);
             }
