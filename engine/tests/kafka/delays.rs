@@ -7,8 +7,10 @@ use millrace_model::{BatchSpec, Compression, ErrorCode, Offset};
 use millrace_testkit::delays::{
     TOPIC, YEAR_MS, append, builder, create, delayed, visible, wait_until,
 };
+use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::client::{Kafka, PRODUCE, compressed, keyed, only, produce_request};
+use crate::metrics::metric;
 use crate::rig::{Rig, consume_all, log_of, producer};
 
 fn start(settings: &[(&str, &str)]) -> (Rig, Kafka) {
@@ -82,6 +84,19 @@ fn the_limits_of_the_topic_apply_to_produced_and_delivered_records() {
         &BatchSpec::default(),
     );
     assert_eq!(code(&mut kafka, full), ErrorCode::None);
+}
+
+#[test]
+fn a_due_record_behind_an_open_transaction_is_reported_as_late() {
+    let (rig, kafka) = &mut start(&[]);
+    let mut open = Producer::begin(kafka, "open", Flow::Tv2);
+    assert_eq!(open.produce(kafka, TOPIC, &["open"]), ErrorCode::None);
+    kafka.produce(TOPIC, 0, delayed([("due", 1)]));
+    let is_late = || metric(rig, "millrace_delayed_late_milliseconds") > 0;
+    wait_until("the late record", is_late);
+    assert_eq!(open.end(kafka, false), ErrorCode::None);
+    assert_eq!(visible(kafka, 0, 1), ["due"]);
+    wait_until("no late record", || !is_late());
 }
 
 #[test]

@@ -157,7 +157,11 @@ impl Term {
         let (mover, checkpoints) = Mover::load(shard, log, self.epoch, memory).await?;
         let mover = Rc::new(mover);
         self.mover.replace(Rc::downgrade(&mover));
-        or(mover.run(shard), checkpoints.run(&mover)).await
+        or(
+            mover.run(shard),
+            or(checkpoints.run(&mover), mover.watch_blocked()),
+        )
+        .await
     }
 }
 

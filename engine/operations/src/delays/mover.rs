@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_lite::future::{or, pending};
 use millrace_delays::{Checkpoint, Delivery, Limits, Schedule, WaitingRecord};
 use millrace_model::{
-    BatchSpec, Companion, Compression, CompressionType, LeaderEpoch, LogId, Offset,
+    BatchSpec, Companion, Compression, CompressionType, LeaderEpoch, LogId, Offset, Timestamp,
 };
 use millrace_net::Stint;
 use millrace_replication::Refusal;
@@ -38,6 +38,10 @@ const COMPRESSED_ON_SHARD: usize = 16 << 10;
 /// Timers do not follow the wall clock, so a forward jump is noticed after at most this long.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 
+/// How long a transaction is open before the records behind it are searched for due ones, and the
+/// pause between searches.
+const BLOCKED_PAUSE: Duration = Duration::from_secs(2);
+
 /// Covers the error of a log's size estimate beyond one segment.
 const ESTIMATE_ERROR: u64 = 1 << 20;
 
@@ -57,6 +61,8 @@ pub(super) struct Mover {
     pub(super) wake: Notice,
     /// Notified after each step of delivery.
     pub(super) stepped: Notice,
+    /// The earliest known due time of the records that an open transaction holds back.
+    blocked_due: Cell<Option<Timestamp>>,
 }
 
 /// A delivered batch that may not be committed yet.
@@ -103,6 +109,7 @@ impl Mover {
             delivered_bytes: Cell::new(0),
             wake: Notice::default(),
             stepped: Notice::default(),
+            blocked_due: Cell::default(),
             waiting,
             visible,
             stored,
@@ -130,6 +137,39 @@ impl Mover {
         }
     }
 
+    /// Finds the due times behind long transactions, which the schedule does not see.
+    pub(super) async fn watch_blocked(&self) -> Result<Infallible, Refusal> {
+        loop {
+            let stable = self.waiting.stable_end();
+            if stable >= self.waiting.readable_end() {
+                self.waiting.changed().await;
+                continue;
+            }
+            sleep(BLOCKED_PAUSE).await;
+            let (mut next, mut stint) = (stable, Stint::default());
+            while self.waiting.stable_end() == stable {
+                let (end, known) = (self.waiting.readable_end(), self.blocked_due.get());
+                if next >= end || known.is_some_and(|due| due <= clock::timestamp()) {
+                    sleep(BLOCKED_PAUSE).await;
+                    continue;
+                }
+                let _permit = self.memory.read_permit().await;
+                if self.waiting.stable_end() != stable {
+                    break;
+                }
+                let input = reading::input(&self.waiting, next..end, self.step_bytes()).await?;
+                let due = input
+                    .records
+                    .iter()
+                    .map(|it| it.key().due.max(input.appended));
+                self.blocked_due.set(due.chain(known).min());
+                next = input.end;
+                stint.go_on().await;
+            }
+            self.blocked_due.set(None);
+        }
+    }
+
     /// Drops the pages beyond this mover's limit, and requests a spill if one is needed.
     pub(super) fn shrink(&self) {
         let (limits, mut schedule) = (self.limits(), self.schedule.borrow_mut());
@@ -151,7 +191,12 @@ impl Mover {
     pub(super) fn statistics(&self) -> Statistics {
         let schedule = self.schedule.borrow();
         let (backlog, end) = (schedule.backlog(), self.waiting.high_watermark());
-        let next_due_ms = backlog.next_due.map(|due| due.0);
+        let next_due_ms = backlog
+            .next_due
+            .into_iter()
+            .chain(self.blocked_due.get())
+            .min()
+            .map(|due| due.0);
         let late_ms = next_due_ms.map_or(0, |due| clock::timestamp().0.saturating_sub(due));
         Statistics {
             log: self.visible.partition.id(),

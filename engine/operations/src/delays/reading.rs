@@ -19,7 +19,7 @@ use crate::log_io::is_aborted;
 const ON_SHARD_BYTES: usize = 256 << 10;
 
 /// Reads the committed records of the batches that start in `range`, until they cost `max_bytes`.
-/// The range must end at or below the last stable offset.
+/// Beyond the last stable offset, the records of open transactions are included.
 pub(super) async fn input(
     waiting: &Partition,
     range: Range<Offset>,
