@@ -254,6 +254,8 @@ impl Coordinator {
             Request::ShareHeartbeat(_) | Request::Share { .. } => {
                 self.share_request(now, &name, ticket, client, request, effects)
             }
+            // As in Kafka, a share group returns no offsets and no error.
+            Request::FetchOffsets(fetch) => self.fetch(ticket, &fetch, effects),
             _ if self.share.groups.contains_key(&name) => {
                 self.share_request(now, &name, ticket, client, request, effects)
             }
@@ -269,7 +271,6 @@ impl Coordinator {
             Request::EndTransaction { marker, flow } => {
                 self.end_transaction(ticket, marker, flow, effects);
             }
-            Request::FetchOffsets(fetch) => self.fetch(ticket, &fetch, effects),
             Request::ConsumerHeartbeat(heartbeat) => {
                 self.consumer_heartbeat(now, ticket, &client, &heartbeat, effects);
             }

@@ -313,16 +313,13 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         panic!("another response")
     };
     assert_eq!(described.groups[0].group_state, "Dead");
-    let requests: [(i16, Request); 5] = [
+    let fetch = OffsetFetchRequest {
+        group_id: g(),
+        ..Default::default()
+    };
+    assert_eq!(error(kafka, 7, fetch), ErrorCode::None);
+    let requests: [(i16, Request); 4] = [
         (9, commit.clone().into()),
-        (
-            7,
-            OffsetFetchRequest {
-                group_id: g(),
-                ..Default::default()
-            }
-            .into(),
-        ),
         (
             0,
             OffsetDeleteRequest {
