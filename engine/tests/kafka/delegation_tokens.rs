@@ -217,6 +217,15 @@ fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
 }
 
 #[test]
+fn the_first_user_creates_and_describes_tokens_of_others() {
+    let rig = Rig::start_with(enable_tokens);
+    let [admin, alice, _] = &mut users(&rig);
+    create(admin, creation(Some("bob"), &[])).unwrap();
+    create(alice, creation(None, &[])).unwrap();
+    assert_eq!(count(admin, None), Ok(2));
+}
+
+#[test]
 fn only_the_owner_and_renewers_change_a_token_until_it_expires() {
     let rig = Rig::start_with(enable_tokens);
     let [admin, alice, bob] = &mut users(&rig);
@@ -240,7 +249,9 @@ fn only_the_owner_and_renewers_change_a_token_until_it_expires() {
         token.max_timestamp_ms,
         token.issue_timestamp_ms + 7 * DAY_MS
     );
-    assert_eq!([count(admin, None), count(alice, Some(&[]))], [Ok(0); 2]);
+    assert_eq!(give_password(admin, "carol"), ErrorCode::None);
+    let carol = &mut connect_as(&rig, "carol");
+    assert_eq!([count(carol, None), count(alice, Some(&[]))], [Ok(0); 2]);
     assert_eq!([count(bob, None), count(alice, Some(&["bob"]))], [Ok(1); 2]);
     for change in [renew, expire] {
         assert_eq!(

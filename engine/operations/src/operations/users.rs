@@ -177,7 +177,7 @@ async fn set(
     allow_access_control(shard).await?;
     if needs_acls {
         // Add the ACLs first: a crash in between must not lock everyone out.
-        super::rules::exchange(shard, caller, Vec::new(), all_rights(name)).await?;
+        super::rules::exchange(shard, caller, Vec::new(), all_rights(shard, name)).await?;
     }
     store(shard, name, changes).await?;
     let message = "user credential changed";
@@ -274,7 +274,7 @@ fn last_user(name: &str, reason: LastUser) -> Refusal {
 }
 
 /// Returns ACLs that allow a user everything.
-fn all_rights(name: &str) -> Vec<Acl> {
+fn all_rights(shard: &Shard, name: &str) -> Vec<Acl> {
     let user = Principal::user(name);
     let kinds = [
         (ResourceType::Cluster, Acl::CLUSTER),
@@ -291,7 +291,10 @@ fn all_rights(name: &str) -> Vec<Acl> {
         operation: Operation::All,
         permission: Permission::Allow,
     };
-    kinds.map(rule).into()
+    // Older clients do not know this resource type, so it appears only where it has an effect.
+    let has_tokens = shard.config().delegation_key.is_some();
+    let users = has_tokens.then_some((ResourceType::User, "*"));
+    kinds.into_iter().chain(users).map(rule).collect()
 }
 
 /// Raises the feature level to enable users and ACLs, which earlier broker versions do not support.
