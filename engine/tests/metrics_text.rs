@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::metrics::{
     BrokerReport, Counter, Exposition, Gauge, GroupProgress, GroupsInState, GroupsReport,
-    HeldBackPartition, Report, ShardMetrics, Stage, TransactionsReport,
+    HeldBackPartition, Report, ShardMetrics, ShareLag, Stage, TransactionsReport,
 };
 use millrace_model::{ErrorCode, ShardId, TopicId};
 
@@ -110,6 +110,12 @@ fn example_in(format: Exposition) -> String {
             state: "Stable",
             groups: 1,
             members: 3,
+        }],
+        share_lags: vec![ShareLag {
+            group: "q".to_owned(),
+            topic: "t".to_owned(),
+            partition: 0,
+            records: 2,
         }],
         progress: vec![GroupProgress {
             group: "g".to_owned(),

@@ -9,6 +9,7 @@ use millrace_testkit::share_group::{delete_offsets, join, offsets, reset};
 use crate::client::{Kafka, base_time, batch};
 use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password};
+use crate::metrics::metric;
 use crate::rig::Rig;
 
 const GROUP: i8 = 32;
@@ -166,6 +167,18 @@ fn every_member_gets_a_part_of_each_topic() {
         });
         topics == [Some(2); 2]
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_metrics_show_the_lag_of_an_empty_group_in_a_recreated_topic() {
+    let (rig, kafka) = &mut start();
+    visit(kafka, "g", 1);
+    let client = rig.client().await;
+    client.delete_topic("t").await.unwrap();
+    client.create_topic("t", Some(1), &[]).await.unwrap();
+    kafka.produce("t", 0, batch(&["job"; 3]));
+    let lag = r#"millrace_share_group_lag{group="g",topic="t",partition="0"}"#;
+    eventually("the lag", || metric(rig, lag) == 3);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_engine::metrics::{
     Exposition, GroupProgress, GroupsInState, GroupsReport, HeldBackPartition, Report,
-    ShardMetrics, TransactionsReport,
+    ShardMetrics, ShareLag, TransactionsReport,
 };
 use millrace_model::{ErrorCode, ShardId};
 
@@ -46,6 +46,12 @@ fn scrape() -> String {
             state: "Stable",
             groups: 1,
             members: 3,
+        }],
+        share_lags: vec![ShareLag {
+            group: "q".to_owned(),
+            topic: "t".to_owned(),
+            partition: 0,
+            records: 2,
         }],
         progress: vec![GroupProgress {
             group: "g".to_owned(),

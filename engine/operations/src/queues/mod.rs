@@ -54,8 +54,8 @@ pub use millrace_queues::{
     AcknowledgeType, Acknowledgement, AcquireMode, AcquiredRange, StateEpoch,
 };
 use queue::Queue;
-pub(crate) use requests::apply_acknowledgements;
 pub use requests::{StateChange, Statistics, change_state, statistics};
+pub(crate) use requests::{apply_acknowledgements, largest_lags};
 use session::Consumers;
 pub use session::ShareSession;
 

@@ -1,5 +1,6 @@
 //! Acknowledgements, state changes and statistics, for partitions on any shard of this broker.
 
+use std::cmp::Reverse;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use millrace_queues::{Acknowledgement, StateEpoch};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_shard::join;
+use millrace_shard::metrics::ShareLag;
 use millrace_shard::partition::end_unknown;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -212,6 +214,28 @@ pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<Statistics> {
             lag::start_scan(shard, &queue, &group);
             pace.step().await;
         }
+    }
+    all
+}
+
+/// Returns the lag of up to `limit` of a shard's loaded share-partitions.
+pub(crate) async fn largest_lags(shard: &Shard, limit: usize) -> Vec<ShareLag> {
+    let (mut all, mut pace) = (Vec::new(), shard.pace());
+    for queue in shard.service::<Queues>().all_loaded() {
+        let log = queue.partition().id();
+        for group in queue.groups() {
+            all.extend(describe(shard, &queue, &group).map(|it| ShareLag {
+                group: group.name.to_string(),
+                topic: shard.metadata().name(log.topic).to_string(),
+                partition: log.partition.0,
+                records: it.lag,
+            }));
+            pace.step().await;
+        }
+    }
+    if all.len() > limit {
+        all.select_nth_unstable_by_key(limit, |it| Reverse(it.records));
+        all.truncate(limit);
     }
     all
 }

@@ -35,6 +35,19 @@ pub struct GroupProgress {
     pub end: Option<u64>,
 }
 
+/// A share group's backlog in a partition that this broker leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShareLag {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The number of unfinished records.
+    pub records: u64,
+}
+
 /// A snapshot of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupsReport {
@@ -44,6 +57,8 @@ pub struct GroupsReport {
     pub progress: Vec<GroupProgress>,
     /// Number of committed offsets left out of `progress` because of the size limit.
     pub omitted: u64,
+    /// The backlogs of share groups.
+    pub share_lags: Vec<ShareLag>,
 }
 
 /// Writes the report.
@@ -82,6 +97,13 @@ pub(super) fn render(page: &mut Page, report: &GroupsReport) {
     let help = "Committed offsets that are not shown because there are too many.";
     page.family("group_offsets_omitted", Kind::Gauge, Unit::Count, help)
         .value(report.omitted);
+    let help = "Unfinished records of a share group, reported by the partition's leader.";
+    let mut family = page.family("share_group_lag", Kind::Gauge, Unit::Count, help);
+    for row in &report.share_lags {
+        let (group, topic, partition) = (escaped(&row.group), escaped(&row.topic), row.partition);
+        let labels = format_args!("group=\"{group}\",topic=\"{topic}\",partition=\"{partition}\"");
+        family.sample(labels, row.records);
+    }
 }
 
 #[cfg(test)]

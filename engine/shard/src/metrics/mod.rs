@@ -40,7 +40,7 @@ pub use broker::{
     MetadataReport,
 };
 pub use exposition::Exposition;
-pub use groups::{GroupProgress, GroupsInState, GroupsReport};
+pub use groups::{GroupProgress, GroupsInState, GroupsReport, ShareLag};
 pub use millrace_latency::{Latency, Stage};
 pub use process::{ProcessReport, Usage};
 pub use prometheus::Report;

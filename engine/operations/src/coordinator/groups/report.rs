@@ -18,6 +18,7 @@ use millrace_replication::Refusal;
 use super::{GroupMachine, ask};
 use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
+use crate::queues::largest_lags;
 
 /// Maximum committed offsets reported per shard. Ten thousand lines are about a megabyte of text;
 /// beyond that, monitoring tools should use the protocol.
@@ -36,6 +37,10 @@ struct GroupsHere {
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut report = commits(shard).await?;
     find_ends(shard, &mut report.progress).await?;
+    let here = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_A_SHARD).await;
+    for lags in shard.on_all(here).await {
+        report.share_lags.extend(lags?);
+    }
     Ok(report)
 }
 
@@ -57,6 +62,7 @@ async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
         states: states.collect(),
         progress: all.progress,
         omitted: all.omitted,
+        share_lags: Vec::new(),
     })
 }
 
