@@ -3,6 +3,7 @@
 use millrace_client::Client;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
 use millrace_testkit::delays::append;
+use millrace_testkit::transactional_producer::{UNCOMMITTED, end_for};
 
 use super::consumer::*;
 use crate::client::{PRODUCE, keyed, only, produce_request};
@@ -45,7 +46,7 @@ fn reject(rig: &Rig, values: &[&str]) {
         );
     }
     reset(std::slice::from_ref(rig), "g", "t", 1);
-    let mut letters = || kafka.fetch("dlq.t", 0, 0).high_watermark;
+    let mut letters = || end_for(&mut kafka, "dlq.t", UNCOMMITTED);
     let (before, mut consumer) = (letters(), ShareConsumer::new(rig, "rejecting", &[0]));
     let (last, _) = consumer.take(values.len()).pop().unwrap();
     assert_eq!(
