@@ -7,7 +7,9 @@ use millrace_model::ErrorCode;
 use millrace_testkit::share_group::{delete_offsets, join, offsets, reset};
 
 use crate::client::{Kafka, base_time, batch};
+use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password};
+use crate::metrics::metric;
 use crate::rig::Rig;
 
 const GROUP: i8 = 32;
@@ -144,6 +146,39 @@ fn a_group_that_starts_at_the_end_skips_nothing_later() {
     assert_eq!(progress(kafka, "g"), []);
     visit(kafka, "g", 2);
     assert_eq!(progress(kafka, "g"), [(3, 0), (3, 0)]);
+}
+
+#[test]
+fn every_member_gets_a_part_of_each_topic() {
+    let (_rig, kafka) = &mut start();
+    kafka.topic("quiet");
+    visit(kafka, "g", 1);
+    eventually("both topics for both members", || {
+        let topics = ["a", "b"].map(|member| {
+            let request = ShareGroupHeartbeatRequest {
+                member_id: member.to_owned(),
+                subscribed_topic_names: Some(vec!["t".to_owned(), "quiet".to_owned()]),
+                ..join("g", "t")
+            };
+            let Response::ShareGroupHeartbeat(joined) = kafka.ask(1, request) else {
+                panic!("another response")
+            };
+            joined.assignment.map(|it| it.topic_partitions.len())
+        });
+        topics == [Some(2); 2]
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_metrics_show_the_lag_of_an_empty_group_in_a_recreated_topic() {
+    let (rig, kafka) = &mut start();
+    visit(kafka, "g", 1);
+    let client = rig.client().await;
+    client.delete_topic("t").await.unwrap();
+    client.create_topic("t", Some(1), &[]).await.unwrap();
+    kafka.produce("t", 0, batch(&["job"; 3]));
+    let lag = r#"millrace_share_group_lag{group="g",topic="t",partition="0"}"#;
+    eventually("the lag", || metric(rig, lag) == 3);
 }
 
 #[test]
@@ -291,16 +326,13 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         panic!("another response")
     };
     assert_eq!(described.groups[0].group_state, "Dead");
-    let requests: [(i16, Request); 5] = [
+    let fetch = OffsetFetchRequest {
+        group_id: g(),
+        ..Default::default()
+    };
+    assert_eq!(error(kafka, 7, fetch), ErrorCode::None);
+    let requests: [(i16, Request); 4] = [
         (9, commit.clone().into()),
-        (
-            7,
-            OffsetFetchRequest {
-                group_id: g(),
-                ..Default::default()
-            }
-            .into(),
-        ),
         (
             0,
             OffsetDeleteRequest {

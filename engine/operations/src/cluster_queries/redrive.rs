@@ -14,13 +14,15 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::batch::BuildError;
+use millrace_model::delay_headers::{CURSOR, TICKET};
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, CompressionType, ErrorCode, LogId, PartitionId,
-    ProducerEpoch, ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
+    ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
 };
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -39,7 +41,7 @@ use super::dead_letters::{
 use super::{AT_A_TIME, ClusterQueries, ClusterQuery};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
 use crate::operations::{Caller, produce, queue_admin, records};
-use crate::queues::BatchLimit;
+use crate::queues::{BatchLimit, REDRIVE_EPOCH};
 
 /// Maximum bytes of records per step. In base64, they must fit in a message between brokers.
 const MAX_STEP_LEN: usize = 2 << 20;
@@ -181,8 +183,9 @@ impl Drop for RedriveRun {
 #[derive(Default)]
 struct Step {
     batches: BTreeMap<LogId, (BatchBuilder, Compression)>,
-    /// The original positions. A failover can write a record's letter twice.
-    sources: BTreeSet<(LogId, u64)>,
+    /// The original positions and hashes of the records. A failover can write a record's letter
+    /// twice, and a recreated topic has other records at the same offsets.
+    sources: BTreeSet<(LogId, u64, u64)>,
     len: usize,
     skipped: u64,
     /// The offset after the step's letters.
@@ -339,6 +342,15 @@ impl RedriveRun {
             topic,
             partition: PartitionId(letter.source_partition),
         };
+        let settings = records::admit_producer(&shard, &as_broker(&shard), log)?.settings;
+        // A search for newer values would race with the topic's producers.
+        if settings.cleanup_policy.compacts()
+            && !shard.share_settings(&self.redrive.group).redrive_overwrites
+        {
+            return Ok(Err(
+                "it could replace a newer value in its compacted topic, which requires the group setting errors.deadletterqueue.redrive.overwrite.enable=true",
+            ));
+        }
         if (record.key.is_some() || record.value.is_some()) && header(&record, "omitted").is_none()
         {
             record
@@ -347,6 +359,11 @@ impl RedriveRun {
             record.offset = letter.source_offset.0;
         } else {
             record = match self.read_original(log, letter.source_offset.0).await {
+                Ok(Some(original)) if original.append_time > Some(letter.timestamp.0) => {
+                    return Ok(Err(
+                        "it has no copy of its record, whose offset now belongs to a newer record",
+                    ));
+                }
                 Ok(Some(original)) => original,
                 Ok(None) => return Ok(Err("it has no copy of its record, which has been deleted")),
                 Err(refusal) => {
@@ -358,7 +375,16 @@ impl RedriveRun {
                 }
             };
         }
-        let max_batch_len = records::admit_producer(&shard, &as_broker(&shard), log)?.longest_batch;
+        if record.is_truncated {
+            return Ok(Err(TOO_LARGE));
+        }
+        if settings.delays() {
+            // The next delivery replaces these headers.
+            record
+                .headers
+                .retain(|(key, _)| key.0 != TICKET.as_bytes() && key.0 != CURSOR.as_bytes());
+        }
+        let max_batch_len = BatchLimit::max_len_of(&shard, &settings);
         let original = OriginalRecord {
             log,
             max_batch_len,
@@ -368,10 +394,7 @@ impl RedriveRun {
         if Step::default().has_room(&original) {
             return Ok(Ok(original));
         }
-        let allowed = shard
-            .metadata()
-            .settings_for_producers(log)?
-            .compression_type;
+        let allowed = settings.compression_type;
         Ok(blocking(move || original.compressed(allowed))
             .await
             .ok_or(TOO_LARGE))
@@ -404,7 +427,7 @@ impl RedriveRun {
     ) -> Result<(), Refusal> {
         let producer = Some(ProducerStamp {
             id,
-            epoch: ProducerEpoch(0),
+            epoch: REDRIVE_EPOCH,
             base_sequence: Sequence(0),
         });
         let spec = BatchSpec {
@@ -498,7 +521,9 @@ impl Step {
         }: &OriginalRecord,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        if self.sources.insert((*log, record.offset)) {
+        let mut hasher = DefaultHasher::new();
+        (record.key(), record.value()).hash(&mut hasher);
+        if self.sources.insert((*log, record.offset, hasher.finish())) {
             let (batch, _) = self
                 .batches
                 .entry(*log)
