@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_model::{LogId, Timestamp, TopicId};
 
-use super::record::{GROUP_SUBSCRIPTION, GroupValue, MemberValue, PartitionValue};
+use super::record::{GroupValue, MemberValue, PartitionValue};
 use super::state::Waiter;
 use super::{PendingChange, Placement, ShareRecord, ShareSettings};
 use crate::deadlines::Deadlines;
@@ -63,9 +63,7 @@ impl ShareGroup {
     pub(crate) fn replay(&mut self, record: ShareRecord) {
         match record {
             ShareRecord::Group(value) => self.value = value,
-            ShareRecord::Member(id, value) if id == GROUP_SUBSCRIPTION => {
-                self.subscription = value.unwrap_or_default().topics;
-            }
+            ShareRecord::Subscription(topics) => self.subscription = topics,
             ShareRecord::Member(id, Some(value)) => {
                 self.members.entry(id).or_default().value = value
             }
@@ -168,7 +166,7 @@ impl ShareGroup {
             .map(|(log, value)| ShareRecord::Partition(log, Some(value)));
         let subscription = std::iter::once(&self.subscription)
             .filter(|names| !names.is_empty())
-            .map(|names| ShareRecord::subscription(names.clone()));
+            .map(|names| ShareRecord::Subscription(names.clone()));
         let group = self.value.map(|value| ShareRecord::Group(Some(value)));
         group
             .into_iter()

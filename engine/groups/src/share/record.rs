@@ -12,10 +12,8 @@ const GROUP_KEY: i16 = 1000;
 const MEMBER_KEY: i16 = 1001;
 const TOPIC_KEY: i16 = 1002;
 const PARTITION_KEY: i16 = 1003;
+const SUBSCRIPTION_KEY: i16 = 1004;
 const VERSION: i16 = 0;
-
-/// The member id under which the group's own subscription is stored. No client can use it.
-pub(super) const GROUP_SUBSCRIPTION: &str = "";
 
 /// A record without its group id. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +23,8 @@ pub(crate) enum ShareRecord {
     /// The number of partitions that existed when the group first used the topic.
     Topic(TopicId, Option<u32>),
     Partition(LogId, Option<PartitionValue>),
+    /// The topics that the group follows without members. An empty list is a tombstone.
+    Subscription(Vec<String>),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,21 +52,13 @@ pub(crate) enum PartitionValue {
 }
 
 impl ShareRecord {
-    /// Returns the record of the group's own subscription.
-    pub(super) fn subscription(topics: Vec<String>) -> Self {
-        let value = (!topics.is_empty()).then(|| MemberValue {
-            topics,
-            ..MemberValue::default()
-        });
-        Self::Member(GROUP_SUBSCRIPTION.to_owned(), value)
-    }
-
     pub(crate) fn encode(&self, group: &str) -> Record {
         let kind = match self {
             Self::Group(_) => GROUP_KEY,
             Self::Member(..) => MEMBER_KEY,
             Self::Topic(..) => TOPIC_KEY,
             Self::Partition(..) => PARTITION_KEY,
+            Self::Subscription(_) => SUBSCRIPTION_KEY,
         };
         let mut key = Writer::new(kind, Form::Classic);
         key.string(group);
@@ -75,6 +67,12 @@ impl ShareRecord {
             Self::Member(member, value) => {
                 key.string(member);
                 encode(value.as_ref(), MemberValue::write)
+            }
+            Self::Subscription(topics) => {
+                encode((!topics.is_empty()).then_some(topics), |topics, writer| {
+                    writer.count(topics.len());
+                    topics.iter().for_each(|topic| writer.string(topic));
+                })
             }
             Self::Topic(topic, value) => {
                 key.uuid(*topic);
@@ -97,13 +95,16 @@ impl ShareRecord {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<Option<(String, Self)>, RecordError> {
-        let (kind @ GROUP_KEY..=PARTITION_KEY, mut key) = Reader::versioned(key)? else {
+        let (kind @ GROUP_KEY..=SUBSCRIPTION_KEY, mut key) = Reader::versioned(key)? else {
             return Ok(None);
         };
         let group = key.string()?;
         let record = match kind {
             GROUP_KEY => Self::Group(decode(kind, value, GroupValue::read)?),
             MEMBER_KEY => Self::Member(key.string()?, decode(kind, value, MemberValue::read)?),
+            SUBSCRIPTION_KEY => Self::Subscription(
+                decode(kind, value, |it| it.array_of(Reader::string))?.unwrap_or_default(),
+            ),
             TOPIC_KEY => Self::Topic(key.uuid()?, decode(kind, value, Reader::index)?),
             _ => {
                 let log = LogId {
@@ -261,6 +262,11 @@ mod tests {
                 ShareRecord::Topic(topic, Some(3)),
                 b"\x03\xea\0\x01g0123456789abcdef",
                 b"\0\0\0\0\0\x03\0",
+            ),
+            (
+                ShareRecord::Subscription(vec!["t".to_owned()]),
+                b"\x03\xec\0\x01g",
+                b"\0\0\x02\x02t\0",
             ),
             (partition(PartitionValue::Initialized), key, b"\0\0\0\0"),
             (

@@ -204,7 +204,7 @@ impl ShareGroup {
 
     fn set_subscription(&mut self, context: &mut ShareContext<'_>, names: Vec<String>) {
         if names != self.subscription {
-            self.write(context, ShareRecord::subscription(names));
+            self.write(context, ShareRecord::Subscription(names));
         }
     }
 
