@@ -1,6 +1,10 @@
 //! Recovers the active segment from its checkpoint, unless either has changed.
 
-use millrace_model::TopicSettings;
+use std::fs;
+use std::path::Path;
+use std::rc::Rc;
+
+use millrace_model::{LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 
 use crate::support::{Machine, frame, now, stamp};
@@ -63,4 +67,42 @@ fn a_checkpoint_reveals_a_shortened_segment() {
     let lost = crate::skip(&machine, &log).unwrap();
     assert_eq!((lost[0].from.0, lost[0].to.0), (200 * FRAME, END));
     check(&machine, &log, &lost, END);
+}
+
+#[test]
+fn a_stored_checkpoint_is_still_used() {
+    let stored = fs::read_dir(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/stored/checkpoint"
+    ));
+    let stored = stored.unwrap().next().unwrap().unwrap().path();
+    let id = millrace_storage::read_only::id_of_directory(&stored).unwrap();
+    let machine = Machine::new(1, TopicSettings::default());
+    let (disk, storage) = (machine.disk.clone(), machine.storage.clone());
+    machine.run(async move {
+        let dir = Path::new("/data/logs").join(id.to_string());
+        disk.create_dir_all(&dir).await.unwrap();
+        for entry in fs::read_dir(stored).unwrap().map(Result::unwrap) {
+            let (path, bytes) = (dir.join(entry.file_name()), fs::read(entry.path()).unwrap());
+            let mut buffer = disk.buffer(bytes.len());
+            buffer.as_mut()[..bytes.len()].copy_from_slice(&bytes);
+            let file = disk
+                .open(&path, OpenMode::CreateNew(Durability::OnSync))
+                .await
+                .unwrap();
+            file.write_at(&disk.freeze(buffer, bytes.len()), 0)
+                .await
+                .unwrap();
+        }
+        let (log, report) = storage
+            .open_log(id, Rc::default(), LeaderEpoch(1), now())
+            .await
+            .unwrap();
+        assert_eq!((report.scanned, log.producers().len()), (0, 1));
+        let runs = log
+            .read(Offset(0), 1 << 20, Offset(u64::MAX))
+            .await
+            .unwrap();
+        assert_eq!(runs.last().unwrap().next, Offset(3));
+    });
 }

@@ -125,7 +125,7 @@ impl Cluster {
                 .is_some_and(|it| it.state.in_sync.len() == REPLICAS.len())
         });
         for broker in REPLICAS {
-            let served = self.script.read(broker, 0..self.end);
+            let served = self.script.read(broker, self.values[0]..self.end);
             assert!(
                 served == self.values,
                 "broker {broker} serves {} of {} records",

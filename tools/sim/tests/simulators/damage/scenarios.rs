@@ -111,11 +111,11 @@ fn the_scrubber_repairs_each_copy_before_the_next_is_damaged() {
 fn a_batch_without_an_intact_copy_is_the_only_loss() {
     let mut cluster = stopped(Topic::Plain, "2");
     for broker in REPLICAS {
-        assert!(cluster.damage(broker, Target::Segment(1), Damage::Flipped(50)));
+        assert!(cluster.damage(broker, Target::Segment(0), Damage::Flipped(0)));
     }
     assert!(cluster.damage(2, Target::Segment(2), Damage::Flipped(0)));
-    assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(0)));
-    cluster.values.retain(|it| !(40..50).contains(it));
+    assert!(cluster.damage(3, Target::Segment(0), Damage::Flipped(50)));
+    cluster.values.drain(..10);
     cluster.check();
 }
 
