@@ -137,6 +137,7 @@ fn a_crash_at_any_point_of_a_rebuild_loses_nothing() {
         let (log, _) = machine.restart();
         machine.disk.crash_after(point);
         let finished = machine.tasks.block_on(repair(log, source.clone()));
+        machine.disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
         let (log, _) = machine.restart();
         machine.run(repair(log.clone(), source.clone())).unwrap();
         check(&machine, &log, &[], END);
