@@ -173,7 +173,7 @@ async fn claim(
 }
 
 /// Reads the state at the end of a head. If the last objects are lost, a log without local records
-/// continues from the state of the last intact one, because nobody can read the others.
+/// continues from the state of the last intact one, because the others are unreadable.
 pub(super) async fn bucket_end(
     bucket: &dyn Bucket,
     head: &Head,
