@@ -425,7 +425,7 @@ impl<'a> FetchState<'a> {
 
     async fn read(&mut self, mut round: Round, mode: ReadMode) {
         let (interest, reply) = (self.subscription.interest(), self.answers.address());
-        let (terms, mut asked) = (self.terms(mode), 0);
+        let (terms, mut requested) = (self.terms(mode), 0);
         for reads in round.by_owner() {
             let wanted = reads.iter().map(|(_, read)| *read).collect();
             read_on(
@@ -435,17 +435,17 @@ impl<'a> FetchState<'a> {
                 terms.clone(),
                 reply,
             );
-            asked += 1;
+            requested += 1;
         }
         if !round.own.is_empty() {
-            if asked > 0 {
+            if requested > 0 {
                 // End the round first, so that the other shards read at the same time.
                 yield_now().await;
             }
             let results = read_all(self.shard, interest, &round.own, &terms).await;
             self.take_answer(Answer::Read(results));
         }
-        for _ in 0..asked {
+        for _ in 0..requested {
             let answer = self.answers.receive().await;
             self.take_answer(answer);
         }

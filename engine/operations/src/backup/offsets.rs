@@ -241,9 +241,9 @@ async fn until_committed(
     group: &str,
     attempt: impl AsyncFn() -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let begun = now();
+    let started = now();
     while let Err(Refusal { code, message }) = attempt().await {
-        if elapsed(begun) >= COMMIT_TIMEOUT
+        if elapsed(started) >= COMMIT_TIMEOUT
             || !(code.is_retriable() || code == ErrorCode::BrokerNotAvailable)
         {
             let why = match code {
