@@ -1,4 +1,4 @@
-//! The primitives of `journal/commit.rs`. The models in `engine/tests/models` compile that file
+//! The primitives of `journal/commit.rs`. The models in `engine/broker/tests/models` compile that file
 //! against loom's versions of these names.
 
 pub(crate) use std::sync::{Mutex, MutexGuard};

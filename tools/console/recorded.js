@@ -7,7 +7,7 @@ import * as answers from './answers.js'
 import { accessible, deepEqual, equal, match, ok, rows, says, sound, text, until } from './checks.js'
 import { LOOKS, SCREENS } from './pictures.js'
 
-const ASSETS = fileURLToPath(new URL('../../engine/console/assets/', import.meta.url))
+const ASSETS = fileURLToPath(new URL('../../engine/reports/console/assets/', import.meta.url))
 const FIRST_PAGE_BYTES = 200_000
 const ALL_BYTES = 400_000
 

@@ -73,7 +73,7 @@ fn every_path_of_the_manual_exists() {
 
 #[test]
 fn a_path_that_is_gone_is_found() {
-    let text = "`engine/src/lib.rs`, `engine/src/gone.rs`, [here](cluster.md#voters), [gone](gone.md), [far](https://example.org)";
+    let text = "`engine/broker/src/lib.rs`, `engine/broker/src/gone.rs`, [here](cluster.md#voters), [gone](gone.md), [far](https://example.org)";
     let found = missing(&root().join("docs"), text);
-    assert_eq!(found, ["engine/src/gone.rs", "gone.md"]);
+    assert_eq!(found, ["engine/broker/src/gone.rs", "gone.md"]);
 }

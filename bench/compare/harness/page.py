@@ -77,7 +77,7 @@ def _chart(load, samples, bench):
 
 def page(result, outcomes, bench):
     """The page of a result. `bench` is millrace-bench, which draws its charts."""
-    style = (install.ROOT / "engine" / "latency" / "src" / "style.css").read_text()
+    style = (install.ROOT / "engine" / "reports" / "latency" / "src" / "style.css").read_text()
     legend = "".join(
         f'<span><svg viewBox="0 0 28 10"><circle class="f{COLOURS[config]}" cx="14" cy="5" r="4.5"/></svg>{html.escape(name)}</span>'
         for config, name in NAMES.items()

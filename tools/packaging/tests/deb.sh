@@ -14,5 +14,5 @@ debian "$work/deb"
 mkdir "$work/deb/packages" "$work/deb/stored"
 cp "$work"/packages-[12]/*.deb "$work/deb/packages"
 # Data written by the first release while running as root.
-zstd -dc engine/tests/stored/format-1/clean.tar.zst | tar -x --no-same-owner -C "$work/deb/stored"
+zstd -dc engine/broker/tests/stored/format-1/clean.tar.zst | tar -x --no-same-owner -C "$work/deb/stored"
 boot "$work/deb" "$here/tests/deb-life"

@@ -11,7 +11,7 @@ use std::task::Waker;
 
 use millrace_model::ShardId;
 
-// The models in `engine/tests/models` compile this file with loom's lock.
+// The models in `engine/broker/tests/models` compile this file with loom's lock.
 use super::{Mutex, MutexGuard};
 
 /// The capacity that an emptied mailbox or outbox keeps, in items.

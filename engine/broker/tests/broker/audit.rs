@@ -1,0 +1,72 @@
+//! Tests the audit log of authentications, denials and changes.
+
+use millrace_client::{Client, ConnectOptions, Credentials};
+use serde_json::{Value, json};
+
+use crate::logins::{connect_as, options_of, stored};
+use crate::rig::Rig;
+
+/// The documentation of the audit file.
+const PAGE: &str = include_str!("../../../../docs/security.md");
+
+fn has(lines: &[Value], wanted: &Value) -> bool {
+    let wanted = wanted.as_object().unwrap();
+    let is_it = |line: &Value| wanted.iter().all(|(name, value)| line[name] == *value);
+    lines.iter().any(is_it)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_file_says_who_got_in_who_was_refused_and_who_has_changed_what() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("audit");
+    let mut rig = Rig::start_with(|config| config.audit_file.0 = Some(file.clone()));
+    let local = rig.client().await;
+    local.create_topic("t", Some(1), &[]).await.unwrap();
+    local
+        .create_user("admin", stored("admin"), false)
+        .await
+        .unwrap();
+    let admin = connect_as(&rig, "admin").await;
+    admin
+        .create_user("alice", stored("alice"), false)
+        .await
+        .unwrap();
+    let named = ConnectOptions {
+        client_id: Some("app".to_owned()),
+        ..options_of(&rig, "alice")
+    };
+    let alice = Client::connect(named).await.unwrap();
+    alice.create_topic("u", Some(1), &[]).await.unwrap_err();
+    let wrong = ConnectOptions {
+        credentials: Some(Credentials::new("alice", "guessed")),
+        ..rig.options()
+    };
+    Client::connect(wrong).await.unwrap_err();
+    rig.shut_down();
+    let text = std::fs::read_to_string(&file).unwrap();
+    let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
+    let lines: Vec<Value> = lines.collect();
+    for wanted in [
+        json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "topic", "name": "t"}),
+        json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "rule"}),
+        json!({"event": "change", "principal": "User:admin", "operation": "Alter", "resource": "user", "name": "alice"}),
+        json!({"event": "login", "principal": "User:alice", "mechanism": "SCRAM-SHA-512", "decision": "allowed"}),
+        json!({"event": "login", "principal": "User:alice", "decision": "denied", "reason": "the password is wrong"}),
+        json!({
+            "event": "refusal", "principal": "User:alice", "address": "127.0.0.1", "protocol": "native", "client_id": "app",
+            "operation": "Create", "resource": "topic", "name": "u", "decision": "denied",
+            "rule": "no rule for the resource allows it",
+        }),
+    ] {
+        assert!(has(&lines, &wanted), "{wanted} is missing in\n{text}");
+    }
+    for line in &lines {
+        for (field, _) in line.as_object().unwrap() {
+            assert!(
+                PAGE.contains(&format!("| `{field}` |")),
+                "{field} is not described"
+            );
+        }
+    }
+    assert!(!text.contains("guessed") && !text.contains("p\u{e4}ss"));
+}

@@ -1,0 +1,30 @@
+//! The broker-independent parts of the web console: pages, messages and response types.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `assets` | the files of `assets/`, served to the browser |
+//! | `address` | request paths and query strings |
+//! | `answers` | the API's JSON responses |
+//! | `record` | records for display: text where possible, truncated if long |
+//! | `restore` | requests and responses about restores from an object store |
+//! | `query` | the record search language |
+//! | `keys` | the likely partition of a key |
+//! | `verdict` | whether a group keeps up |
+//! | `sentences` | user-facing summaries |
+//! | `time` | parsing of times |
+//! | `commands` | equivalent `millctl` commands |
+//!
+//! The crate is pure: it has no executor, socket or clock. The broker's handlers are in
+//! `engine/servers/http/src/http`.
+
+pub mod address;
+pub mod answers;
+pub mod assets;
+pub mod commands;
+pub mod keys;
+pub mod query;
+pub mod record;
+pub mod restore;
+pub mod sentences;
+pub mod time;
+pub mod verdict;
