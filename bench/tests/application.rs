@@ -1,5 +1,4 @@
 //! Runs the application clients against a real broker, over both protocols and on workers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,4 @@
 //! Tests that a failed run reports its errors, still writes its report, and sets the exit code.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;

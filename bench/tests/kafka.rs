@@ -1,5 +1,4 @@
 //! Tests the Kafka load generator against the broker and against the sink, which discards records.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
 

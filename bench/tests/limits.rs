@@ -1,5 +1,4 @@
 //! Tests the report of a run that is compared with the limits of the machine.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

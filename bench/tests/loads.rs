@@ -1,6 +1,5 @@
 //! Runs every load type against an embedded broker and checks that the counts match the records
 //! sent.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::Parser;
 use millrace_bench::options::{Kind, Mode, Options};

@@ -4,7 +4,6 @@
 //! Most tests run in virtual time. They use the real scheduling, in-flight limits and recording
 //! (`pace`, `flow`), and replace only the transport. One test uses a real socket and a server that
 //! stalls. It asserts only that one measurement method detects the stall and the other does not.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::VecDeque;
 use std::sync::Arc;

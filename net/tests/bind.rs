@@ -1,8 +1,6 @@
 //! Tests that all shards share one port and that no other listener can bind it.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::{BindError, SocketOptions, Steering, bind_group};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -73,10 +71,11 @@ fn steering_is_off_where_it_is_not_wanted() {
 
 #[test]
 fn the_unspecified_ipv6_address_takes_ipv4_too() {
-    let addr = (Ipv6Addr::UNSPECIFIED, 0).into();
-    let Ok(group) = bind_group(addr, shards(1), &SocketOptions::default()) else {
+    let addr = std::net::SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
+    if UdpSocket::bind(addr).is_err() {
         return; // This machine has no IPv6.
-    };
+    }
+    let group = bind_group(addr, shards(1), &SocketOptions::default()).unwrap();
     let sender = UdpSocket::bind(loopback(0)).unwrap();
     sender
         .send_to(b"four", loopback(group.addr.port()))

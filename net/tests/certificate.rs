@@ -1,9 +1,7 @@
 //! Tests that the broker's certificate is generated once, reused, and rejected with a reason if
 //! invalid.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::ServerIdentity;
 use millrace_net::tls::TlsError;

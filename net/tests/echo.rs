@@ -1,9 +1,7 @@
 //! Tests that 100 MB arrive intact over one stream between two executors, in packets as large as
 //! the path allows.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! Tests that non-QUIC and malformed datagrams do not affect connections.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::tls::SERVER_NAME;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};

@@ -1,8 +1,6 @@
 //! Tests that the HTTP server responds, rejects invalid requests and disconnects slow clients.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::bind_tcp;
 use millrace_net::http::{HttpLimits, HttpRequest, Reply, StatusCode, serve};

@@ -1,8 +1,6 @@
 //! Tests a shard's limits on connections and handshakes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::tls::SERVER_NAME;
 use millrace_net::{ConnectionLimits, TransportLimits};

@@ -1,10 +1,8 @@
 //! Runs a connection between brokers over a link of 1 Gbit/s in virtual time. The leader saturates
 //! a catch-up stream and sends one live byte at a time.
 //!
-//! `cargo test -p millrace-net --test peer_link -- --ignored --nocapture` compares congestion
+//! `cargo test -p millrace-net --test net peer_link:: -- --ignored --nocapture` compares congestion
 //! controllers.
-
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

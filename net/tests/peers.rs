@@ -1,8 +1,6 @@
 //! Tests that brokers identify each other by certificate and accept no other caller as a broker.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

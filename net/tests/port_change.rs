@@ -1,8 +1,6 @@
 //! A connection stays on its shard when the client's port changes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::tls::SERVER_NAME;
 use std::net::{Ipv4Addr, UdpSocket};

@@ -1,9 +1,7 @@
 //! Tests that a broker that restarts on the same port after a kill resets its old connections
 //! immediately, before their idle timeout.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use millrace_net::tls::SERVER_NAME;
 use quinn::ConnectionError;
@@ -61,7 +59,7 @@ fn start_child(data_dir: &Path) -> (Child, SocketAddr) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "a_restarted_broker_resets_old_connections",
+            "restart::a_restarted_broker_resets_old_connections",
             "--nocapture",
         ])
         .env(CHILD, data_dir)

@@ -1,11 +1,10 @@
 //! Measures the runtime's speed on loopback with one core per side. It asserts nothing.
 //!
-//! `cargo test --release -p millrace-net --test speed -- --ignored --nocapture --test-threads 1`
+//! `cargo test --release -p millrace-net --test net speed:: -- --ignored --nocapture --test-threads 1`
 
 #![allow(clippy::print_stdout, reason = "the figures are what it is for")]
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
+use crate::support;
 
 use bytes::Bytes;
 use millrace_model::ShardId;

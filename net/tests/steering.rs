@@ -1,9 +1,7 @@
 //! Tests that connections are routed to the shard in their connection id, with and without kernel
 //! steering.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod support;
+use crate::support;
 
 use futures_lite::StreamExt;
 use millrace_net::SocketOptions;

@@ -1,7 +1,5 @@
 //! Tests users, ACLs and quotas in the cluster metadata.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use millrace_model::{ClusterId, ErrorCode};
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, AclFilter, Applied, Changed, Cluster, ClusterRequest, Command,

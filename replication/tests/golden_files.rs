@@ -2,8 +2,6 @@
 //! read. Each line of `golden/*.txt` has a name and the bytes. `UPDATE_GOLDEN=1` rewrites the
 //! files. Review them before committing.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fmt::Write as _;
 use std::path::Path;
 

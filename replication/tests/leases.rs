@@ -1,7 +1,5 @@
 //! Tests broker leases: when fencing, unfencing and relieving a broker are proposed.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LogId, PartitionId, Timestamp,
     TopicId,

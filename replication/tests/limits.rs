@@ -1,7 +1,5 @@
 //! The limits of the metadata at each feature level, and the state at its largest sizes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, Companion, ErrorCode, IncarnationId, LogId, PartitionId,
     TopicId,

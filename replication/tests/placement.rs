@@ -1,7 +1,5 @@
 //! Leaders and replicas are spread over all shards of all brokers.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{

@@ -1,7 +1,5 @@
 //! Tests automatic and requested changes to the voter set.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 
 use millrace_model::{BrokerId, ClusterId, ErrorCode, IncarnationId, Timestamp};

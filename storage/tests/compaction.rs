@@ -1,8 +1,7 @@
 //! Tests which records compaction keeps, at which offsets and for how long, under concurrent
 //! operations and interruptions.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{

@@ -1,8 +1,7 @@
 //! Tests a log under crashes and failing or full disks. Acknowledged records must survive, reads
 //! must be correct, and the log must remain usable.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicSettings};
 use millrace_storage::Latch;

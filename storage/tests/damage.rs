@@ -1,12 +1,9 @@
 //! Tests that corruption loses only the corrupt records, not those before or after them.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
-mod damage {
-    mod checkpoints;
-    mod rebuilding;
-}
+mod checkpoints;
+mod rebuilding;
 
 use millrace_model::{Offset, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;

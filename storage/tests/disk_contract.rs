@@ -1,7 +1,5 @@
 //! Tests the contract of [`Disk`] with the same code for every implementation.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::path::Path;
 
 use millrace_storage::disk::memory::MemoryDisk;

@@ -1,7 +1,6 @@
 //! Tests the results and the memory use of historical reads.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
+use crate::support;
 
 use millrace_model::Offset;
 use millrace_storage::disk::memory::MemoryDisk;

@@ -1,8 +1,7 @@
 //! Tests logs that share a journal. Records that exist only in the journal are recovered, and an
 //! uncertain state is not silently skipped.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};

@@ -1,7 +1,6 @@
 //! Tests flushes of a log with `write.caching` that defer their last block.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{Offset, Timestamp, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;

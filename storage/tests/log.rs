@@ -1,7 +1,6 @@
 //! Tests a log without faults: append, write, read and restart.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{ErrorCode, Offset, Timestamp, TopicSettings};
 use millrace_storage::ReaderMemory;

@@ -1,8 +1,7 @@
 //! Moves a log back and forth between two directories while it is written and read, with a crash or
 //! an error at each step.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::memory::executor::yield_now;

@@ -1,7 +1,6 @@
 //! Logs remember every producer until it expires, within a memory bound that they share.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{

@@ -1,8 +1,7 @@
 //! Tests a log as a replica, with crashes at any point: it copies the leader's log byte for byte,
 //! starts epochs, truncates at a divergence and resets.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use bytes::Bytes;
 use millrace_model::{

@@ -1,7 +1,6 @@
 //! Tests the two starts of a tiered log: eviction, expiry, crashes and full disks.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
+use crate::support;
 
 use millrace_model::{CleanupPolicy, LeaderEpoch, Offset, TierState, Timestamp, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;

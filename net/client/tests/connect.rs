@@ -6,7 +6,7 @@
     reason = "in tests a panic is the report"
 )]
 
-mod fake;
+use crate::fake;
 
 use std::net::UdpSocket;
 use std::time::Duration;

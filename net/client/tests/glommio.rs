@@ -1,8 +1,7 @@
 //! The same client inside a glommio executor, against a broker on tokio.
 #![cfg(feature = "glommio")]
-#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
-mod fake;
+use crate::fake;
 
 use fake::{FakeBroker, TOPIC};
 use glommio::{LocalExecutorBuilder, Placement};

@@ -8,7 +8,7 @@
 )]
 
 #[allow(dead_code, reason = "shared with other tests, which use more of it")]
-mod samples;
+use crate::samples;
 
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_wire::Ack;

@@ -6,7 +6,7 @@
     reason = "in tests a panic is the report"
 )]
 
-mod samples;
+use crate::samples;
 
 use std::num::Wrapping;
 

@@ -14,7 +14,7 @@ pub(crate) type Checked = Result<(), Violation>;
 macro_rules! ensure {
     ($condition:expr, $($why:tt)+) => {
         if !$condition {
-            return Err($crate::checker::Violation(format!($($why)+)));
+            return Err($crate::partition_simulation::checker::Violation(format!($($why)+)));
         }
     };
 }

@@ -13,9 +13,9 @@ use millrace_replication::quorum::{
     Recovered, Term,
 };
 
-use crate::checks::Checks;
-use crate::disk::Disk;
-use crate::load;
+use crate::quorum::checks::Checks;
+use crate::quorum::disk::Disk;
+use crate::quorum::load;
 
 /// A planted fault in the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,6 @@
 //! Tests compacted frames: remaining records are unchanged, and empty frames can be merged and cut.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use fastrand::Rng;
 use millrace_model::batch::Filtered;

@@ -1,8 +1,6 @@
 //! Tests that frames round-trip and that corruption of any bit is detected.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use fastrand::Rng;
 use millrace_model::{

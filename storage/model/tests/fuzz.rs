@@ -1,8 +1,6 @@
 //! A short, repeatable run of each fuzz target on mutations of valid inputs.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use fastrand::Rng;
 use millrace_model::{

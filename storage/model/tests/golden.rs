@@ -1,8 +1,6 @@
 //! Golden bytes of every format: a layout cannot change unnoticed.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, FrameHeader, Header, LeaderEpoch, Offset, ProducerEpoch,

@@ -1,8 +1,6 @@
 //! Tests malicious batches: decompression bombs, and counts and lengths that do not match the data.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use std::io::Write;
 

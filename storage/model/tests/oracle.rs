@@ -1,9 +1,7 @@
 //! Tests that Millrace and the `kafka-protocol` crate read each other's record batches, record by
 //! record.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;

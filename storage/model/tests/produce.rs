@@ -1,8 +1,6 @@
 //! Tests every reason for rejecting a produced frame, and its error code.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use millrace_model::{
     BatchBuilder, BatchSpec, ErrorCode, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset,

@@ -1,7 +1,5 @@
 //! Tests topic settings: names, defaults, ranges and error messages.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use millrace_model::{
     CleanupPolicy, MAX_BATCH_LEN, MIN_SEGMENT_BYTES, SettingError, TimestampType, TopicSettings,
 };

@@ -1,8 +1,6 @@
 //! Tests the encoding of markers and the validation of transactional batches.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
+use crate::support;
 
 use millrace_model::{
     BatchBuilder, BatchSpec, CoordinatorEpoch, ErrorCode, FRAME_HEADER_LEN, Frame, LeaderEpoch,

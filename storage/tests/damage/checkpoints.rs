@@ -7,8 +7,8 @@ use std::rc::Rc;
 use millrace_model::{LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 
+use crate::damage::{FRAME, check, place, segments};
 use crate::support::{Machine, frame, now, stamp};
-use crate::{FRAME, check, place, segments};
 
 const FRAMES: u64 = 300;
 const END: u64 = (FRAMES + 1) * FRAME;
@@ -64,7 +64,7 @@ fn a_checkpoint_reveals_a_shortened_segment() {
         file.unwrap().truncate(len).await.unwrap();
     });
     let (log, _) = machine.open();
-    let lost = crate::skip(&machine, &log).unwrap();
+    let lost = crate::damage::skip(&machine, &log).unwrap();
     assert_eq!((lost[0].from.0, lost[0].to.0), (200 * FRAME, END));
     check(&machine, &log, &lost, END);
 }

@@ -6,11 +6,11 @@ use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::disk::Disk;
 use millrace_storage::{CopyRequest, ReplicaRun, ReplicaSource, Replicas};
 
+use crate::damage::{MemoryLog, check, place, segments, skip};
 use crate::support::{ID, Machine, now, small};
-use crate::{MemoryLog, check, place, segments, skip};
 
 const FRAMES: u64 = 100;
-const END: u64 = FRAMES * crate::FRAME;
+const END: u64 = FRAMES * crate::damage::FRAME;
 
 struct Source(MemoryLog);
 

@@ -1,7 +1,5 @@
 //! Compares the ACL index with a linear scan.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use core::net::IpAddr;
 
 use fastrand::Rng;

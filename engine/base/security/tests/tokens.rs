@@ -1,7 +1,5 @@
 //! Tests which tokens are accepted and rejected.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use millrace_security::Secret;

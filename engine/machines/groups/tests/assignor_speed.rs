@@ -1,5 +1,5 @@
 //! Times the assignors with 10,000 partitions and 1,000 members:
-//! `cargo test --release -p millrace-groups --test assignor_speed -- --ignored --nocapture`.
+//! `cargo test --release -p millrace-groups --test group_machine assignor_speed:: -- --ignored --nocapture`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

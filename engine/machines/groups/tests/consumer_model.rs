@@ -6,7 +6,6 @@
 //! change, every partition is read by exactly one client within a bounded number of rounds.
 //!
 //! The clients see only the group's responses.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

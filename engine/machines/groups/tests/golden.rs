@@ -1,8 +1,6 @@
 //! Golden bytes of the coordinator records, which Kafka's tools and later releases must read. They
 //! were checked by hand against Kafka's schemas.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use bytes::Bytes;
 use millrace_groups::record::{
     ClassicGroupValue, ClassicMemberValue, ClassicWithinConsumer, ConsumerGroupValue,

@@ -1,7 +1,5 @@
 //! A regular expression gives each member only the topics that it may describe.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Golden bytes of the transaction records, which Kafka's tools and later releases must read. They
 //! were derived from Kafka's schemas.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use millrace_model::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 use millrace_transactions::{
     Coordinator, Flow, Producer, RecordError, TransactionRecord, TransactionSettings,

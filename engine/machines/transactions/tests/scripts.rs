@@ -21,7 +21,7 @@
     reason = "a test fails by panicking, and each uses its part of the shell"
 )]
 
-mod shell;
+use crate::shell;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
 use millrace_testkit::script::{self, Scripted};

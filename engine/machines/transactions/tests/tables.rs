@@ -8,7 +8,7 @@
     reason = "a test fails by panicking, and each uses its part of the shell"
 )]
 
-mod shell;
+use crate::shell;
 
 use millrace_model::{ErrorCode, ProducerId};
 use millrace_transactions::codes::{Api, NOT_IN_TRANSACTION, code_for};

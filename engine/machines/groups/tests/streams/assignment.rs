@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_groups::streams::StreamsHeartbeat;
 use millrace_model::ErrorCode;
 
-use crate::rig::{Rig, Thread, reading, thread};
+use crate::streams::rig::{Rig, Thread, reading, thread};
 
 fn assert_exclusive(threads: &[Thread], seed: u64) {
     let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());

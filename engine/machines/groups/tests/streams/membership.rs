@@ -10,7 +10,7 @@ use millrace_model::ErrorCode::{
 };
 use millrace_model::{ProducerEpoch, ProducerId};
 
-use crate::rig::{REBALANCE_TIMEOUT_MS, Rig, codes, reading, thread};
+use crate::streams::rig::{REBALANCE_TIMEOUT_MS, Rig, codes, reading, thread};
 
 type Fault = fn(&mut StreamsHeartbeat);
 

@@ -3,7 +3,7 @@
 use millrace_groups::streams::CopartitionGroup;
 use millrace_groups::{GroupRecord, Record};
 
-use crate::rig::{Rig, thread};
+use crate::streams::rig::{Rig, thread};
 
 /// The keys and values of [`records`].
 const GOLDEN: [&str; 6] = [

@@ -5,7 +5,7 @@ use millrace_groups::streams::StatusCode::*;
 use millrace_groups::streams::{CopartitionGroup, MAX_TASKS, Subtopology};
 use millrace_model::ErrorCode;
 
-use crate::rig::{Rig, codes, internal, reading, thread};
+use crate::streams::rig::{Rig, codes, internal, reading, thread};
 
 /// Returns a topology that repartitions `x` through `r`, and joins it with `y` in a state store.
 fn join() -> Vec<Subtopology> {

@@ -19,7 +19,7 @@ mod ledger;
 mod transactions;
 mod world;
 
-use crate::log;
+use crate::coordinator::log;
 use world::World;
 
 const SEEDS: u64 = 8;

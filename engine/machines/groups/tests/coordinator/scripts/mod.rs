@@ -9,7 +9,7 @@ mod consumer;
 mod coordinator;
 mod show;
 
-use crate::log;
+use crate::coordinator::log;
 use millrace_testkit::script::{self, Scripted};
 
 fn play(name: &str, machine: impl Scripted) {

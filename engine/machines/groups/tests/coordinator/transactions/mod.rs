@@ -9,7 +9,7 @@
 mod oracle;
 mod world;
 
-use crate::log;
+use crate::coordinator::log;
 use millrace_groups::planted::{Planted, plant};
 use world::{Seen, World};
 

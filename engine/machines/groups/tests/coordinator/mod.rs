@@ -1,7 +1,5 @@
 //! Tests of the group coordinator that replay its log.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod log;
 mod model;
 mod scripts;

@@ -1,8 +1,6 @@
 //! Runs `scripts/*.txt`. A line that starts with `>` is a command, and the following lines are its
 //! expected trace. `UPDATE_SCRIPTS=1` rewrites the traces. Review them before committing.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod cluster;
 mod leader;
 mod replica;

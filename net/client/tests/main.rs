@@ -1,0 +1,10 @@
+//! The integration tests, in one program so that they are compiled and linked once.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod connect;
+mod consume;
+mod fake;
+mod glommio;
+mod group;
+mod produce;
+mod silence;

@@ -1,0 +1,6 @@
+//! The integration tests, in one program so that they are compiled and linked once.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod golden;
+mod hostile;
+mod samples;
