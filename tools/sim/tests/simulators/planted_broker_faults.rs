@@ -9,7 +9,7 @@
 //! The broker simulator does not expose every fault. These are detected in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
 //!   `FallingHighWatermark`, `ForgottenProposal` and `SkippedDivergence`: `replication/tests/partition_simulation/planted.rs`;
-//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/main.rs`;
+//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/mod.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
 use std::sync::{Mutex, PoisonError};
