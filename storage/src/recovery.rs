@@ -69,6 +69,7 @@ pub(crate) fn decide(finding: &Finding) -> Decision {
         _ if finding.truncation == Truncation::Short => Decision::Refuse,
         (Some(true), _, _, _) => Decision::Reseal,
         (Some(false), _, _, _) => Decision::Refuse,
+        (None, ..) if finding.beyond.is_unreadable => Decision::Refuse,
         (None, _, Some(_), _) => Decision::Refuse,
         (None, Stop::EndOfFile | Stop::Zeros, None, false) => Decision::Keep,
         (None, Stop::EndOfFile | Stop::Zeros, None, true) => Decision::Cut,
@@ -90,7 +91,11 @@ mod tests {
             role: Role::Last,
             expected: Offset(10),
             stop,
-            beyond: TrailingData { remains, vouches },
+            beyond: TrailingData {
+                is_unreadable: false,
+                remains,
+                vouches,
+            },
             truncation: Truncation::None,
         })
     }
@@ -103,6 +108,7 @@ mod tests {
             expected: Offset(expected),
             stop: Stop::Invalid(FrameError::Checksum),
             beyond: TrailingData {
+                is_unreadable: false,
                 remains: true,
                 vouches: None,
             },
@@ -141,6 +147,7 @@ mod tests {
             expected: Offset(10),
             stop: Stop::Zeros,
             beyond: TrailingData {
+                is_unreadable: false,
                 remains: true,
                 vouches: Some((Position(0), Offset(20))),
             },

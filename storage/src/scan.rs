@@ -260,6 +260,8 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
 pub(crate) struct TrailingData {
     /// Whether any byte is not zero.
     pub remains: bool,
+    /// Whether a block fails with an I/O error, so that it may hold anything.
+    pub is_unreadable: bool,
     /// A valid write header that confirms more data than the scan found: its position and its
     /// `durable_end`.
     pub vouches: Option<(Position, Offset)>,

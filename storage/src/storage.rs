@@ -42,6 +42,15 @@ pub struct RecoveryReport {
     pub notes: Vec<String>,
 }
 
+/// The number of a log's replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copies {
+    /// The log is the only replica, so it is never truncated.
+    One,
+    /// There may be others.
+    Unknown,
+}
+
 /// Totals for all logs of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageStats {
@@ -228,7 +237,23 @@ impl<D: Disk> Storage<D> {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<(Log<D>, RecoveryReport), OpenError> {
-        let (log, report) = Log::open(&self.shared, id, settings, epoch, now).await?;
+        self.open_replica(id, settings, epoch, now, Copies::Unknown)
+            .await
+    }
+
+    /// Like [`Self::open_log`]. An only replica also replays the journal without its log-start file.
+    ///
+    /// # Errors
+    /// Same as [`Self::open_log`].
+    pub async fn open_replica(
+        &self,
+        id: LogId,
+        settings: Rc<TopicSettings>,
+        epoch: LeaderEpoch,
+        now: Timestamp,
+        copies: Copies,
+    ) -> Result<(Log<D>, RecoveryReport), OpenError> {
+        let (log, report) = Log::open(&self.shared, id, settings, epoch, now, copies).await?;
         let mut open = self.shared.open.borrow_mut();
         if open.len().is_power_of_two() {
             // Prune only occasionally, to keep the amortized cost per open constant.

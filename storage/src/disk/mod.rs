@@ -77,6 +77,9 @@ pub struct DiskError {
 const EMFILE: i32 = 24;
 const ENFILE: i32 = 23;
 
+/// EIO, ENODATA, EBADMSG and EILSEQ, with which devices and file systems report a bad block.
+const MEDIUM_ERRORS: [i32; 4] = [5, 61, 74, 84];
+
 impl DiskError {
     /// Whether the device is full, a quota is exceeded, or too many files are open. These
     /// conditions clear without a restart once resources are freed.
@@ -86,6 +89,13 @@ impl DiskError {
             self.source.kind(),
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
         ) || matches!(self.source.raw_os_error(), Some(EMFILE | ENFILE))
+    }
+
+    /// Whether the error may affect only some of the requested blocks.
+    pub(crate) fn is_medium_error(&self) -> bool {
+        self.source
+            .raw_os_error()
+            .is_some_and(|code| MEDIUM_ERRORS.contains(&code))
     }
 
     /// Whether the named file or directory does not exist.
@@ -183,7 +193,7 @@ pub trait File: 'static {
     type Page;
 
     /// Reads `len` bytes at `pos`; both must be multiples of [`BLOCK_LEN`]. Returns fewer bytes
-    /// only at the end of the file, and none beyond it.
+    /// only at the end of the file, and none beyond it. `len` may be zero, as for an empty file.
     async fn read_at(&self, pos: u64, len: usize) -> Result<Self::Page, DiskError>;
 
     /// Writes the whole page at `pos`, a multiple of [`BLOCK_LEN`]. After an error, any part of it

@@ -210,6 +210,12 @@ impl<D: Disk> Journal<D> {
         self.logs.borrow_mut().remove(&id);
     }
 
+    /// Returns the last generation of a log that has runs and has not been opened yet.
+    pub(crate) fn last_generation(&self, id: LogId) -> Option<u32> {
+        self.logs.borrow().get(&id).filter(|it| !it.was_opened())?;
+        self.core.queue().held.last_generation(id)
+    }
+
     /// Returns the runs of a log in `life`, sorted by offset.
     pub(crate) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
         // The search blocks other shards, and a log without an entry has no runs.

@@ -293,6 +293,14 @@ impl PendingRuns {
         self.needed().any(|(_, run)| run.run.log == id)
     }
 
+    /// Returns the highest generation among a log's needed runs.
+    pub(super) fn last_generation(&self, id: LogId) -> Option<u32> {
+        self.needed()
+            .filter(|(_, it)| it.run.log == id)
+            .map(|(_, it)| it.run.life)
+            .max()
+    }
+
     /// Returns the runs of a log in `life`, sorted by offset.
     pub(super) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
         let runs = self.writes.iter().flat_map(|write| &write.runs);

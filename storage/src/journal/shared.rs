@@ -240,7 +240,15 @@ async fn bring_in<D: Disk>(
     // The topic's settings are irrelevant here, because nothing is produced, rolled by age or
     // deleted.
     let settings = Rc::new(TopicSettings::default());
-    let opened = Log::open(storage, id, settings, LeaderEpoch(0), now).await;
+    let opened = Log::open(
+        storage,
+        id,
+        settings,
+        LeaderEpoch(0),
+        now,
+        crate::Copies::Unknown,
+    )
+    .await;
     let (log, _) = opened.map_err(|OpenError::Disk(error)| error)?;
     let brought = log.vouch().await;
     match log.latched() {

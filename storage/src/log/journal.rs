@@ -266,6 +266,39 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Takes the generation from the journal if the log-start file is missing or damaged. Without
+    /// truncations, the runs of the last generation cannot contradict the log.
+    pub(super) async fn adopt_generation(
+        &self,
+        stated_start: Option<Offset>,
+    ) -> Result<(), DiskError> {
+        let (storage, id) = (&self.shared.storage, self.shared.id);
+        let journal = storage.journal().filter(|_| self.life() == 0);
+        let Some(life) = journal.and_then(|it| it.last_generation(id)) else {
+            return Ok(());
+        };
+        tracing::warn!(log = %id, "log-start is missing or damaged; replaying the log's latest journal records");
+        let mut file = self.shared.state.borrow().start_file();
+        (file.life, file.log_start) = (life, stated_start.unwrap_or(file.log_start));
+        storage
+            .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
+            .await?;
+        let mut state = self.shared.state.borrow_mut();
+        (state.life, state.has_lost_life) = (life, false);
+        Ok(())
+    }
+
+    /// Records the offsets from the log end up to `end` as lost, so that they are not used again.
+    /// The log must not be in use yet.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if the log is read-only or the disk fails.
+    pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
+        self.is_read_only()?;
+        self.skip_to(end).await?;
+        self.vouch().await
+    }
+
     /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
     pub(super) async fn replay_at_open(&self) -> Result<(), DiskError> {
         let Some(journal) = self.shared.storage.journal() else {

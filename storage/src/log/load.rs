@@ -2,9 +2,10 @@
 //! validated once, during the load.
 
 use super::Log;
+use super::unreadable::PartialRead;
 use crate::ReadError;
 use crate::cache::{BlockKey, LoadOrWait, Stretch};
-use crate::disk::{Disk, File};
+use crate::disk::Disk;
 use crate::files::SegmentKey;
 use crate::footer::Footer;
 use crate::frames::Run;
@@ -14,6 +15,7 @@ use crate::scan::{Item, Scanner, Step, Stop};
 use crate::segment::{Segment, Stage};
 use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
+use std::fmt::Display;
 use std::rc::Rc;
 
 use super::state::State;
@@ -160,12 +162,19 @@ impl<D: Disk> Log<D> {
         let Some(file) = self.file_as(place.key.segment).await? else {
             return Ok(None);
         };
-        let page = file.read_at(at.0, span.end.block_ceil().since(at)).await?;
+        let PartialRead { page, error } = self
+            .shared
+            .storage
+            .read_partial(&file, at.0, span.end.block_ceil().since(at))
+            .await?;
         let runs = self.check_blocks(page.as_ref(), at, span);
         if runs.is_err() && self.was_cut(place.key.segment).await {
             return Ok(None);
         }
-        let runs = runs.map_err(|(position, stop)| self.damaged(base, position, &stop))?;
+        let runs = runs.map_err(|(position, stop)| match &error {
+            Some(error) => self.damaged(base, position, error),
+            None => self.damaged(base, position, &stop),
+        })?;
         Ok(Some(Stretch {
             key: place.key,
             page,
@@ -184,7 +193,13 @@ impl<D: Disk> Log<D> {
         let at = span.start.block_floor();
         let file = self.file_as(key.segment).await.ok()??;
         let len = span.end.block_ceil().since(at);
-        let page = file.read_at(at.0, len).await.ok()?;
+        let page = self
+            .shared
+            .storage
+            .read_partial(&file, at.0, len)
+            .await
+            .ok()?
+            .page;
         let bytes = page.as_ref().get(..span.end.since(at))?;
         let seed = self.shared.id.checksum_seed();
         let frame_at = |start: usize| {
@@ -244,7 +259,7 @@ impl<D: Disk> Log<D> {
         Ok(runs)
     }
 
-    fn damaged(&self, base: Offset, position: Position, stop: &Stop) -> ReadError {
+    fn damaged(&self, base: Offset, position: Position, stop: &dyn Display) -> ReadError {
         let (log, path) = (self.name(), self.path(base));
         // Log only once, because every read of this data fails here.
         if self.suspect(base) {
@@ -291,7 +306,14 @@ impl<D: Disk> Log<D> {
         let Some(file) = self.file_as(self.key_of(segment)).await? else {
             return Ok(None);
         };
-        let page = file.read_at(footer_at.0, footer_len as usize).await?;
+        let PartialRead { page, error } = self
+            .shared
+            .storage
+            .read_partial(&file, footer_at.0, footer_len as usize)
+            .await?;
+        if error.is_some() {
+            self.suspect(segment.base);
+        }
         let seed = self.shared.id.checksum_seed();
         match Footer::decode(page.as_ref(), seed, segment.base, segment.end) {
             Ok(footer) => Ok(Some(footer.index)),
@@ -316,7 +338,7 @@ impl<D: Disk> Log<D> {
         let scanned = self
             .shared
             .storage
-            .scan(file, seed, base, Some(end), |at, item| match item {
+            .scan_readable(file, seed, base, Some(end), |at, item| match item {
                 Item::Write(_) => index.boundary(at, next),
                 Item::Frame(frame) => {
                     index.boundary(at, frame.base);

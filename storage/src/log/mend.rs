@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
-    /// latches the log. On a full disk nothing is changed.
+    /// latches the log. On a full disk, or with an unreadable block, nothing is changed.
     pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<Lost>, ChangeError> {
         self.skip_unavailable(suspects, None).await
     }
@@ -65,6 +65,7 @@ impl<D: Disk> Log<D> {
         suspects: &[Offset],
         source: Option<&dyn ReplicaSource>,
     ) -> Result<Vec<Lost>, ChangeError> {
+        self.check_readable().await?;
         let draining = DrainRequest::new(self);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
@@ -131,7 +132,7 @@ impl<D: Disk> Log<D> {
             self.shared.device.enter().await,
             self.shared.changes.enter().await,
         );
-        let Some(to) = self.first_damaged() else {
+        let Some(to) = self.damaged_bases().into_iter().min() else {
             return Ok(());
         };
         // If no segment remains, only the log-start file can keep the earlier producers.
@@ -187,14 +188,14 @@ impl<D: Disk> Log<D> {
         is_news
     }
 
-    /// Returns the base offset of the first segment with known damage.
-    fn first_damaged(&self) -> Option<Offset> {
+    /// Returns the base offsets of the segments with known damage.
+    pub(super) fn damaged_bases(&self) -> Vec<Offset> {
         let state = self.shared.state.borrow();
         let latched = match &state.latch {
             Some(Latch::Damaged { file, .. }) => segment_base(file),
             _ => None,
         };
-        state.suspects.iter().copied().chain(latched).min()
+        state.suspects.iter().copied().chain(latched).collect()
     }
 
     /// Writes the pending frames, then rejects appends, and reads at or above the offset that

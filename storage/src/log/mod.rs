@@ -71,6 +71,7 @@ mod state;
 mod tiers;
 mod transactions;
 mod truncate;
+mod unreadable;
 mod walk;
 mod write;
 
@@ -78,7 +79,7 @@ use crate::disk::Disk;
 use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::Why;
-use crate::storage::{RecoveryReport, Shared};
+use crate::storage::{Copies, RecoveryReport, Shared};
 use crate::switchable::Switchable;
 use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
@@ -267,12 +268,14 @@ impl<D: Disk> Log<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
+        copies: Copies,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
         let (recovered, report) =
             recover::recover(storage, &dir, seed, now, settings.tiers(), None).await?;
         let written = recovered.appender.written().offset;
+        let stated_start = recovered.stated_start;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {
             id,
@@ -295,6 +298,9 @@ impl<D: Disk> Log<D> {
         let log = Self {
             shared: Rc::new(shared),
         };
+        if copies == Copies::One {
+            log.adopt_generation(stated_start).await?;
+        }
         log.replay_at_open().await?;
         Ok((log, report))
     }

@@ -11,9 +11,9 @@ use super::replace::WRITE_LEN;
 use super::salvage::CopyRequest;
 use crate::compaction::{RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, File};
-use crate::layout::clean_name;
+use crate::layout::{clean_name, damaged_name};
 use crate::segment::Segment;
-use crate::{ChangeError, Latch, filler, frames};
+use crate::{ChangeError, Latch, Position, filler, frames};
 use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -121,10 +121,19 @@ impl<D: Disk> Log<D> {
                     Unavailable::LeaveGap => continue,
                 }
             };
+            let is_last = self.is_latched() && self.segment_files().await?.last() == Some(&base);
+            if is_last && self.check_readable().await.is_err() {
+                // The unreadable block may have records beyond the known end.
+                disk.rename(
+                    &self.path(base),
+                    &dir.join(damaged_name(base, Position::ZERO)),
+                )
+                .await?;
+            }
             disk.rename(&temporary, &self.path(first)).await?;
             copied.insert(base, bytes);
             disk.sync_dir(dir).await?;
-            if first < base {
+            if first < base && self.segment_files().await?.contains(&base) {
                 disk.remove_file(&self.path(base)).await?;
             }
         }
@@ -152,12 +161,14 @@ impl<D: Disk> Log<D> {
                 Some(next) => next,
                 None => self.end_of_last_file(place).await?,
             };
-            damaged.extend((end > place).then_some((place, end)));
+            if end > place || self.check_readable().await.is_err() {
+                damaged.insert(place, end);
+            }
         } else if let Some(last) = last.filter(|it| !it.is_sealed() && it.end > it.base) {
             let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
             let file = self.file(last.base, crate::files::Use::Read).await?;
             let scanned = storage
-                .scan(&file, seed, last.base, None, |_, _| {})
+                .scan_readable(&file, seed, last.base, None, |_, _| {})
                 .await?;
             if scanned.scanner.expected() < last.end {
                 damaged.insert(last.base, last.end);

@@ -13,6 +13,7 @@ use super::repair::Scanned;
 use super::seal::SegmentEnd;
 use super::set_aside::SetAside;
 use super::state::Recovered;
+use super::unreadable::PartialRead;
 use crate::Latch;
 use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
@@ -139,13 +140,20 @@ impl<D: Disk> Recovery<'_, D> {
             file => file?,
         };
         let len = file.len().await?.min(MAX_START_FILE_LEN) as usize;
-        let page = file.read_at(0, len.next_multiple_of(BLOCK_LEN)).await?;
+        let PartialRead {
+            page,
+            error: read_error,
+        } = self
+            .storage
+            .read_partial(&file, 0, len.next_multiple_of(BLOCK_LEN))
+            .await?;
         match StartFile::decode(page.as_ref(), self.seed) {
             Ok(start) => {
                 self.start_agrees = Some(page.as_ref() == start.encode(self.seed));
                 self.start = start;
             }
             Err(error) => {
+                read_error.map_or(Ok(()), Err)?;
                 self.has_lost_start = true;
                 self.note(format!(
                     "{} is damaged ({error}): deleted records may reappear",
@@ -214,7 +222,11 @@ impl<D: Disk> Recovery<'_, D> {
         };
         let (base, end) = (segment.base, segment.end);
         let file = self.open(base, OpenMode::Read).await?;
-        let page = file.read_at(footer_at.0, footer_len as usize).await?;
+        let page = self
+            .storage
+            .read_partial(&file, footer_at.0, footer_len as usize)
+            .await?
+            .page;
         let footer = Footer::decode(page.as_ref(), self.seed, base, end).ok();
         Ok(footer.and_then(|footer| {
             let producers = footer.producers().ok()?;
@@ -251,7 +263,7 @@ impl<D: Disk> Recovery<'_, D> {
         let (mut write, mut sound_write) = ((base, Position::ZERO), (base, Position::ZERO));
         let scanned = self
             .storage
-            .scan(&file, self.seed, base, limit, |at, item| match item {
+            .scan_readable(&file, self.seed, base, limit, |at, item| match item {
                 Item::Write(header) => {
                     log_start = log_start.max(header.log_start);
                     write = (header.next_offset, at);
@@ -302,14 +314,16 @@ impl<D: Disk> Recovery<'_, D> {
         scanned: &Scanned,
         truncation: Truncation,
     ) -> Result<Finding, DiskError> {
+        let mut beyond = self
+            .storage
+            .look_beyond(file, self.seed, &scanned.scanner)
+            .await?;
+        beyond.is_unreadable |= scanned.read_error.is_some();
         Ok(Finding {
             role,
             expected: scanned.scanner.expected(),
             stop: scanned.stop.clone(),
-            beyond: self
-                .storage
-                .look_beyond(file, self.seed, &scanned.scanner)
-                .await?,
+            beyond,
             truncation,
         })
     }
@@ -327,7 +341,11 @@ impl<D: Disk> Recovery<'_, D> {
             Decision::Cut => self.cut(n).await,
             Decision::Reseal => self.reseal(n, epochs, producers).await,
             Decision::Refuse => {
-                self.refuse(n, end, data_end, &finding.stop.to_string());
+                let reason = match finding.beyond.is_unreadable {
+                    true => "a block cannot be read".to_owned(),
+                    false => finding.stop.to_string(),
+                };
+                self.refuse(n, end, data_end, &reason);
                 Ok(())
             }
         }

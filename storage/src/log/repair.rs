@@ -1,6 +1,7 @@
 //! File operations for recovery and for a full disk: scanning, truncating and replacing small
 //! files.
 
+use super::unreadable::PartialRead;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::Damage;
 use crate::layout::{NEW_START_FILE, START_FILE};
@@ -31,6 +32,8 @@ pub(crate) struct Scanned {
     /// Whether the scan stopped at the given limit.
     pub(crate) limited: bool,
     pub(crate) file_len: u64,
+    /// The error of a block that was scanned as zeros.
+    pub(crate) read_error: Option<DiskError>,
 }
 
 /// A valid header found by searching a segment.
@@ -71,11 +74,24 @@ impl<D: Disk> Shared<D> {
         seed: u32,
         base: Offset,
         limit: Option<Offset>,
+        visit: impl FnMut(Position, &Item),
+    ) -> Result<Scanned, DiskError> {
+        let mut scanned = self.scan_readable(file, seed, base, limit, visit).await?;
+        scanned.read_error.take().map_or(Ok(scanned), Err)
+    }
+
+    /// Like [`Self::scan`], but stops at an unreadable block instead of failing.
+    pub(crate) async fn scan_readable(
+        &self,
+        file: &D::File,
+        seed: u32,
+        base: Offset,
+        limit: Option<Offset>,
         mut visit: impl FnMut(Position, &Item),
     ) -> Result<Scanned, DiskError> {
         let file_len = file.len().await?;
         let mut scanner = Scanner::new(seed, base);
-        let (mut window, mut read_to) = (Vec::new(), 0);
+        let (mut window, mut read_to, mut read_error) = (Vec::new(), 0, None);
         loop {
             let at_end = read_to >= file_len;
             let from = window.len() - (read_to.min(file_len) - scanner.position().0) as usize;
@@ -94,8 +110,9 @@ impl<D: Disk> Shared<D> {
                 Step::Need(_) => {
                     window.drain(..from);
                     let len = read_len(SCAN_READ_LEN, file_len.saturating_sub(read_to));
-                    let page = file.read_at(read_to, len).await?;
-                    window.extend_from_slice(page.as_ref());
+                    let read = self.read_partial(file, read_to, len).await?;
+                    read_error = read_error.or(read.error);
+                    window.extend_from_slice(read.page.as_ref());
                     read_to += SCAN_READ_LEN as u64;
                     continue;
                 }
@@ -106,6 +123,7 @@ impl<D: Disk> Shared<D> {
                 stop,
                 limited,
                 file_len,
+                read_error,
             });
         }
     }
@@ -122,7 +140,8 @@ impl<D: Disk> Shared<D> {
         let mut at = from.position().block_floor();
         while at.0 < len {
             let wanted = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
-            let page = file.read_at(at.0, wanted).await?;
+            let PartialRead { page, error } = self.read_partial(file, at.0, wanted).await?;
+            beyond.is_unreadable |= error.is_some();
             let skip = if at < from.position() {
                 from.position().in_block()
             } else {

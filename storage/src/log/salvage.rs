@@ -3,7 +3,7 @@
 //! **Invariant:** these reads take no gate, so two replicas can repair each other concurrently.
 
 use super::Log;
-use crate::disk::{Disk, DiskError, File, OpenMode};
+use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
 use crate::{Latch, ReadError, frames};
@@ -26,6 +26,7 @@ pub struct CopyRequest {
 
 /// A cursor over the valid frames of a segment file, which passes over everything else.
 pub(super) struct IntactFrames<D: Disk> {
+    log: Log<D>,
     /// `None` once the file has ended, or if it is missing.
     file: Option<D::File>,
     seed: u32,
@@ -72,9 +73,13 @@ impl<D: Disk> IntactFrames<D> {
             let Some(file) = &self.file else {
                 return Ok(false);
             };
-            let page = file
-                .read_at(self.window_at.plus(self.window.len()).0, READ_LEN)
-                .await?;
+            let page = self
+                .log
+                .shared
+                .storage
+                .read_partial(file, self.window_at.plus(self.window.len()).0, READ_LEN)
+                .await?
+                .page;
             let passed = self.position.since(self.window_at).min(self.window.len());
             self.window.drain(..passed);
             self.window_at = self.window_at.plus(passed);
@@ -151,6 +156,7 @@ impl<D: Disk> Log<D> {
             file => Some(file?),
         };
         Ok(IntactFrames {
+            log: self.clone(),
             file,
             seed: self.shared.id.checksum_seed(),
             window: Vec::new(),

@@ -72,6 +72,8 @@ pub(crate) struct State<D: Disk> {
     pub(crate) has_hole: bool,
     /// Base offsets of segments in which readers found damage that is not repaired yet.
     pub(crate) suspects: Vec<Offset>,
+    /// For segments with an unreadable block, the position at which the next check resumes.
+    pub(crate) readable_to: std::collections::BTreeMap<Offset, u64>,
     /// Records that were damaged and are skipped.
     pub(crate) lost: Vec<Lost>,
     pub(super) set_aside: Vec<SetAside>,
@@ -202,6 +204,7 @@ impl<D: Disk> State<D> {
             latch: recovered.latch,
             has_hole: false,
             suspects: Vec::new(),
+            readable_to: Default::default(),
             lost: recovered.lost,
             set_aside: recovered.set_aside,
             salvage_cursor: None,
@@ -267,6 +270,7 @@ impl<D: Disk> State<D> {
         self.has_hole = false;
         self.salvage_cursor = None;
         self.merged = Vec::new();
+        self.readable_to.clear();
         (self.suspects, self.lost) = (Vec::new(), recovered.lost);
         if !matches!(self.latch, Some(Latch::Failed(_))) {
             self.latch = recovered.latch;

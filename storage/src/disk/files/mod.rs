@@ -284,6 +284,9 @@ impl File for OpenFile {
     type Page = Page;
 
     async fn read_at(&self, pos: u64, len: usize) -> Result<Page, DiskError> {
+        if len == 0 {
+            return Ok(Buffer::new(BLOCK_LEN).freeze(0));
+        }
         assert_aligned(pos, len);
         transfer_in(self.queue.as_ref(), pin!(self.read(pos, len)))
             .await

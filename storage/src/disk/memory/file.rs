@@ -62,9 +62,16 @@ impl File for MemoryFile {
         self.disk.begin(Operation::Read, &self.path).await?;
         let page = {
             let tree = self.disk.tree();
-            let mut buffer = Buffer::new(len);
+            if tree
+                .image(self.id)
+                .unreadable
+                .is_some_and(|it| (pos..pos + len as u64).contains(&it))
+            {
+                return Err(self.error(Operation::Read, io_error()));
+            }
+            let mut buffer = Buffer::new(len.max(BLOCK_LEN));
             let content = tree.image(self.id).readable();
-            let read = content.read(pos as usize, buffer.as_mut());
+            let read = content.read(pos as usize, &mut buffer.as_mut()[..len]);
             buffer.freeze(read)
         };
         self.disk.point().await;
@@ -97,6 +104,9 @@ impl File for MemoryFile {
             let image = tree.image_mut(self.id);
             match &ended {
                 Ok(()) => {
+                    image
+                        .unreadable
+                        .take_if(|it| (pos..pos + page.as_ref().len() as u64).contains(it));
                     image.end_write(stamp, durability == Durability::EachWrite && !faults.lying);
                     state.note(|| Event::Write(self.id, pos, page.clone()));
                 }
@@ -153,6 +163,7 @@ impl File for MemoryFile {
                 !image.writing(len as usize, usize::MAX),
                 "the file was truncated during a write"
             );
+            image.unreadable.take_if(|it| *it >= len);
             image.set_len(len as usize);
             state.note(|| Event::Length(self.id, len));
         }

@@ -26,6 +26,8 @@ pub(super) struct Image {
     /// Bytes reserved by `allocate`.
     reserved: u64,
     next_stamp: u64,
+    /// A byte whose block cannot be read until it is overwritten or truncated.
+    pub(super) unreadable: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -173,6 +175,7 @@ impl Image {
     pub(super) fn crash(&self, rng: &mut fastrand::Rng) -> Self {
         let mut after = Self {
             durable: self.durable.clone(),
+            unreadable: self.unreadable,
             ..Self::default()
         };
         let lengths = self

@@ -177,6 +177,17 @@ impl MemoryDisk {
         Ok(())
     }
 
+    /// Makes reads of the block with this byte fail until it is overwritten, or ends that fault.
+    ///
+    /// # Errors
+    /// If the file does not exist.
+    pub fn set_unreadable(&self, path: &Path, byte: Option<u64>) -> io::Result<()> {
+        let mut state = self.state.borrow_mut();
+        let id = state.tree.file(path)?;
+        state.tree.image_mut(id).unreadable = byte;
+        Ok(())
+    }
+
     /// Returns the files under `path` and their lengths, sorted by path.
     #[must_use]
     pub fn files(&self, path: &Path) -> Vec<(PathBuf, u64)> {

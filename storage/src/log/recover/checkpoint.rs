@@ -88,9 +88,12 @@ impl<D: Disk> Recovery<'_, D> {
         self.checkpoint_end = segment.end;
         // The last frame must be followed by the header that confirms it, and by nothing else.
         let file = self.open(segment.base, OpenMode::Read).await?;
-        let page = file
+        let Ok(page) = file
             .read_at(segment.data_end.block_floor().0, 2 * BLOCK_LEN)
-            .await?;
+            .await
+        else {
+            return Ok(None);
+        };
         let rest = page
             .as_ref()
             .get(segment.data_end.in_block()..)

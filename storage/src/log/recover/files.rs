@@ -157,8 +157,8 @@ impl<D: Disk> Recovery<'_, D> {
         self.has_lost_start |= is_tiered && self.start_agrees.is_none();
         let tier = self.start.tier.filter(|tier| !tier.is_held);
         let is_in_bucket = tier.is_some_and(|tier| tier.head.end >= first);
-        // A lost log-start file may have recorded the deletion.
-        let is_explained = is_in_bucket || self.has_lost_start;
+        // A lost log-start file may have recorded an eviction, which leaves the log start unchanged.
+        let is_explained = is_in_bucket || is_tiered && self.has_lost_start;
         (!is_explained && !is_planted(Planted::StartInferredFromFiles)).then_some(recorded)
     }
 
@@ -219,7 +219,7 @@ impl<D: Disk> Recovery<'_, D> {
         else {
             return Ok(None);
         };
-        let page = file.read_at(at, BLOCK_LEN).await?;
+        let page = self.storage.read_partial(&file, at, BLOCK_LEN).await?.page;
         Ok(Trailer::decode(page.as_ref(), self.seed, base, len).ok())
     }
 }

@@ -44,7 +44,11 @@ impl<D: Disk> Recovery<'_, D> {
         let path = self.dir.join(LOST_FILE);
         let file = self.storage.disk.open(&path, OpenMode::Read).await?;
         let len = file.len().await?.min(MAX_LOST_FILE_LEN) as usize;
-        let page = file.read_at(0, len.next_multiple_of(BLOCK_LEN)).await?;
+        let page = self
+            .storage
+            .read_partial(&file, 0, len.next_multiple_of(BLOCK_LEN))
+            .await?
+            .page;
         match lost_file::decode(page.as_ref(), self.seed) {
             Ok(lost) => self.lost = lost,
             Err(error) => self.note(format!(

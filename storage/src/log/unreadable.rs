@@ -1,0 +1,96 @@
+//! Reads around blocks that fail with an I/O error, so that they are repaired like corrupt ones.
+//!
+//! **Invariant:** an unreadable block is never skipped or taken for a torn write, because the error
+//! may be temporary.
+
+use super::Log;
+use super::salvage::READ_LEN;
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::storage::Shared;
+
+/// The result of a read, with zeros in place of unreadable blocks.
+pub(crate) struct PartialRead<D: Disk> {
+    pub(crate) page: D::Page,
+    /// The error of the first such block.
+    pub(crate) error: Option<DiskError>,
+}
+
+impl<D: Disk> Shared<D> {
+    /// Like [`File::read_at`], but retries each block separately after a medium error.
+    pub(crate) async fn read_partial(
+        &self,
+        file: &D::File,
+        at: u64,
+        len: usize,
+    ) -> Result<PartialRead<D>, DiskError> {
+        match file.read_at(at, len).await {
+            Err(error) if error.is_medium_error() => {
+                Box::pin(self.read_each_block(file, at, len)).await
+            }
+            page => Ok(PartialRead {
+                page: page?,
+                error: None,
+            }),
+        }
+    }
+
+    async fn read_each_block(
+        &self,
+        file: &D::File,
+        at: u64,
+        len: usize,
+    ) -> Result<PartialRead<D>, DiskError> {
+        let end = file.len().await?.min(at + len as u64);
+        let (mut bytes, mut error) = (vec![0; end.saturating_sub(at) as usize], None);
+        for (block, at) in bytes.chunks_mut(BLOCK_LEN).zip((at..).step_by(BLOCK_LEN)) {
+            match file.read_at(at, BLOCK_LEN).await {
+                Ok(page) => {
+                    let len = block.len().min(page.as_ref().len());
+                    block[..len].copy_from_slice(&page.as_ref()[..len]);
+                }
+                Err(failed) if failed.is_medium_error() => error = error.or(Some(failed)),
+                Err(failed) => return Err(failed),
+            }
+        }
+        let page = match bytes.is_empty() {
+            true => file.read_at(at, len).await?,
+            false => self.disk.copy(&bytes),
+        };
+        Ok(PartialRead { page, error })
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Checks that the segments with known damage can be read.
+    ///
+    /// # Errors
+    /// The error of an unreadable block.
+    pub async fn check_readable(&self) -> Result<(), DiskError> {
+        let storage = &self.shared.storage;
+        for base in self.damaged_bases() {
+            // A missing file is ordinary damage.
+            let Ok(file) = storage.disk.open(&self.path(base), OpenMode::Read).await else {
+                continue;
+            };
+            let mut at = self
+                .shared
+                .state
+                .borrow_mut()
+                .readable_to
+                .remove(&base)
+                .unwrap_or(0);
+            loop {
+                let read = storage.read_partial(&file, at, READ_LEN).await?;
+                if let Some(error) = read.error {
+                    self.shared.state.borrow_mut().readable_to.insert(base, at);
+                    return Err(error);
+                }
+                if read.page.as_ref().len() < READ_LEN {
+                    break;
+                }
+                at += READ_LEN as u64;
+            }
+        }
+        Ok(())
+    }
+}
