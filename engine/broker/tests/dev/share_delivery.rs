@@ -259,13 +259,14 @@ fn lag_excludes_markers_and_aborted_records_that_no_fetch_has_reached() {
         assert_eq!(a.take(), [(offset..offset + 1, 1)]);
         a.ack(offset..offset + 1, ACCEPT).unwrap();
     }
-    until(|| (progress(&mut kafka).1 == 0).then_some(()));
+    // The start offset passes the marker at 8 only if a read has included it.
+    until(|| matches!(progress(&mut kafka), (8 | 9, 0)).then_some(()));
     configure(
         &mut kafka,
         "g",
         &[("share.isolation.level", "read_uncommitted")],
     );
-    until(|| (progress(&mut kafka).1 == 2).then_some(()));
+    until(|| matches!(progress(&mut kafka), (8 | 9, 2)).then_some(()));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use millrace_config::config::Config;
 use millrace_controller::random_topic_id;
 use millrace_model::{ErrorCode, LogId, SHORT_BATCH_LEN, TopicId, coordinator_partition};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::ClusterRequest;
+use millrace_replication::cluster::{ClusterRequest, NamedOwner};
 use millrace_shard::shard::{Shard, partition_count};
 
 /// The definition of a coordinator topic, which is created on first use.
@@ -77,13 +77,17 @@ impl CoordinatorTopic {
         let id = random_topic_id()
             .map_err(|error| Refusal::new(ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
         let layout = (self.layout)(&shard.config());
+        let replication = replication(shard, layout.replicas);
         let any_time = i64::MAX.to_string();
         let settings = [
             ("max.message.bytes", SHORT_BATCH_LEN.to_string()),
             ("message.timestamp.after.max.ms", any_time.clone()),
             ("message.timestamp.before.max.ms", any_time),
             ("message.timestamp.type", "CreateTime".to_owned()),
-            ("min.insync.replicas", "1".to_owned()),
+            (
+                "min.insync.replicas",
+                min_in_sync(shard, replication).to_string(),
+            ),
             ("retention.bytes", "-1".to_owned()),
             ("retention.ms", "-1".to_owned()),
             ("segment.bytes", layout.segment_bytes.to_string()),
@@ -94,7 +98,7 @@ impl CoordinatorTopic {
             name: self.name.to_owned(),
             id,
             partitions: layout.partitions,
-            replication: replication(shard, layout.replicas),
+            replication,
             internal: true,
             overrides: settings
                 .into_iter()
@@ -111,4 +115,15 @@ fn replication(shard: &Shard, wanted: u32) -> usize {
     // Brokers that are currently down count too: they catch up when they return.
     let brokers = cluster.brokers().filter(|it| cluster.takes_replicas(it.id));
     brokers.count().min(wanted as usize).max(1)
+}
+
+/// Returns the default of `min.insync.replicas`, limited so that one replica may be down.
+fn min_in_sync(shard: &Shard, replication: usize) -> usize {
+    let cluster = shard.metadata().cluster();
+    let mut dynamic = cluster.named_configs(&NamedOwner::all_brokers()).iter();
+    let dynamic = dynamic
+        .find(|it| it.name == "min.insync.replicas")
+        .and_then(|it| it.value.parse().ok());
+    let default = dynamic.unwrap_or(shard.config().min_insync_replicas as usize);
+    default.min(replication - 1).max(1)
 }

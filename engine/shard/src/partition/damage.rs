@@ -59,6 +59,16 @@ impl Partition {
         self.log.has_damage() && self.repair.remedy() == Remedy::Withdraw && !self.wants_rebuild()
     }
 
+    /// Returns whether this is a repaired leader that can neither resume its epoch nor resign.
+    pub(crate) fn awaits_new_epoch(&self) -> bool {
+        self.is_stranded() && self.role.is_named() && self.repair.remedy() == Remedy::Skip
+    }
+
+    /// Returns whether the log is repaired while its state machine is still stopped.
+    fn is_stranded(&self) -> bool {
+        self.role.has_failed() && !self.log.is_latched() && !self.log.has_damage()
+    }
+
     /// Repairs the log if it is damaged and a repair is possible now.
     pub(crate) fn see_to_damage(&self) {
         if self.ended.raised().is_some() {
@@ -147,9 +157,7 @@ impl Partition {
 
     fn own_proposal(&self, epoch: BrokerEpoch) -> Option<Proposal> {
         // A repaired leader that cannot resume its epoch also needs a successor.
-        let is_stranded =
-            self.role.has_failed() && !self.log.is_latched() && !self.log.has_damage();
-        let wants_successor = is_stranded || self.is_damaged() && self.awaits_other_copy();
+        let wants_successor = self.is_stranded() || self.is_damaged() && self.awaits_other_copy();
         if !wants_successor {
             return None;
         }

@@ -1,18 +1,18 @@
 //! A shard's resources in one data directory, and the limits that keep a faulty directory from
 //! taking the memory of the others.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_config::data_dir::{DirectoryIndex, DirectoryState};
 use millrace_controller::FullFiles;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
-use millrace_storage::Storage;
 use millrace_storage::disk::{IoQueue, ShardDisk};
+use millrace_storage::{HighWatermarks, Storage};
 
 use super::{DeviceWatch, JournalGroup, Journaling, Partition};
 use crate::budget::MemoryBudget;
@@ -38,6 +38,10 @@ pub struct Directory {
     pub(crate) intake: Cell<Intake>,
     /// Whether the disk has recently stopped completing operations.
     pub(crate) is_stalled: Cell<bool>,
+    /// The stored high watermarks, which the first opening of a log loads.
+    pub(crate) high_watermarks: RefCell<Option<HighWatermarks>>,
+    /// Whether they are being written.
+    pub(crate) is_storing: Cell<bool>,
     /// The shard's budget for requests.
     requests: MemoryBudget,
 }
@@ -69,6 +73,8 @@ impl Directory {
             full_files,
             intake: Cell::new(Intake::Open),
             is_stalled: Cell::new(false),
+            high_watermarks: RefCell::default(),
+            is_storing: Cell::new(false),
             requests,
         })
     }
@@ -88,6 +94,15 @@ impl Directory {
 
     pub fn disk(&self) -> &ShardDisk {
         &self.parts.disk
+    }
+
+    /// Returns an offset below which a log is known to have had committed records.
+    pub(crate) fn stored_high_watermark(&self, log: LogId) -> Offset {
+        let stored = self.high_watermarks.borrow();
+        stored
+            .as_ref()
+            .and_then(|it| it.get(&log).copied())
+            .unwrap_or_default()
     }
 
     /// Returns whether the directory has not failed.

@@ -304,6 +304,9 @@ impl Shard {
         let open = self.partitions.all_open().into_iter();
         let open = open.filter(|it| !it.directory().is_stalled.get());
         crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
+        for directory in self.online_directories() {
+            super::recovery::high_watermarks::store(self, directory).await;
+        }
         unwritten
     }
 }

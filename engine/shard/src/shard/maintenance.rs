@@ -412,6 +412,7 @@ pub(super) async fn keep_history(shard: Rc<Shard>) {
         ))
         .await;
         latencies.close_step();
+        super::recovery::high_watermarks::store_all(&shard);
         for service in shard.services.iter() {
             service.step_over(&shard, end_ms);
         }

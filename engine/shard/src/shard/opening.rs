@@ -10,12 +10,12 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind};
 use millrace_runtime::sleep;
 use millrace_storage::disk::DiskError;
-use millrace_storage::{OpenError, RecoveryReport};
+use millrace_storage::{Copies, OpenError, RecoveryReport};
 
 use super::access::is_about_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
-use super::recovery::{Candidates, repair_only_replica};
+use super::recovery::{Candidates, high_watermarks, repair_only_replica};
 use super::{Shard, dynamic, partition_count};
 use crate::budget::Permit;
 use crate::clock;
@@ -342,25 +342,35 @@ async fn recover(
     shard.check_mounted(&directory).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
+    let is_alone = || {
+        shard
+            .metadata
+            .partition(id)
+            .is_ok_and(|it| it.replicas.len() == 1)
+    };
+    let copies = if is_alone() {
+        Copies::One
+    } else {
+        Copies::Unknown
+    };
+    high_watermarks::load(shard, &directory).await;
     let result = directory
         .storage()
-        .open_log(id, of_log(settings, id), epoch, clock::timestamp())
+        .open_replica(id, of_log(settings, id), epoch, clock::timestamp(), copies)
         .await;
+    shard.note_opening(id, result.as_ref().err());
     match result {
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
             tell(&name, &report);
-            let is_alone = || {
-                shard
-                    .metadata
-                    .partition(id)
-                    .is_ok_and(|it| it.replicas.len() == 1)
-            };
             if log.has_damage() && is_alone() {
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
             shard.check_mounted(&directory).await?;
+            if is_alone() {
+                Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
+            }
             let partition = Partition::new(id, log, directory, shard.replicas());
             if !shard.has_the_only_copy(id) {
                 partition.bound_cleanup();

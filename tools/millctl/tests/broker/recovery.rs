@@ -115,3 +115,48 @@ fn a_log_that_older_metadata_lacks_is_kept_until_it_is_adopted_or_purged() {
         }
     }
 }
+
+#[test]
+fn a_missing_folder_is_moved_back_or_reported() {
+    let mut broker = TestBroker::start_with(&[]);
+    let id = fill(&broker);
+    let folder = broker.data_dir().join(format!("logs/{id}-0"));
+    let aside = broker.data_dir().with_file_name("aside");
+    broker.stop();
+    fs::rename(&folder, &aside).unwrap();
+    broker.start_again();
+    run(&broker, "produce orders", "c\n");
+    let health = broker.run(&["cluster", "health"], b"");
+    let report = String::from_utf8_lossy(&health.stdout);
+    assert!(
+        report.contains("orders") && report.contains("offset 0 to 1"),
+        "{report}"
+    );
+
+    broker.stop();
+    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(broker.data_dir().join("high-watermarks")).unwrap();
+    fs::rename(&aside, &folder).unwrap();
+    broker.start_again();
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
+}
+
+#[test]
+fn empty_files_beside_the_segments_cost_no_record() {
+    let mut broker = TestBroker::start_with(&["--journal", "on"]);
+    let id = fill(&broker);
+    broker.kill();
+    for name in [
+        "log-start",
+        "log-start.new",
+        "lost-records",
+        "checkpoint.clean",
+        "00000000000000000000.free",
+        "00000000000000000000-0.damaged",
+        "0-1-0.truncated",
+    ] {
+        fs::write(broker.data_dir().join(format!("logs/{id}-0/{name}")), "").unwrap();
+    }
+    broker.start_again();
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
+}

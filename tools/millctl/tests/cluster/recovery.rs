@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use millrace_model::{FRAME_HEADER_LEN, FrameHeader};
+use millrace_storage::read_only::id_of_directory;
 use serde_json::Value;
 
 use super::rig::{Cluster, eventually};
@@ -11,6 +13,15 @@ const RECORDS: usize = 6;
 
 fn data_dir(cluster: &Cluster, broker: usize) -> PathBuf {
     cluster.dir().join(format!("broker-{broker}/data"))
+}
+
+fn first_segment(cluster: &Cluster, broker: usize) -> PathBuf {
+    let mut logs = fs::read_dir(data_dir(cluster, broker).join("logs")).unwrap();
+    logs.next()
+        .unwrap()
+        .unwrap()
+        .path()
+        .join("00000000000000000000.log")
 }
 
 /// Starts a cluster with one batch for each record of `len` bytes.
@@ -77,14 +88,7 @@ fn verify_repairs_another_batch_on_each_replica() {
     let mut cluster = filled(LEN);
     for broker in 1..=3 {
         cluster.stop(broker);
-        let log = fs::read_dir(data_dir(&cluster, broker).join("logs"))
-            .unwrap()
-            .next();
-        let segment = log
-            .unwrap()
-            .unwrap()
-            .path()
-            .join("00000000000000000000.log");
+        let segment = first_segment(&cluster, broker);
         let mut bytes = fs::read(&segment).unwrap();
         bytes[broker * LEN + LEN / 2] ^= 1;
         fs::write(&segment, bytes).unwrap();
@@ -99,4 +103,25 @@ fn verify_repairs_another_batch_on_each_replica() {
         );
     }
     check_records(&cluster);
+}
+
+#[test]
+fn verify_reports_a_valid_batch_that_differs_between_replicas() {
+    let mut cluster = filled(10);
+    cluster.run(1, "cluster verify", "").unwrap();
+    cluster.stop(2);
+    let segment = first_segment(&cluster, 2);
+    let seed = id_of_directory(segment.parent().unwrap())
+        .unwrap()
+        .checksum_seed();
+    let mut bytes = fs::read(&segment).unwrap();
+    let first = &mut bytes[FRAME_HEADER_LEN..][..FRAME_HEADER_LEN];
+    let mut header = FrameHeader::parse(first, seed).unwrap();
+    header.append_timestamp.0 -= 1;
+    first.copy_from_slice(&header.seal(seed));
+    fs::write(&segment, bytes).unwrap();
+    cluster.start_missing();
+    wait_until_healthy(&cluster);
+    let error = cluster.run(1, "cluster verify", "").unwrap_err();
+    assert!(error.contains("differ between replicas"), "{error}");
 }

@@ -316,7 +316,7 @@ fn a_reset_outlives_its_request_and_its_coordinator() {
 
 #[test]
 fn state_epochs_never_go_back_and_no_state_outlives_its_group() {
-    for seed in 0..100 {
+    for seed in 0..300 {
         let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
         let mut leaders = [(0, Delete); 2];
         for _ in 0..100 {

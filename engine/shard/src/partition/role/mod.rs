@@ -220,6 +220,8 @@ impl Partition {
             let view = LogView::new(ends, self.log.leader_epochs());
             self.hear(Input::Repaired(view));
             self.tell_log();
+        } else if self.awaits_new_epoch() {
+            (self.context.withdraw)(self.id);
         }
     }
 

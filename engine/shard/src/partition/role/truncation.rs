@@ -38,9 +38,10 @@ impl Partition {
     async fn try_cut(&self, cut: Cut, snapshot: Option<&Snapshot>) -> Result<(), ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
+        let stored = self.directory().stored_high_watermark(self.id);
         match cut {
             Cut::Truncate(to) | Cut::Reset(to) if is_unclean => self.set_aside(to, true).await?,
-            Cut::Truncate(to) if to < self.role.high_watermark.get() => {
+            Cut::Truncate(to) if to < self.role.high_watermark.get().max(stored) => {
                 self.set_aside(to, true).await?
             }
             // An in-sync follower's leader has stayed up or compared its log.

@@ -51,6 +51,8 @@ pub(super) struct Directories {
     /// Corrupt logs that have had to give up their eligibility. They stay listed, because a delayed
     /// report may need correcting.
     withdrawn: RefCell<BTreeSet<LogId>>,
+    /// The number of consecutive failures to open each replicated log.
+    failed_openings: RefCell<std::collections::BTreeMap<LogId, u32>>,
     ticked: Notice,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
@@ -81,6 +83,7 @@ impl Directories {
             unassigned: RefCell::default(),
             detached: RefCell::default(),
             withdrawn: RefCell::default(),
+            failed_openings: RefCell::default(),
             ticked: Notice::default(),
             allows_evictions: Cell::new(false),
             allows_eviction_holds: Cell::new(false),

@@ -39,17 +39,20 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .map(|it| fault_of(it.state()))
             .collect();
         let withdrawing = withdrawals::due(&shard).await;
+        let unable = withdrawals::unable_to_lead(&shard);
         let has_faults = faults.iter().any(Option::is_some)
             || !withdrawing.is_empty()
+            || !unable.is_empty()
             || shard.metadata.cluster().has_replica_faults();
         let inputs = Some((
             faults,
             withdrawing.clone(),
+            unable.clone(),
             shard.metadata.cluster().applied(),
             shard.directories.set.changes(),
         ));
         if has_faults && inputs != settled {
-            match round(&shard, &withdrawing).await {
+            match round(&shard, &withdrawing, &unable).await {
                 Ok(()) => (settled, has_warned) = (inputs, false),
                 Err(_) if has_warned => {}
                 Err(refusal) => {
@@ -65,7 +68,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
 }
 
-async fn round(shard: &Rc<Shard>, withdrawing: &BTreeSet<LogId>) -> Result<(), Refusal> {
+async fn round(
+    shard: &Rc<Shard>,
+    withdrawing: &BTreeSet<LogId>,
+    unable: &BTreeSet<LogId>,
+) -> Result<(), Refusal> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
     let partitions = if shard.directories.set.is_several() {
         shard.placed_partitions().await
@@ -74,7 +81,8 @@ async fn round(shard: &Rc<Shard>, withdrawing: &BTreeSet<LogId>) -> Result<(), R
         logs.iter().map(|log| log.parent()).collect()
     };
     let add = |log| {
-        if let Some(step) = next_step(shard, log, withdrawing.contains(&log)) {
+        let own_fault = unable.contains(&log).then_some(ReplicaFault::Offline);
+        if let Some(step) = next_step(shard, log, own_fault, withdrawing.contains(&log)) {
             steps.entry(step).or_default().push(log);
         }
     };
@@ -93,13 +101,19 @@ fn fault_of(directory: &DirectoryState) -> Option<ReplicaFault> {
     offline.or(directory.fault().map(|_| ReplicaFault::Degraded))
 }
 
-fn next_step(shard: &Shard, log: LogId, withdraws: bool) -> Option<Step> {
+fn next_step(
+    shard: &Shard,
+    log: LogId,
+    own_fault: Option<ReplicaFault>,
+    withdraws: bool,
+) -> Option<Step> {
     let (cluster, directory) = (shard.metadata.cluster(), shard.directory_of(log)?.state());
     let partition = cluster
         .partition(log)
         .filter(|it| it.replicas.contains(&shard.broker()))?;
     // No other broker could relieve a sole replica.
-    let actual = fault_of(directory)
+    let actual = own_fault
+        .or(fault_of(directory))
         .filter(|it| *it == ReplicaFault::Offline || partition.replicas.len() > 1);
     let report = match (
         cluster.replica_fault(log, shard.broker()),

@@ -1,5 +1,6 @@
 //! Selects the corrupt replicas that give up their eligibility, so that they can truncate their
-//! logs and copy them again. [`reports`] sends the commands.
+//! logs and copy them again, and the replicas that go offline because they cannot lead. [`reports`]
+//! sends the commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,6 +10,7 @@ use futures_lite::future::or;
 use millrace_model::{BrokerId, LogId, ShardCount};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
+use millrace_storage::OpenError;
 use millrace_wire::{OffsetSpec, Request, Response};
 
 use super::reports;
@@ -17,8 +19,29 @@ use crate::shard::Shard;
 /// Timeout for all requests to a leader in one round, which delay the reports of directory faults.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A replica goes offline after this many consecutive failures to open one of its logs.
+const MAX_FAILED_OPENINGS: u32 = 2;
+
 impl Shard {
-    /// Gives up the eligibility of a corrupt replica, for as long as its repair waits for that.
+    /// Records the result of opening a log. A full disk is reported as a fault of the directory.
+    pub(in crate::shard) fn note_opening(self: &Rc<Self>, log: LogId, error: Option<&OpenError>) {
+        let mut failed = self.directories.failed_openings.borrow_mut();
+        let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
+        if error.is_some_and(|OpenError::Disk(it)| !it.is_full())
+            && self
+                .metadata
+                .partition(log)
+                .is_ok_and(|it| it.replicas.len() > 1)
+        {
+            failed.insert(log, count);
+            drop(failed);
+            if count == MAX_FAILED_OPENINGS {
+                self.withdraw(log);
+            }
+        }
+    }
+
+    /// Starts reporting a replica whenever it is [`due`] or [`unable_to_lead`].
     pub(in crate::shard) fn withdraw(self: &Rc<Self>, log: LogId) {
         let directories = &self.directories;
         let is_running = directories.set.is_several() || !directories.withdrawn.borrow().is_empty();
@@ -27,6 +50,21 @@ impl Shard {
             self.spawn(reports::run(Rc::clone(self)));
         }
     }
+}
+
+/// Returns the partitions with a log that cannot be opened or needs a new leader epoch. They stay
+/// eligible while they are offline.
+pub(super) fn unable_to_lead(shard: &Shard) -> BTreeSet<LogId> {
+    let failed = shard.directories.failed_openings.borrow();
+    let is_unable = |log: &&LogId| match shard.open_partition(**log) {
+        Some(partition) => partition.awaits_new_epoch(),
+        None => failed.get(*log) >= Some(&MAX_FAILED_OPENINGS),
+    };
+    let logs = shard.directories.withdrawn.borrow();
+    logs.iter()
+        .filter(is_unable)
+        .map(|log| log.parent())
+        .collect()
 }
 
 /// Returns the partitions that wait for a withdrawal and whose leader serves requests. If the

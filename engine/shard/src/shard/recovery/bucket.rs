@@ -14,12 +14,18 @@ use crate::shard::Shard;
 /// Repairs a partition's only replica while it is opened, and skips what the bucket lacks too.
 ///
 /// # Errors
-/// The bucket may have the records, but cannot be read.
+/// A block or the bucket may have the records, but cannot be read.
 pub(in crate::shard) async fn repair_only_replica(
     shard: &Rc<Shard>,
     name: &str,
     log: &PartitionLog,
 ) -> Result<(), Refusal> {
+    log.check_readable().await.map_err(|error| {
+        Refusal::new(
+            ErrorCode::KafkaStorageError,
+            format!("the log of {name} cannot be opened: {error}"),
+        )
+    })?;
     if !log.settings().tiers() {
         skip_damage(name, log, None).await;
         return Ok(());

@@ -51,6 +51,8 @@ pub(in crate::shard) struct Candidates {
     unverified: RefCell<BTreeMap<LogId, Option<BrokerId>>>,
     elected: RefCell<BTreeMap<LogId, Rc<Election>>>,
     catching_up: RefCell<BTreeSet<LogId>>,
+    /// Describes the committed records that leaders have begun without.
+    pub(super) losses: RefCell<Vec<(LogId, String)>>,
     changed: Notice,
     is_running: Cell<bool>,
 }
@@ -270,9 +272,11 @@ fn decide(
         }
         return;
     }
+    let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
     if !awaited.is_empty() && !rivals.iter().any(Rival::is_witness) {
         let better = this.unverified.borrow().get(&log).copied().flatten();
-        let expects_more = is_opening || better.is_some_and(|it| awaited.contains(&it));
+        let expects_more =
+            is_opening || !losses.is_empty() || better.is_some_and(|it| awaited.contains(&it));
         // No replica that has responded reaches as far, so none shows that this log is complete.
         let is_unconfirmed = !rivals.iter().any(|it| it.contains_all(own))
             && awaited.iter().any(|it| state.eligible.contains(it));
@@ -291,8 +295,24 @@ fn decide(
         let partition = shard.replicas().name_of(log);
         millrace_log::warn!(%partition, ?awaited, "leading without a comparison with the logs of unavailable replicas");
     }
+    for message in losses {
+        millrace_log::error!("{message}");
+        this.losses.borrow_mut().push((log, message));
+    }
     this.unverified.borrow_mut().remove(&log);
     shard.partition_changed(log);
+}
+
+/// Describes the records that a log lacks below its stored high watermark.
+fn loss(shard: &Rc<Shard>, log: &OwnLog) -> Option<String> {
+    let (from, end) = (
+        log.position.end,
+        shard.directory_of(log.id)?.stored_high_watermark(log.id),
+    );
+    (from < end).then(|| {
+        let (name, last) = (shard.replicas().name_of(log.id), end.0 - 1);
+        format!("offsets {from} to {last} of {name} were acknowledged, but no available replica had them")
+    })
 }
 
 /// Returns how long a candidate waits for the `awaited` replicas.

@@ -5,12 +5,16 @@
 //! | `bucket` | reads uploaded records for a repair |
 //! | `candidates` | keeps a restarted replica from leading until its logs are compared |
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
+//! | `differences` | compares the records of two replicas |
+//! | `high_watermarks` | reveals a log that has lost its end |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
 
 mod bucket;
 mod candidates;
 mod catch_up;
+mod differences;
+pub(super) mod high_watermarks;
 mod requests;
 pub(super) mod scrubber;
 
@@ -29,7 +33,7 @@ pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
     shard.candidates.waiting()
 }
 
-/// Describes the records that the shard keeps without serving them.
+/// Describes the records that the shard keeps without serving them, or that its leaders have lost.
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
     let unknown = shard.deleted_logs.unexplained().into_iter();
     let unknown = unknown.filter(|log| !shard.metadata.is_held(*log));
@@ -46,8 +50,9 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
         all.extend(files.filter(|it| it.is_committed).map(|it| {
             let (name, last) = (partition.name(), it.to.0 - 1);
             let message = format!("offsets {} to {last} of {name} were truncated although they may have been acknowledged", it.from);
-(partition.id(), message)
+            (partition.id(), message)
         }));
     }
+    all.extend(shard.candidates.losses.borrow().iter().cloned());
     all
 }

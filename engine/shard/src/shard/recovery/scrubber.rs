@@ -14,6 +14,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::{elapsed, now, random, sleep};
 use millrace_wire::ScrubProgress;
 
+use super::differences;
 use crate::metrics::Counter;
 use crate::notice::Notice;
 use crate::partition::Partition;
@@ -106,7 +107,7 @@ fn running() -> ScrubProgress {
 /// One pass over a shard's logs.
 struct Pass<'a> {
     shard: &'a Rc<Shard>,
-    /// A requested pass is throttled like a follower that catches up, instead of by the setting.
+    /// A requested pass also compares the replicas. It is throttled like a follower that catches up.
     is_requested: bool,
 }
 
@@ -153,6 +154,10 @@ impl Pass<'_> {
         while next < end && !is_stuck && self.continues() && partition.ended_with().is_none() {
             match partition.log().scrub(next).await {
                 Ok(Some((reached, bytes))) => {
+                    // An unreadable footer is damage, but does not fail the read.
+                    if partition.log().has_damage() {
+                        partition.see_to_damage();
+                    }
                     next = reached;
                     shard.metrics.add(Counter::Scrubbed, bytes as u64);
                     self.count(|it| it.bytes += bytes as u64);
@@ -167,10 +172,20 @@ impl Pass<'_> {
                 }
             }
         }
+        let mut is_damaged =
+            is_stuck || partition.log().has_damage() || !partition.log().lost().is_empty();
+        if self.is_requested
+            && !is_damaged
+            && let Err(mismatch) =
+                differences::compare(shard, &partition, || self.continues()).await
+        {
+            millrace_log::error!(partition = partition.name(), %mismatch, "the comparison of replicas failed");
+            (failed_at, is_damaged) = (Some(next), true);
+        }
         shard
             .metrics
             .add(Counter::ScrubFindings, u64::from(failed_at.is_some()));
-        match is_stuck || partition.log().has_damage() || !partition.log().lost().is_empty() {
+        match is_damaged {
             true => self.count(|it| it.damaged += 1),
             false => self.count(|it| it.repaired += u64::from(failed_at.is_some())),
         }

@@ -1,4 +1,4 @@
-//! `millctl cluster verify`: has every broker validate and repair its stored records.
+//! `millctl cluster verify`: has every broker validate, repair and compare its stored records.
 
 use std::time::{Duration, Instant};
 
@@ -51,7 +51,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     if reports.iter().any(|it| it.damaged > 0) {
         return Err(Failure::new(
             Exit::Damage,
-            "some logs are damaged or have lost records; see `millctl cluster health` and the brokers' logs",
+            "some logs are damaged, have lost records or differ between replicas; see `millctl cluster health` and the brokers' logs",
         ));
     }
     let after = brokers().await?;

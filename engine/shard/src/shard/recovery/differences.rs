@@ -1,0 +1,129 @@
+//! Compares a replica's committed records with those of the next replica in its assignment.
+//!
+//! Replicas delete and compact independently, so only batches that both have whole are compared.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::{BrokerId, Frame, LogId, Offset, Timestamp};
+use millrace_runtime::{elapsed, now, sleep};
+use millrace_storage::CopyRequest;
+use millrace_wire::LogState;
+
+use super::requests::{describe, online_shard, read};
+use crate::partition::Partition;
+use crate::shard::Shard;
+
+/// How long a comparison waits for a replica that is being repaired, and how often it retries.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The reason why two replicas are not known to be equal.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Mismatch {
+    #[error("broker {0} has other records at offset {1}")]
+    Different(BrokerId, Offset),
+    #[error("offset {1} cannot be compared with broker {0}")]
+    Unavailable(BrokerId, Offset),
+}
+
+/// Compares the records below the high watermark, for as long as `continues` returns true.
+pub(super) async fn compare(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    continues: impl Fn() -> bool,
+) -> Result<(), Mismatch> {
+    let (mut next, end, mut advanced_at) = (Offset::ZERO, partition.last_high_watermark(), now());
+    while next < end
+        && continues()
+        && partition.ended_with().is_none()
+        && let Some(broker) = next_replica(shard, partition.id())
+    {
+        let is_in_sync = || {
+            shard
+                .metadata
+                .partition(partition.id())
+                .is_ok_and(|it| it.in_sync.contains(&broker))
+        };
+        match compare_from(shard, partition, broker, next..end).await {
+            Ok(reached) => (next, advanced_at) = (reached, now()),
+            Err(mismatch @ Mismatch::Different(..)) if is_in_sync() => return Err(mismatch),
+            Err(mismatch) if elapsed(advanced_at) >= TIMEOUT => return Err(mismatch),
+            Err(_) => sleep(RETRY_INTERVAL).await,
+        }
+    }
+    Ok(())
+}
+
+fn next_replica(shard: &Shard, log: LogId) -> Option<BrokerId> {
+    let replicas = shard.metadata.partition(log).ok()?.replicas;
+    let mut later = replicas
+        .into_iter()
+        .skip_while(|it| *it != shard.broker())
+        .skip(1);
+    later.find(|it| online_shard(&shard.metadata.cluster(), *it, log).is_some())
+}
+
+/// Compares one response, and returns the offset after it.
+async fn compare_from(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    broker: BrokerId,
+    offsets: Range<Offset>,
+) -> Result<Offset, Mismatch> {
+    let (id, log) = (partition.id(), partition.log());
+    let other = match describe(shard, broker, &[(id, None)])
+        .await
+        .map(|it| Some(it?[0]))
+    {
+        Ok(Some(LogState::Open(other))) if !other.is_faulty => other,
+        Ok(None) => {
+            millrace_log::warn!(partition = partition.name(), %broker, "a replica of an earlier release cannot be compared");
+            return Ok(offsets.end);
+        }
+        _ => return Err(Mismatch::Unavailable(broker, offsets.start)),
+    };
+    let (from, to) = (
+        offsets.start.max(other.start).max(log.local_start()),
+        offsets.end.min(other.end),
+    );
+    if from >= to {
+        return Ok(offsets.end);
+    }
+    let request = CopyRequest {
+        offsets: from..to,
+        anchor: None,
+    };
+    let own = log.read_copy(&request).await.unwrap_or_default();
+    let other = read(shard, broker, id, request).await.unwrap_or_default();
+    shard.replicas().give_way(other.len()).await;
+    let (mut own, mut other) = (frames(&own, id).peekable(), frames(&other, id).peekable());
+    let mut reached = from;
+    while let (Some(a), Some(b)) = (own.peek(), other.peek()) {
+        if is_whole(a) && is_whole(b) && a.bytes() != b.bytes() {
+            return Err(Mismatch::Different(broker, reached));
+        }
+        reached = a.next_offset().min(b.next_offset());
+        own.next_if(|it| it.next_offset() == reached);
+        other.next_if(|it| it.next_offset() == reached);
+    }
+    (reached > from)
+        .then_some(reached)
+        .ok_or(Mismatch::Unavailable(broker, from))
+}
+
+fn frames(mut bytes: &[u8], log: LogId) -> impl Iterator<Item = Frame<'_>> {
+    std::iter::from_fn(move || {
+        let frame = Frame::check_stored(bytes, log.checksum_seed()).ok()?;
+        bytes = &bytes[frame.len()..];
+        Some(frame)
+    })
+}
+
+/// Returns whether compaction has left a frame unchanged.
+fn is_whole(frame: &Frame<'_>) -> bool {
+    let header = frame.header();
+    header.base_offset.plus(header.record_count.into()) == header.next_offset()
+        && header.delete_horizon == Timestamp(0)
+}

@@ -1,0 +1,94 @@
+//! Stores the high watermarks of a shard's logs, and checks an only replica against them.
+
+use std::rc::Rc;
+
+use millrace_model::{ErrorCode, Offset};
+use millrace_replication::Refusal;
+
+use crate::partition::{Directory, Partition, PartitionLog};
+use crate::shard::Shard;
+use crate::tasks;
+
+/// Loads a directory's high watermarks, unless they are loaded.
+pub(in crate::shard) async fn load(shard: &Shard, directory: &Directory) {
+    if directory.high_watermarks.borrow().is_none() {
+        let loaded = directory
+            .storage()
+            .load_high_watermarks(shard.id(), |log| shard.owns(log))
+            .await;
+        directory.high_watermarks.borrow_mut().get_or_insert(loaded);
+    }
+}
+
+/// Reports the records that an only replica lacks at its end, and continues after them. A tiered
+/// log is compared with its bucket instead.
+pub(in crate::shard) async fn check_end(
+    directory: &Directory,
+    name: &str,
+    log: &PartitionLog,
+) -> Result<(), Refusal> {
+    let (from, end) = (
+        log.accepted_end(),
+        directory.stored_high_watermark(log.id()),
+    );
+    if from >= end || log.is_latched() || log.settings().tiers() {
+        return Ok(());
+    }
+    millrace_log::error!(
+        partition = name,
+        from = from.0,
+        to = end.0 - 1,
+        "acknowledged records are lost because their files are missing or older, and no other replica has them"
+    );
+    log.skip_missing_end(end).await.map_err(|error| {
+        Refusal::new(
+            ErrorCode::KafkaStorageError,
+            format!("the log of {name} lacks its last records: {error}"),
+        )
+    })
+}
+
+/// Stores the high watermarks of all directories in the background.
+pub(in crate::shard) fn store_all(shard: &Rc<Shard>) {
+    for directory in shard.online_directories() {
+        let (shard, directory) = (Rc::clone(shard), Rc::clone(directory));
+        tasks::background(async move { store(&shard, &directory).await });
+    }
+}
+
+/// Stores a directory's high watermarks if they have changed.
+pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
+    let Some(mut entries) = directory.high_watermarks.borrow().clone() else {
+        return;
+    };
+    if shard.joined().raised().is_none()
+        || directory.is_stalled()
+        || directory.is_storing.replace(true)
+    {
+        return;
+    }
+    let update = |partition: Rc<Partition>| {
+        if partition.directory().index() == directory.index() && !partition.is_faulty() {
+            // After a restart, a replica does not know the high watermark at first.
+            let known = entries.entry(partition.id()).or_default();
+            *known = partition
+                .last_high_watermark()
+                .max(*known)
+                .min(partition.log().durable_end());
+        }
+    };
+    shard.pace().for_each(shard.open_partitions(), update).await;
+    entries.retain(|log, offset| *offset > Offset::ZERO && shard.metadata.is_held(*log));
+    let has_changed = directory.high_watermarks.borrow().as_ref() != Some(&entries);
+    if has_changed && shard.check_mounted(directory).await.is_ok() {
+        match directory
+            .storage()
+            .store_high_watermarks(shard.id(), &entries)
+            .await
+        {
+            Ok(()) => *directory.high_watermarks.borrow_mut() = Some(entries),
+            Err(error) => millrace_log::warn!(%error, "cannot store the high watermarks"),
+        }
+    }
+    directory.is_storing.set(false);
+}
