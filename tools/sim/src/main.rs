@@ -37,6 +37,8 @@ enum Simulation {
     Queues(Histories),
     /// Simulate a cluster with tiered storage in a faulty bucket.
     Tiering(Histories),
+    /// Simulate three brokers with changing core counts, one of whose disks loses or changes data.
+    Damage(Histories),
 }
 
 #[derive(Args)]
@@ -99,6 +101,9 @@ fn main() -> ExitCode {
             "millrace-sim tiering",
             run_brokers(Load::Tiering, histories),
         ),
+        Some(Simulation::Damage(histories)) => {
+            ("millrace-sim damage", run_brokers(Load::Damage, histories))
+        }
         Some(Simulation::Stalls(histories)) => {
             ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
         }

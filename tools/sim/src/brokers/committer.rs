@@ -12,8 +12,8 @@ use millrace_runtime::{random, sleep};
 use super::client::{CoordinatorType, Link, pause};
 use super::setting::{ClientContext, TOPIC};
 
-const OFFSET_COMMIT: i16 = 7;
-const OFFSET_FETCH: i16 = 7;
+pub(super) const OFFSET_COMMIT: i16 = 7;
+pub(super) const OFFSET_FETCH: i16 = 7;
 
 /// A client that commits increasing offsets and checks what the coordinator returns.
 pub(super) struct Committer {
@@ -45,7 +45,8 @@ impl Committer {
     async fn commit(&self, mut link: Link, next: &mut i64) -> bool {
         let ledger = &self.setting.ledger;
         loop {
-            let Some(Response::OffsetFetch(found)) = link.ask(OFFSET_FETCH, self.question()).await
+            let Some(Response::OffsetFetch(found)) =
+                link.ask(OFFSET_FETCH, fetch_request(&self.group)).await
             else {
                 return false;
             };
@@ -65,8 +66,9 @@ impl Committer {
                 return false;
             }
             ledger.committed(&self.group, *next, false);
-            let Some(Response::OffsetCommit(done)) =
-                link.ask(OFFSET_COMMIT, self.request(*next)).await
+            let Some(Response::OffsetCommit(done)) = link
+                .ask(OFFSET_COMMIT, commit_request(&self.group, *next))
+                .await
             else {
                 return false;
             };
@@ -81,31 +83,31 @@ impl Committer {
             sleep(Duration::from_millis(random() % 60)).await;
         }
     }
+}
 
-    fn question(&self) -> OffsetFetchRequest {
-        OffsetFetchRequest {
-            group_id: self.group.clone(),
-            topics: Some(vec![OffsetFetchRequestTopic {
-                name: TOPIC.to_owned(),
-                partition_indexes: vec![0],
-            }]),
-            ..OffsetFetchRequest::default()
-        }
+pub(super) fn fetch_request(group: &str) -> OffsetFetchRequest {
+    OffsetFetchRequest {
+        group_id: group.to_owned(),
+        topics: Some(vec![OffsetFetchRequestTopic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+        }]),
+        ..OffsetFetchRequest::default()
     }
+}
 
-    fn request(&self, offset: i64) -> OffsetCommitRequest {
-        OffsetCommitRequest {
-            group_id: self.group.clone(),
-            topics: vec![OffsetCommitRequestTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![OffsetCommitRequestPartition {
-                    partition_index: 0,
-                    committed_offset: offset,
-                    ..OffsetCommitRequestPartition::default()
-                }],
-                ..Default::default()
+pub(super) fn commit_request(group: &str, offset: i64) -> OffsetCommitRequest {
+    OffsetCommitRequest {
+        group_id: group.to_owned(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![OffsetCommitRequestPartition {
+                partition_index: 0,
+                committed_offset: offset,
+                ..OffsetCommitRequestPartition::default()
             }],
-            ..OffsetCommitRequest::default()
-        }
+            ..Default::default()
+        }],
+        ..OffsetCommitRequest::default()
     }
 }

@@ -45,6 +45,8 @@ pub enum Fault {
     FailingDisk,
     /// A machine loses power, and a bit in a log flips.
     BitRot,
+    /// Files of a stopped broker are corrupt, unreadable, shortened, missing or older.
+    DamagedFiles,
     /// A wall clock jumps.
     ClockStep,
     /// A broker joins the cluster.

@@ -16,6 +16,7 @@ use super::climate::{self, Climate};
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
+use super::damage;
 use super::faults::Faults;
 use super::fetched::IsolationLevel;
 use super::heirs::ElectabilityChecker;
@@ -88,6 +89,9 @@ pub enum Load {
     /// Like `Transactions`, or `Cluster` for every fourth seed, with a tiered topic and a faulty
     /// bucket; see [`super::tiering`].
     Tiering,
+    /// Like `Records`, or `Transactions` for every fourth seed, with one disk that loses data; see
+    /// [`super::damage`].
+    Damage,
 }
 
 /// The summary of a successful history.
@@ -173,6 +177,7 @@ pub(super) fn is_idempotent(number: u32) -> bool {
 
 pub(super) struct History {
     load: Load,
+    damages_disk: bool,
     pub(super) world: World,
     pub(super) machines: Vec<Rc<Machine>>,
     pub(super) setting: ClientContext,
@@ -193,7 +198,9 @@ impl History {
     fn run(load: Load, seed: u64) -> Result<Summary, Violation> {
         let mut random = fastrand::Rng::with_seed(seed);
         let is_tiered = load == Load::Tiering;
+        let damages_disk = load == Load::Damage;
         let load = match load {
+            Load::Damage if seed % 4 == 3 => Load::Transactions,
             Load::Tiering if seed % 4 == 3 => Load::Cluster,
             load => load,
         };
@@ -212,6 +219,7 @@ impl History {
             Some(climate) => (climate.settings(), climate::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
             None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
+            None if damages_disk => (of_three("8MiB") + damage::SETTINGS, 0, 0),
             // Some histories combine little memory with large records.
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),
@@ -220,7 +228,9 @@ impl History {
             settings = tiering::broker_settings(&settings);
         }
         let (voters, machines) = match load {
-            Load::Records | Load::Transactions | Load::Tiering | Load::Stalls => (3, 3),
+            Load::Records | Load::Transactions | Load::Tiering | Load::Stalls | Load::Damage => {
+                (3, 3)
+            }
             Load::Queues => (3, 4),
             // One or two more brokers may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
@@ -264,6 +274,7 @@ impl History {
             longest_pause_ms: match load {
                 Load::Records | Load::Stalls | Load::Queues => 15,
                 Load::Cluster => 40,
+                Load::Damage => 150,
                 Load::Transactions | Load::Tiering => 200,
             },
         };
@@ -272,6 +283,7 @@ impl History {
         let nemesis = Nemesis::new(&machines, random.u64(..), &setting.faults, &clients);
         let history = Self {
             load,
+            damages_disk,
             world: World::new(random.u64(..)),
             remote: is_tiered.then(|| RemoteTier::attach(&machines, seed)),
             machines,
@@ -344,9 +356,12 @@ impl History {
         }
         self.setting.is_quiet.set(true);
         let heal = match self.load {
-            Load::Records | Load::Transactions | Load::Stalls | Load::Queues | Load::Tiering => {
-                HEAL
-            }
+            Load::Records
+            | Load::Transactions
+            | Load::Stalls
+            | Load::Queues
+            | Load::Tiering
+            | Load::Damage => HEAL,
             Load::Cluster => cluster::HEAL,
         };
         let end = self.world.age() + heal;
@@ -391,6 +406,10 @@ impl History {
         }
         match self.load {
             Load::Records | Load::Stalls | Load::Queues => {}
+            Load::Damage => {
+                let read = self.client(replicas::read_kept(self.setting.clone()));
+                self.wait_for(&read, end, "a replica does not serve all committed records")?;
+            }
             Load::Transactions | Load::Tiering => {
                 self.setting.transactions.audit(&self.setting.ledger)?;
                 self.compare_replicas(&mut nemesis, end)?;
@@ -423,8 +442,8 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
-        let has_transactions = self.load != Load::Records;
-        if !has_transactions {
+        let has_transactions = !matches!(self.load, Load::Records | Load::Damage);
+        if self.load == Load::Records {
             self.client(calm::delete_at_once(self.setting.clone()));
         }
         self.pass(CALM)?;
@@ -435,6 +454,9 @@ impl History {
             false => (self.commit(), LOOK),
         };
         working.extend(more);
+        if self.damages_disk {
+            return self.damage_disk(random).map(|()| (working, readers));
+        }
         let chaos_ends = self.world.age() + CHAOS;
         while self.world.age() < chaos_ends {
             let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
@@ -475,7 +497,7 @@ impl History {
         for partition in 0..PARTITIONS {
             readers.push(self.read(&self.setting, partition, IsolationLevel::All));
             match self.load {
-                Load::Records | Load::Cluster | Load::Stalls | Load::Queues => {
+                Load::Records | Load::Cluster | Load::Stalls | Load::Queues | Load::Damage => {
                     let setting = self.setting.clone();
                     self.client(Watcher { setting, partition }.run());
                 }
@@ -636,7 +658,9 @@ impl History {
         let known = self.machines.iter().filter(|machine| machine.belongs());
         self.setting.client.known.set(known.count());
         for machine in &self.machines {
-            if let Err(error) = machine.serves() {
+            if let Err(error) = machine.serves()
+                && !self.move_files_away(machine, &error)
+            {
                 return Err(Violation(format!(
                     "broker {} does not start: {error}",
                     machine.id
@@ -661,7 +685,7 @@ impl History {
         // transaction indexes.
         let segment_ms = match self.load {
             Load::Records | Load::Stalls | Load::Queues => "604800000",
-            Load::Transactions | Load::Cluster | Load::Tiering => "400",
+            Load::Transactions | Load::Cluster | Load::Tiering | Load::Damage => "400",
         };
         let mut settings = vec![("min.insync.replicas", "2"), ("segment.ms", segment_ms)];
         if self.remote.is_some() {

@@ -34,7 +34,9 @@ pub(super) enum End {
 pub(super) struct Machine {
     pub(super) id: BrokerId,
     pub(super) process: ProcessId,
-    shards: ShardCount,
+    shards: Cell<u8>,
+    /// Whether files on the disk were damaged on purpose.
+    pub(super) is_damaged: Cell<bool>,
     /// The number of initial metadata voters, which are the first brokers.
     voters: u32,
     /// Additional settings for this history.
@@ -69,7 +71,8 @@ impl Machine {
         Rc::new(Self {
             id: BrokerId(id),
             process: ProcessId(id),
-            shards: ShardCount::new(shards).expect("a broker has shards"),
+            shards: Cell::new(shards),
+            is_damaged: Cell::new(false),
             voters,
             settings,
             seed,
@@ -100,6 +103,11 @@ impl Machine {
     pub(super) fn fail(&self, operation: Operation, after: u64) {
         self.may_fail.set(true);
         self.disk().fail(operation, after);
+    }
+
+    /// Sets the number of shards for the next start.
+    pub(super) fn set_shards(&self, shards: u8) {
+        self.shards.set(shards);
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -175,7 +183,7 @@ impl Machine {
             bucket: self.bucket.get().cloned(),
             config: self.config(),
             identity: identities::of(self.id),
-            shards: self.shards,
+            shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
             epoch: LeaderEpoch(self.lives.get()),
             clean_from: self.clean_from.take(),
             incarnation: self.incarnation(),

@@ -2,7 +2,7 @@
 //! coordinators and controllers, as processes of one world in virtual time. Each history is
 //! determined by its seed.
 //!
-//! There are six kinds of history, which differ in their client workload; see [`Load`].
+//! There are seven kinds of history, which differ in their client workload; see [`Load`].
 //!
 //! A history starts with three brokers of one or more shards. Clients produce, consume and commit
 //! over Kafka's wire protocol, while a [`nemesis`] kills, pauses and isolates brokers, cuts their
@@ -35,6 +35,7 @@
 //!
 //! A [`stalls`] history has one lasting fault instead, and checks how long producers wait.
 //! A [`queues`] history checks share groups and delayed delivery.
+//! A [`damage`] history corrupts, removes and rolls back files.
 //! A [`tiering`] history adds a faulty bucket.
 //!
 //! QUIC itself, TLS, and the operating system's files and sockets are not simulated.
@@ -51,6 +52,7 @@ mod committer;
 mod consumer;
 mod coordinator;
 pub mod costs;
+pub mod damage;
 pub mod deleted_while_full;
 pub mod device_writes;
 pub mod directories;

@@ -118,3 +118,14 @@ fn a_deleted_topic_does_not_keep_its_disk_marked_as_full() {
         assert_eq!(in_sync, Some(3), "seed {seed}");
     }
 }
+
+#[test]
+fn one_damaged_disk_costs_no_record_under_load() {
+    match brokers::run_many(Load::Damage, 0, 2 * HISTORIES, 1, || {}) {
+        Ok(total) => assert!(
+            total.sum.faults.count(Fault::DamagedFiles) >= 2 * HISTORIES,
+            "{total}"
+        ),
+        Err(failure) => panic!("{failure}"),
+    }
+}

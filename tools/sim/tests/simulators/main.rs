@@ -19,6 +19,7 @@ mod planted_broker_faults;
 mod planted_faults;
 mod produce_timeouts;
 mod tiered_compaction;
+#[cfg(debug_assertions)]
 mod tiered_reads;
 mod tiered_recovery;
 mod tiered_replicas;

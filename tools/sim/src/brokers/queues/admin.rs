@@ -88,7 +88,7 @@ async fn configure(client: &Client) -> Option<()> {
 /// Reports the position of the consumers' group to the checker, forever.
 pub(super) async fn watch_start(queue: Rc<Queue>) {
     loop {
-        if let Some(found) = describe(&queue, GROUP).await
+        if let Some(found) = describe(&queue.setting.client, queue.partition, GROUP).await
             && let Ok(start) = u64::try_from(found.start_offset)
         {
             let position = Position {
@@ -114,7 +114,7 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     let (group, expected) = retry(async || {
         // A failed request may still take effect, so only the last step is retried in one group.
         let group = format!("reset-{}", random());
-        alter(&queue, &group, OLD_START).await?;
+        alter(&queue.setting.client, queue.partition, &group, OLD_START).await?;
         sleep_ms(random() % if is_quiet() { 1 } else { 3_000 }).await;
         match random() % 3 {
             0 => {
@@ -127,14 +127,16 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
                 .map(drop)?,
             _ => {}
         }
-        retry(async || alter(&queue, &group, NEW_START).await).await;
+        retry(async || alter(&queue.setting.client, queue.partition, &group, NEW_START).await)
+            .await;
         Some((group, NEW_START))
     })
     .await;
     retry(async || is_quiet().then_some(())).await;
     // Replaced leaders need a moment to learn of their successors.
     sleep_ms(2_000).await;
-    let found = retry(async || describe(&queue, &group).await).await;
+    let found =
+        retry(async || describe(&queue.setting.client, queue.partition, &group).await).await;
     if found.start_offset != expected {
         queue.note(Err(Violation(format!(
             "{group} should start at {expected}: {found:?}"
@@ -154,21 +156,21 @@ async fn ask(
     response
 }
 
-async fn describe(
-    queue: &Queue,
+pub(in crate::brokers) async fn describe(
+    client: &Client,
+    partition: i32,
     group: &str,
 ) -> Option<DescribeShareGroupOffsetsResponsePartition> {
     let topic = DescribeShareGroupOffsetsRequestTopic {
         topic_name: TOPIC.to_owned(),
-        partitions: vec![queue.partition],
+        partitions: vec![partition],
     };
     let groups = vec![DescribeShareGroupOffsetsRequestGroup {
         group_id: group.to_owned(),
         topics: Some(vec![topic]),
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    let Response::DescribeShareGroupOffsets(mut response) =
-        ask(&queue.setting.client, group, 1, request).await?
+    let Response::DescribeShareGroupOffsets(mut response) = ask(client, group, 1, request).await?
     else {
         return None;
     };
@@ -176,9 +178,14 @@ async fn describe(
     found.filter(|it| it.error_code == 0)
 }
 
-async fn alter(queue: &Queue, group: &str, start_offset: i64) -> Option<()> {
+pub(in crate::brokers) async fn alter(
+    client: &Client,
+    partition: i32,
+    group: &str,
+    start_offset: i64,
+) -> Option<()> {
     let partitions = vec![AlterShareGroupOffsetsRequestPartition {
-        partition_index: queue.partition,
+        partition_index: partition,
         start_offset,
     }];
     let topics = vec![AlterShareGroupOffsetsRequestTopic {
@@ -189,9 +196,7 @@ async fn alter(queue: &Queue, group: &str, start_offset: i64) -> Option<()> {
         group_id: group.to_owned(),
         topics,
     };
-    let Response::AlterShareGroupOffsets(response) =
-        ask(&queue.setting.client, group, 0, request).await?
-    else {
+    let Response::AlterShareGroupOffsets(response) = ask(client, group, 0, request).await? else {
         return None;
     };
     let code = response.responses.first()?.partitions.first()?.error_code;

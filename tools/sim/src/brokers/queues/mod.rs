@@ -4,7 +4,7 @@
 //! configures, resets and describes groups. [`schedule`] and [`deliveries`] check their
 //! observations. All wall clocks are equal here, so that observations can be ordered by time.
 
-mod admin;
+pub(super) mod admin;
 mod cut_link;
 mod deliveries;
 mod failed_companion;

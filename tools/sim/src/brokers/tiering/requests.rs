@@ -155,6 +155,28 @@ impl Script {
     #[must_use]
     #[track_caller]
     pub fn read(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
+        self.read_from(broker, offsets, |next, _| next)
+    }
+
+    /// Like [`Self::read`], but passes over offsets whose records are lost.
+    #[must_use]
+    pub fn read_remaining(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
+        self.read_from(broker, offsets, |next, data| {
+            let batches = data.records.clone().into_bytes();
+            batches
+                .first_chunk()
+                .map_or(next, |base| next.max(u64::from_be_bytes(*base)))
+        })
+    }
+
+    /// `start` returns the offset at which a response must begin.
+    #[track_caller]
+    fn read_from(
+        &self,
+        broker: u32,
+        offsets: Range<u64>,
+        start: fn(u64, &PartitionData) -> u64,
+    ) -> Vec<u64> {
         let (mut next, mut values) = (offsets.start, Vec::new());
         self.until("all records are read", || {
             let data = self.fetch(broker, next);
@@ -165,6 +187,7 @@ impl Script {
                 "broker {broker} at {next}"
             );
             if code == ErrorCode::None {
+                next = start(next, &data);
                 let fetched = Fetched::take(data, next, IsolationLevel::Committed)
                     .expect("the response is valid");
                 let records = fetched.records.iter().filter(|it| it.offset < offsets.end);

@@ -71,11 +71,28 @@ impl Script {
         settings: &[(&str, &str)],
         of_broker: &str,
     ) -> Self {
+        Self::start_brokers(seed, BROKERS, voters, replicas, settings, of_broker)
+    }
+
+    /// Like [`Self::start_with`], with only one broker.
+    #[must_use]
+    pub fn start_standalone(seed: u64, settings: &[(&str, &str)], of_broker: &str) -> Self {
+        Self::start_brokers(seed, 1, 1, &[1], settings, of_broker)
+    }
+
+    fn start_brokers(
+        seed: u64,
+        count: u32,
+        voters: u32,
+        replicas: &[u32],
+        settings: &[(&str, &str)],
+        of_broker: &str,
+    ) -> Self {
         let of_broker = broker_settings(&format!(
             "controller.quorum.voter.target = {voters}\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
         ));
         let machine = |id| Machine::new(id, 1, voters, of_broker.clone(), seed);
-        let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
+        let machines: Vec<_> = (1..=count).map(machine).collect();
         let script = Self {
             world: World::new(seed),
             remote: RemoteTier::attach(&machines, seed),
@@ -89,10 +106,10 @@ impl Script {
             has_keys: settings.contains(&("cleanup.policy", "compact")),
             seed,
         };
-        (1..=BROKERS).for_each(|broker| script.restart(broker));
-        script.retry("all brokers join", async |client| {
+        (1..=count).for_each(|broker| script.restart(broker));
+        script.retry("all brokers join", async move |client| {
             let brokers = client.metadata_of(None).await?.brokers;
-            (brokers.len() == BROKERS as usize).then_some(())
+            (brokers.len() == count as usize).then_some(())
         });
         script.create_topic(replicas, settings);
         script
@@ -181,6 +198,16 @@ impl Script {
         self.machine(broker).start(&self.world);
     }
 
+    /// Restarts a broker that reports a log as read-only until a restart.
+    pub fn restart_if_failed(&self, broker: u32) {
+        let outcome = self.machine(broker).needs_restart(&self.world);
+        self.pass(STEP);
+        if outcome.and_then(|it| it.take()) == Some(true) {
+            self.stop(broker);
+            self.restart(broker);
+        }
+    }
+
     /// Cuts a broker off from the other brokers, but not from the bucket.
     pub fn isolate(&self, broker: u32) {
         for other in (1..=BROKERS).filter(|it| *it != broker) {
@@ -231,7 +258,7 @@ impl Script {
     }
 
     /// Repeats a client's `attempt` until it returns a value.
-    pub(super) fn retry<T: 'static>(
+    pub(in crate::brokers) fn retry<T: 'static>(
         &self,
         what: &str,
         attempt: impl AsyncFn(&Client) -> Option<T> + 'static,

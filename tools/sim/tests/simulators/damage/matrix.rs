@@ -1,12 +1,13 @@
 //! The damage matrix: each kind of file, kind of damage, kind of stop, broker and kind of topic.
 //!
 //! A fixed sample runs by default. `MILLRACE_DAMAGE_STEP=1` runs every cell, and
-//! `MILLRACE_DAMAGE_CELL=N` runs one.
+//! `MILLRACE_DAMAGE_CELL=N` runs one, or sets the first.
 
+use super::standalone::{self, Outcome};
 use super::{Cluster, Damage, REPLICAS, Target, Topic};
 
 /// The distance between the cells of the sample. It is prime, so that all dimensions vary.
-const SAMPLE_STEP: usize = 47;
+const SAMPLE_STEP: usize = 61;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
@@ -16,66 +17,125 @@ enum Stop {
     AllKilled,
 }
 
+/// The damaged brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// One of three. Broker 1 leads at first, and broker 3 stops last.
+    Replica(u32),
+    /// All three, each in another segment.
+    AllReplicas,
+    Standalone,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     target: Target,
     damage: Damage,
     stop: Stop,
-    broker: u32,
+    place: Place,
     topic: Topic,
 }
 
 fn cells() -> Vec<Cell> {
-    use {Damage::*, Stop::*, Target::*, Topic::*};
+    use {Place::*, Stop::*, Topic::*};
     let mut cells = Vec::new();
-    for target in [
-        Segment(0),
-        Segment(1),
-        ActiveSegment,
-        LogStart,
-        Checkpoint,
-        WholeLog,
-        Journal,
-        MetadataLog,
-        MetadataSnapshot,
-        AllMetadata,
-        WholeDisk,
-    ] {
-        for damage in [Flipped(50), Zeroed, Cut, Missing, Older] {
+    for target in Target::ALL {
+        for damage in Damage::ALL {
             for stop in [Running, OneStopped, AllStopped, AllKilled] {
-                for topic in [Plain, Large, Transactional, Compacted, Delayed, Tiered] {
-                    if target != Checkpoint || topic == Large {
-                        cells.extend(REPLICAS.map(|broker| Cell {
-                            target,
-                            damage,
-                            stop,
-                            broker,
-                            topic,
-                        }));
-                    }
+                for topic in [
+                    Plain,
+                    Large,
+                    Transactional,
+                    Compacted,
+                    Delayed,
+                    Tiered,
+                    Consumed,
+                ] {
+                    let places = [Replica(1), Replica(2), Replica(3), AllReplicas, Standalone];
+                    cells.extend(places.map(|place| Cell {
+                        target,
+                        damage,
+                        stop,
+                        place,
+                        topic,
+                    }));
                 }
             }
         }
     }
-    // The other kinds of damage replace a file, which a broker that has it open does not notice.
-    cells.retain(|it| {
-        it.stop != Running || it.damage == Flipped(50) || matches!(it.target, Segment(_))
-    });
+    cells.retain(Cell::is_possible);
     cells
 }
 
-fn run(number: usize, cell: Cell) {
-    let mut random = fastrand::Rng::with_seed(number as u64);
-    let seed = 2 * number as u64 + u64::from(cell.target != Target::Journal && random.bool());
-    let mut cluster = Cluster::start(seed, cell.topic, if random.bool() { "1" } else { "2" });
-    match cell.stop {
-        Stop::Running => {}
-        Stop::OneStopped => cluster.script.stop(cell.broker),
-        Stop::AllStopped => REPLICAS.iter().for_each(|it| cluster.script.stop(*it)),
-        Stop::AllKilled => REPLICAS.iter().for_each(|it| cluster.script.crash(*it)),
+impl Cell {
+    fn is_possible(&self) -> bool {
+        let is_stopped = matches!(self.stop, Stop::OneStopped | Stop::AllStopped);
+        let has_file = match self.target {
+            Target::Checkpoint => is_stopped && self.topic == Topic::Large,
+            Target::HighWatermarks => is_stopped && self.topic == Topic::Plain,
+            _ => true,
+        };
+        let has_place = match self.place {
+            Place::Replica(_) => true,
+            _ if self.stop == Stop::OneStopped => false,
+            Place::AllReplicas => self.target == Target::Segment(0),
+            Place::Standalone => true,
+        };
+        // The other kinds of damage replace a file, which a broker that has it open does not notice.
+        let is_in_place = matches!(self.damage, Damage::Flipped(_) | Damage::Unreadable);
+        has_file
+            && has_place
+            && (self.stop != Stop::Running
+                || is_in_place
+                || matches!(self.target, Target::Segment(_)))
     }
-    if cluster.damage(cell.broker, cell.target, cell.damage) {
-        cluster.check();
+}
+
+fn run(number: usize, cell: Cell) {
+    let Cell {
+        target,
+        damage,
+        stop,
+        place,
+        topic,
+    } = cell;
+    let mut random = fastrand::Rng::with_seed(number as u64);
+    let seed = 2 * number as u64 + u64::from(target != Target::Journal && random.bool());
+    let mut cluster = match place {
+        Place::Standalone => Cluster::start_on(&[1], seed, topic, "1"),
+        _ => Cluster::start(seed, topic, if random.bool() { "1" } else { "2" }),
+    };
+    let log = cluster.script.metadata().log;
+    for &broker in cluster.brokers {
+        match stop {
+            Stop::OneStopped if place == Place::Replica(broker) => cluster.script.stop(broker),
+            Stop::AllStopped => cluster.script.stop(broker),
+            Stop::AllKilled => cluster.script.crash(broker),
+            Stop::Running | Stop::OneStopped => {}
+        }
+    }
+    let flushed = standalone::intact_offsets(&cluster, log, super::ALL_LOGS);
+    match place {
+        Place::Replica(broker) if cluster.damage(broker, target, damage) => cluster.check(),
+        Place::AllReplicas => {
+            for (segment, broker) in REPLICAS.into_iter().enumerate() {
+                cluster.damage(broker, Target::Segment(segment), damage);
+            }
+            cluster.check();
+        }
+        Place::Standalone if cluster.damage(1, target, damage) => {
+            let outcome = standalone::check(&cluster, log, damage, &flushed);
+            // Without current high watermarks, the end of a log can disappear without a trace.
+            let has_high_watermarks = stop != Stop::AllKilled && target != Target::WholeDisk;
+            let is_detectable = has_high_watermarks
+                || matches!(target, Target::Segment(_)) && topic != Topic::Tiered;
+            assert!(
+                outcome != Outcome::SilentLoss || !is_detectable,
+                "the loss is not reported"
+            );
+        }
+        // The disk has no such file.
+        Place::Replica(_) | Place::Standalone => {}
     }
 }
 
@@ -83,10 +143,13 @@ fn run(number: usize, cell: Cell) {
 fn damage_on_one_broker_costs_no_record() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse().unwrap());
     let (first, step) = match number("MILLRACE_DAMAGE_CELL") {
-        Some(cell) => (cell, usize::MAX),
+        Some(cell) => (cell, number("MILLRACE_DAMAGE_STEP").unwrap_or(usize::MAX)),
         None => (0, number("MILLRACE_DAMAGE_STEP").unwrap_or(SAMPLE_STEP)),
     };
     let chosen = cells().into_iter().enumerate().skip(first).step_by(step);
+    if std::env::var_os("RUST_LOG").is_some() {
+        tracing_subscriber::fmt::init();
+    }
     eprintln!("{} of {} cells", chosen.len(), cells().len());
     let failed = chosen.filter(|&(number, cell)| {
         let thread = std::thread::Builder::new().name(format!("{number}: {cell:?}"));

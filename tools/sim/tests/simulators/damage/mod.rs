@@ -1,16 +1,17 @@
 //! Damages the disks of a cluster, and checks that no record with an intact copy is lost.
 
-mod files;
 mod matrix;
 #[cfg(debug_assertions)]
 mod scenarios;
+mod standalone;
 
 use std::time::Duration;
 
 use millrace_model::TransactionResult;
 use millrace_sim::brokers::tiering::Script;
 
-use files::{Damage, Snapshot, Target};
+use millrace_sim::brokers::damage::ALL_LOGS;
+use millrace_sim::brokers::damage::files::{self, Damage, Snapshot, Target};
 
 /// The replicas, which are also the voters. Broker 4 only observes.
 const REPLICAS: [u32; 3] = [1, 2, 3];
@@ -24,13 +25,15 @@ enum Topic {
     Compacted,
     Delayed,
     Tiered,
+    /// A consumer group and a share group have positions in the topic.
+    Consumed,
 }
 
 /// A partition with several segments on three brokers, and its committed records.
 struct Cluster {
     script: Script,
     topic: Topic,
-    id: String,
+    brokers: &'static [u32],
     values: Vec<u64>,
     end: u64,
     /// The disks before the last records were written.
@@ -40,6 +43,10 @@ struct Cluster {
 impl Cluster {
     /// An even seed enables the journal.
     fn start(seed: u64, topic: Topic, min_in_sync: &str) -> Self {
+        Self::start_on(&REPLICAS, seed, topic, min_in_sync)
+    }
+
+    fn start_on(brokers: &'static [u32], seed: u64, topic: Topic, min_in_sync: &str) -> Self {
         let mut settings = vec![("min.insync.replicas", min_in_sync)];
         match topic {
             Topic::Tiered => settings.push(("local.retention.ms", "1000")),
@@ -53,13 +60,15 @@ impl Cluster {
             Topic::Delayed => settings.push(("delivery.delay.max.ms", "1000")),
             _ => {}
         }
-        let of_broker = "log.scrub.interval.ms = 2000\nauto.replica.rebalance.enable = false";
-        let script = Script::start_with_voters(seed, 3, &REPLICAS, &settings, of_broker);
-        let id = script.metadata().log.topic.to_string();
+        let of_broker = "log.scrub.interval.ms = 2000\nauto.replica.rebalance.enable = false\noffsets.topic.num.partitions = 1";
+        let script = match brokers {
+            [_] => Script::start_standalone(seed, &settings, of_broker),
+            _ => Script::start_with_voters(seed, 3, brokers, &settings, of_broker),
+        };
         let mut cluster = Self {
             script,
             topic,
-            id,
+            brokers,
             values: Vec::new(),
             end: 0,
             older: Vec::new(),
@@ -70,9 +79,10 @@ impl Cluster {
         }
         cluster.script.configure(&[("segment.ms", "3600000")]);
         cluster.write(3, if topic == Topic::Large { 4000 } else { 10 });
-        cluster.older = REPLICAS
-            .map(|it| files::snapshot(&cluster.script.disk(it)))
-            .into();
+        cluster.older = brokers
+            .iter()
+            .map(|it| files::snapshot(&cluster.script.disk(*it)))
+            .collect();
         cluster.write(3, 10);
         cluster
     }
@@ -98,11 +108,14 @@ impl Cluster {
             }
             self.values.extend(values);
         }
+        if self.topic == Topic::Consumed {
+            self.script.store_positions(self.end.cast_signed());
+        }
     }
 
     fn damage(&self, broker: u32, target: Target, damage: Damage) -> bool {
         let older = &self.older[broker as usize - 1];
-        files::apply(&self.script.disk(broker), &self.id, target, damage, older)
+        files::apply(&self.script.disk(broker), ALL_LOGS, target, damage, older)
     }
 
     /// Starts the brokers that are down, and checks that each replica serves all records.
@@ -110,15 +123,22 @@ impl Cluster {
         REPLICAS.iter().for_each(|it| self.script.restart(*it));
         self.script.pass(Duration::from_secs(3));
         for broker in REPLICAS {
-            if let Some(error) = self.script.start_error(broker) {
+            while let Some(error) = self.script.start_error(broker) {
                 // Follow the advice in the message.
-                assert!(error.contains("the journal may hold"), "{error}");
+                let target = Target::to_move_away(&error).expect(&error);
                 self.script.crash(broker);
-                self.damage(broker, Target::Journal, Damage::Missing);
+                assert!(self.damage(broker, target, Damage::Missing), "{error}");
                 self.script.restart(broker);
+                self.script.pass(Duration::from_secs(1));
             }
         }
+        if self.topic == Topic::Consumed {
+            assert_eq!(self.script.positions(), [self.end.cast_signed(); 2]);
+        }
         self.write(1, 10);
+        REPLICAS
+            .iter()
+            .for_each(|it| self.script.restart_if_failed(*it));
         self.script.until("all replicas are in sync", || {
             self.script
                 .view(4)

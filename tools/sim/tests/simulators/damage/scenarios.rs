@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use futures_lite::future::block_on;
 use millrace_engine::planted as engine;
 use millrace_model::BrokerId;
+use millrace_runtime::simulated::ProcessId;
+use millrace_storage::disk::Disk;
 use millrace_storage::planted as storage;
 
 use super::{Cluster, Damage, REPLICAS, Target, Topic, files};
@@ -207,4 +210,51 @@ fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
             cluster.check();
         },
     );
+}
+
+#[test]
+fn a_leader_that_cannot_open_a_log_is_replaced() {
+    for (topic, suffix) in [(Topic::Plain, ""), (Topic::Delayed, ".waiting")] {
+        let mut cluster = Cluster::start(1, topic, "3");
+        let folder = format!("/data/logs/{}{suffix}", cluster.script.metadata().log);
+        REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
+        let disk = cluster.script.disk(1);
+        // A folder in place of the file fails every opening.
+        let obstacle = std::path::Path::new(&folder).join("lost-records");
+        block_on(disk.create_dir_all(&obstacle)).unwrap();
+        REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
+        cluster.script.pass(Duration::from_secs(20));
+        cluster.script.configure(&[("min.insync.replicas", "2")]);
+        cluster.write(1, 10);
+        block_on(disk.remove_dir_all(&obstacle)).unwrap();
+        cluster.check();
+    }
+}
+
+#[test]
+fn a_repaired_leader_without_a_successor_leads_again() {
+    let settings = [("remote.storage.enable", "false")];
+    let script = super::Script::start_with(1, &[2, 3], &settings, "log.scrub.interval.ms = 200");
+    script.produce(0..10);
+    script.pass(Duration::from_secs(1));
+    script.produce(10..20);
+    // The leader finds the damage and stops, but its resignation arrives after the follower is gone.
+    script.crash(3);
+    script.crash(1);
+    assert!(files::apply(
+        &script.disk(2),
+        super::ALL_LOGS,
+        Target::Segment(0),
+        Damage::Flipped(0),
+        &[].into()
+    ));
+    script.pass(Duration::from_secs(2));
+    script.world.pause(ProcessId(2));
+    script.restart(1);
+    script.pass(Duration::from_millis(800));
+    script.world.resume(ProcessId(2));
+    script.pass(Duration::from_secs(5));
+    script.restart(3);
+    script.produce(20..30);
+    assert_eq!(script.read(2, 0..30), Vec::from_iter(0..30));
 }

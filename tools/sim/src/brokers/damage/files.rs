@@ -8,43 +8,110 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::{BLOCK_LEN, Disk, Durability, File, OpenMode};
 
 /// The contents of a disk's files.
-pub(super) type Snapshot = BTreeMap<PathBuf, Vec<u8>>;
+pub type Snapshot = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The files to damage. Those of a log are damaged in each log of the topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub enum Target {
     /// The segment with this number.
     Segment(usize),
+    /// The last segment.
     ActiveSegment,
+    /// `log-start`.
     LogStart,
+    /// `checkpoint.clean`.
     Checkpoint,
+    /// All files of the log.
     WholeLog,
+    /// The journals.
     Journal,
+    /// The stored high watermarks.
+    HighWatermarks,
+    /// The segments of the metadata log.
     MetadataLog,
+    /// The snapshot of the metadata.
     MetadataSnapshot,
+    /// The folder `metadata`.
     AllMetadata,
+    /// Every file.
     WholeDisk,
 }
 
+impl Target {
+    /// One target of each kind.
+    pub const ALL: [Self; 12] = [
+        Self::Segment(0),
+        Self::Segment(1),
+        Self::ActiveSegment,
+        Self::LogStart,
+        Self::Checkpoint,
+        Self::WholeLog,
+        Self::Journal,
+        Self::HighWatermarks,
+        Self::MetadataLog,
+        Self::MetadataSnapshot,
+        Self::AllMetadata,
+        Self::WholeDisk,
+    ];
+
+    /// Returns the files that the manual says to move away after this startup error in a cluster.
+    #[must_use]
+    pub fn to_move_away(error: &str) -> Option<Self> {
+        let advice = [
+            ("the journal may hold", Self::Journal),
+            ("metadata", Self::AllMetadata),
+        ];
+        advice
+            .into_iter()
+            .find_map(|(text, target)| error.contains(text).then_some(target))
+    }
+}
+
+/// What happens to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
+pub enum Damage {
     /// A bit of the frame at this percentage of the file's frames.
     Flipped(usize),
+    /// The block in its middle has zeros.
     Zeroed,
+    /// The block in its middle fails with an I/O error.
+    Unreadable,
+    /// It ends in its middle.
     Cut,
+    /// It is empty.
+    Emptied,
+    /// It is removed.
     Missing,
+    /// It is as in an earlier snapshot.
     Older,
 }
 
-pub(super) fn snapshot(disk: &MemoryDisk) -> Snapshot {
+impl Damage {
+    /// One damage of each kind.
+    pub const ALL: [Self; 7] = [
+        Self::Flipped(50),
+        Self::Zeroed,
+        Self::Unreadable,
+        Self::Cut,
+        Self::Emptied,
+        Self::Missing,
+        Self::Older,
+    ];
+}
+
+const HEALTHY: &str = "no operation of the disk is set to fail";
+
+/// Copies all files.
+#[must_use]
+pub fn snapshot(disk: &MemoryDisk) -> Snapshot {
     let files = disk.files(Path::new("/data")).into_iter();
     files
-        .map(|(path, _)| (path.clone(), disk.content(&path).unwrap()))
+        .map(|(path, _)| (path.clone(), disk.content(&path).expect(HEALTHY)))
         .collect()
 }
 
-/// Damages the `target` files of the topic with this ID. Returns whether any has changed.
-pub(super) fn apply(
+/// Damages the `target` files of the logs whose path contains `topic`. Returns whether any has changed.
+pub fn apply(
     disk: &MemoryDisk,
     topic: &str,
     target: Target,
@@ -60,6 +127,7 @@ pub(super) fn apply(
                 .filter(|it| !current.contains_key(it)),
         );
     }
+    let mut has_changed = false;
     for path in paths {
         let mut bytes = current.get(&path).cloned().unwrap_or_default();
         let middle = inside_frame(&bytes, 50);
@@ -72,12 +140,18 @@ pub(super) fn apply(
                 block.unwrap_or_default().fill(0);
                 replace(disk, &path, Some(&bytes));
             }
+            Damage::Unreadable => {
+                has_changed |=
+                    middle < bytes.len() && disk.set_unreadable(&path, Some(middle as u64)).is_ok()
+            }
             Damage::Cut => replace(disk, &path, bytes.get(..middle)),
+            Damage::Emptied => replace(disk, &path, Some(&[])),
             Damage::Missing => replace(disk, &path, None),
             Damage::Older => replace(disk, &path, older.get(&path).map(Vec::as_slice)),
         }
+        has_changed |= disk.content(&path).ok().as_ref() != current.get(&path);
     }
-    snapshot(disk) != current
+    has_changed
 }
 
 fn select(files: &Snapshot, topic: &str, target: Target) -> Vec<PathBuf> {
@@ -95,6 +169,7 @@ fn select(files: &Snapshot, topic: &str, target: Target) -> Vec<PathBuf> {
             Target::Checkpoint => is_in_topic && path.ends_with("checkpoint.clean"),
             Target::WholeLog => is_in_topic,
             Target::Journal => path.starts_with("/data/journal"),
+            Target::HighWatermarks => path.starts_with("/data/high-watermarks"),
             Target::MetadataLog => is_metadata && is_segment(path),
             Target::MetadataSnapshot => path.parent() == Some(Path::new("/data/metadata/quorum")),
             Target::AllMetadata => is_metadata,
@@ -117,21 +192,23 @@ fn inside_frame(bytes: &[u8], percent: usize) -> usize {
 
 fn replace(disk: &MemoryDisk, path: &Path, content: Option<&[u8]>) {
     block_on(async {
-        let dir = path.parent().unwrap();
-        disk.create_dir_all(dir).await.unwrap();
+        let dir = path.parent().expect(HEALTHY);
+        disk.create_dir_all(dir).await.expect(HEALTHY);
         let _ = disk.remove_file(path).await;
         if let Some(bytes) = content {
             let file = disk
                 .open(path, OpenMode::CreateNew(Durability::OnSync))
                 .await
-                .unwrap();
+                .expect(HEALTHY);
             let len = (bytes.len() + 1).next_multiple_of(BLOCK_LEN);
             let mut buffer = disk.buffer(len);
             buffer.as_mut()[..bytes.len()].copy_from_slice(bytes);
-            file.write_at(&disk.freeze(buffer, len), 0).await.unwrap();
-            file.truncate(bytes.len() as u64).await.unwrap();
-            file.sync().await.unwrap();
+            file.write_at(&disk.freeze(buffer, len), 0)
+                .await
+                .expect(HEALTHY);
+            file.truncate(bytes.len() as u64).await.expect(HEALTHY);
+            file.sync().await.expect(HEALTHY);
         }
-        disk.sync_dir(dir).await.unwrap();
+        disk.sync_dir(dir).await.expect(HEALTHY);
     });
 }

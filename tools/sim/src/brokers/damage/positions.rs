@@ -1,0 +1,45 @@
+//! Stores and reads the positions of a consumer group and a share group in a [`Script`].
+
+use millrace_kafka::Response;
+use millrace_model::ErrorCode;
+
+use crate::brokers::client::CoordinatorType;
+use crate::brokers::committer::{OFFSET_COMMIT, OFFSET_FETCH, commit_request, fetch_request};
+use crate::brokers::coordinator::Coordinator;
+use crate::brokers::queues::admin;
+use crate::brokers::tiering::Script;
+
+const GROUP: &str = "consumers";
+const SHARE_GROUP: &str = "workers";
+
+impl Script {
+    /// Commits the offset of the consumer group, and moves the share group there.
+    pub fn store_positions(&self, offset: i64) {
+        self.retry("the positions are stored", async move |client| {
+            let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
+            let (_, code) = coordinator
+                .ask(OFFSET_COMMIT, commit_request(GROUP, offset))
+                .await;
+            assert_eq!(code, ErrorCode::None);
+            admin::alter(client, 0, SHARE_GROUP, offset).await
+        });
+    }
+
+    /// Returns the positions of both groups.
+    #[must_use]
+    pub fn positions(&self) -> [i64; 2] {
+        self.retry("the positions are read", async |client| {
+            let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
+            let (Response::OffsetFetch(found), _) =
+                coordinator.ask(OFFSET_FETCH, fetch_request(GROUP)).await
+            else {
+                panic!("expected an OffsetFetch response");
+            };
+            let shared = admin::describe(client, 0, SHARE_GROUP).await?;
+            Some([
+                found.topics[0].partitions[0].committed_offset,
+                shared.start_offset,
+            ])
+        })
+    }
+}
