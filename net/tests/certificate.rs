@@ -1,8 +1,6 @@
 //! Tests that the broker's certificate is generated once, reused, and rejected with a reason if
 //! invalid.
 
-use crate::support;
-
 use millrace_net::ServerIdentity;
 use millrace_net::tls::TlsError;
 use std::fs;
