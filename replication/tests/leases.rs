@@ -295,3 +295,30 @@ fn who_wants_to_stop_is_announced_before_its_leaders_move() {
         |effect: &LeaseEffect| matches!(effect, LeaseEffect::Answer { may_stop: true, .. });
     assert!(pair.beat(60, 1, true).iter().any(may_stop));
 }
+
+#[test]
+fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
+    for (has_only_replica, expected) in [(false, 16_000), (true, 6_000)] {
+        let mut pair = Pair::new();
+        pair.handle(0, LeaseInput::Lead);
+        for now in [0, 2_000, 4_000] {
+            let effects = pair.beat(now, 1, false);
+            assert_eq!(pair.carry_out(&effects), 1);
+            if has_only_replica && now == 0 {
+                pair.apply(&Command::CreateTopic(NewTopic {
+                    name: "t".to_owned(),
+                    id: TopicId([7; 16]),
+                    overrides: Vec::new(),
+                    assignments: vec![vec![BrokerId(1)]],
+                }));
+            }
+            let effects = pair.handle(now + 1_000, LeaseInput::Tick);
+            assert_eq!(pair.carry_out(&effects), 1);
+        }
+        let unfenced_at = (6_000..20_000).step_by(500).find(|now| {
+            let effects = pair.beat(*now, 1, false);
+            pair.carry_out(&effects) == 1
+        });
+        assert_eq!(unfenced_at, Some(expected));
+    }
+}

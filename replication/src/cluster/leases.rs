@@ -13,6 +13,9 @@
 //! is fenced at once. Such a report is trusted once per broker epoch: if heartbeats continue
 //! afterwards, only a timeout can fence the broker again.
 //!
+//! A broker that keeps losing its lease just after it is unfenced is on probation: it must hold the
+//! lease for a while before it is unfenced again, unless a partition needs it to accept writes.
+//!
 //! **Invariant:** fencing is proposed only if no heartbeat for this broker epoch arrived in this
 //! term for a whole session, or for half a session since the term began, or if the broker's port
 //! was reported as closed for the first time.
@@ -27,6 +30,13 @@ use crate::quorum::Index;
 /// Time that producers get to switch from a broker that is shutting down to its successors. Slower
 /// producers get an error and switch then.
 const ANNOUNCEMENT_MS: u64 = 15;
+
+/// A broker relapses if it is fenced within this many sessions of being unfenced. A probation lasts
+/// as long.
+const PROBATION_SESSIONS: u64 = 10;
+
+/// The number of consecutive relapses that start a probation.
+const MAX_RELAPSES: u32 = 2;
 
 /// Lease settings, which are the same on every broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +105,8 @@ pub enum LeaseEffect {
 struct Lease {
     epoch: BrokerEpoch,
     until: Timestamp,
+    /// The start of the current series of timely heartbeats.
+    held_since: Timestamp,
     /// The last proposal. It is not repeated before `patient_until`, because it may be in flight.
     asked: Option<LeaseProposal>,
     patient_until: Timestamp,
@@ -120,6 +132,15 @@ impl LeaseProposal {
     }
 }
 
+/// The fencings of a broker epoch that this leader has proposed.
+#[derive(Clone, Copy, Debug)]
+struct Fencings {
+    epoch: BrokerEpoch,
+    /// When unfencing was last proposed, if that was after the last fencing.
+    unfenced_at: Option<Timestamp>,
+    relapses: u32,
+}
+
 /// A report that a broker's port is closed.
 #[derive(Clone, Copy, Debug)]
 struct Report {
@@ -139,6 +160,7 @@ pub struct Leases {
     leases: BTreeMap<BrokerId, Lease>,
     /// Closed-port reports for broker epochs that are still registered.
     reports: BTreeMap<BrokerId, Report>,
+    fencings: BTreeMap<BrokerId, Fencings>,
 }
 
 impl Leases {
@@ -151,6 +173,7 @@ impl Leases {
             leads: false,
             leases: BTreeMap::new(),
             reports: BTreeMap::new(),
+            fencings: BTreeMap::new(),
         }
     }
 
@@ -170,6 +193,7 @@ impl Leases {
         match input {
             LeaseInput::Lead => {
                 self.leads = true;
+                self.fencings.clear();
                 self.leases.clear();
                 self.reports.clear();
                 self.meet(now, cluster);
@@ -178,6 +202,7 @@ impl Leases {
             }
             LeaseInput::Resign => {
                 self.leads = false;
+                self.fencings.clear();
                 self.leases.clear();
                 self.reports.clear();
             }
@@ -224,10 +249,23 @@ impl Leases {
             return;
         }
         let until = later(now, self.settings.session_timeout_ms);
+        let probation_ms = self.probation_ms();
+        let fencings = self.fencings.get(&broker);
+        let is_flapping =
+            fencings.is_some_and(|it| it.epoch == epoch && it.relapses >= MAX_RELAPSES);
         let lease = self.lease(now, broker, epoch);
+        if now >= lease.until {
+            lease.held_since = now;
+        }
         lease.until = until;
         let ask = match (state, heartbeat.wants_to_stop) {
             (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => {
+                if is_flapping
+                    && now < later(lease.held_since, probation_ms)
+                    && !is_needed(cluster, broker)
+                {
+                    return;
+                }
                 LeaseProposal::Unfence
             }
             (BrokerState::Active, true) => LeaseProposal::AnnounceShutdown,
@@ -301,6 +339,11 @@ impl Leases {
             let beats = now < lease.until;
             known.is_some_and(|known| known.epoch == lease.epoch && (serves(known) || beats))
         });
+        self.fencings.retain(|broker, it| {
+            cluster
+                .broker(*broker)
+                .is_some_and(|known| known.epoch == it.epoch)
+        });
         self.reports.retain(|broker, told| {
             let known = cluster.broker(*broker);
             known.is_some_and(|known| known.epoch == told.epoch)
@@ -314,6 +357,7 @@ impl Leases {
         let fresh = Lease {
             epoch,
             until: later(now, self.settings.session_timeout_ms),
+            held_since: now,
             asked: None,
             patient_until: now,
             leaving_since: None,
@@ -343,8 +387,45 @@ impl Leases {
         if ask == LeaseProposal::AnnounceShutdown {
             lease.leaving_since = Some(now);
         }
-        effects.push(LeaseEffect::Propose(ask.command(broker, lease.epoch)));
+        let epoch = lease.epoch;
+        effects.push(LeaseEffect::Propose(ask.command(broker, epoch)));
+        let probation_ms = self.probation_ms();
+        match (ask, self.fencings.get_mut(&broker)) {
+            (LeaseProposal::Unfence, Some(fencings)) => fencings.unfenced_at = Some(now),
+            (LeaseProposal::Fence, Some(fencings)) => match fencings.unfenced_at.take() {
+                Some(at) if now < later(at, probation_ms) => fencings.relapses += 1,
+                Some(_) => fencings.relapses = 0,
+                None => {}
+            },
+            (LeaseProposal::Fence, None) => {
+                self.fencings.insert(
+                    broker,
+                    Fencings {
+                        epoch,
+                        unfenced_at: None,
+                        relapses: 0,
+                    },
+                );
+            }
+            _ => {}
+        }
     }
+
+    fn probation_ms(&self) -> u64 {
+        self.settings
+            .session_timeout_ms
+            .saturating_mul(PROBATION_SESSIONS)
+    }
+}
+
+/// Returns whether the broker has a replica of a partition that cannot accept writes.
+fn is_needed(cluster: &Cluster, broker: BrokerId) -> bool {
+    cluster.topics().any(|topic| {
+        let least = cluster.min_in_sync(topic);
+        topic.logs().any(|(_, it)| {
+            (it.leader.is_none() || it.in_sync.len() < least) && it.replicas.contains(&broker)
+        })
+    })
 }
 
 fn later(now: Timestamp, ms: u64) -> Timestamp {
