@@ -9,6 +9,7 @@
 //!   brokers.
 //! - [`transport`]: connections and streams over QUIC or the simulated network.
 //! - [`http`]: a small HTTP/1.1 server for metrics and health checks.
+//! - [`pauses`]: the pauses of a shard, shared with the watchdog.
 //! - [`task_watch`]: records which task a shard is running, for the watchdog.
 //!
 //! Invariant: a connection belongs to the shard encoded in its connection ids, regardless of the
@@ -19,10 +20,12 @@
 mod bind;
 pub mod endpoint;
 pub mod http;
+pub mod pauses;
 pub mod runtime;
 pub mod steering;
 pub mod task_watch;
 pub mod tcp;
+mod timestamp;
 pub mod tls;
 pub mod transport;
 

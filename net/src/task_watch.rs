@@ -12,12 +12,14 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use millrace_model::{LogId, PartitionId, TopicId};
+
+use crate::pauses::Pauses;
 
 macro_rules! works {
     ($($name:ident = $text:literal,)*) => {
@@ -103,6 +105,7 @@ pub struct TaskWatch {
     topic: [AtomicU64; 2],
     /// Stalls that the watchdog has seen.
     stalls: AtomicU64,
+    pauses: Mutex<Pauses>,
 }
 
 impl Default for TaskWatch {
@@ -113,6 +116,7 @@ impl Default for TaskWatch {
             partition: AtomicU32::new(NO_PARTITION),
             topic: Default::default(),
             stalls: AtomicU64::new(0),
+            pauses: Mutex::default(),
         }
     }
 }
@@ -140,6 +144,11 @@ impl TaskWatch {
     #[must_use]
     pub fn stalls(&self) -> u64 {
         self.stalls.load(Relaxed)
+    }
+
+    /// Locks the shard's pauses. The holder must not block.
+    pub fn pauses(&self) -> MutexGuard<'_, Pauses> {
+        self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, shown: EncodedActivity) {

@@ -117,8 +117,8 @@ const STAGES = [
 const stage = factor => ([name, words, ...us]) => ({ stage: name, words, count: 61_240, ...Object.fromEntries(['p10_us', 'p50_us', 'p90_us', 'p99_us', 'max_us'].map((field, index) => [field, us[index] * factor])), counts: us.map((value, index) => [value * factor * 1000, [6124, 24_496, 24_496, 5512, 612][index]]) })
 export const latency = {
   window: '1m', sentence: 'A batch is acknowledged after 1.1 ms in the median. The device stage takes 97 % of that. Since the start it was 0.9 ms.', stages: STAGES.map(stage(1)), total_p50_us: 1084,
-  total: stage(1)(['total', 'the whole write, from receive to ack', 930, 1084, 1790, 4400, 12_300]), brokers: [{ broker: 0, stages_only: false }], requests: {},
-  breakdown: [{ name: 'median', count: 6124, total_us: 1084, stages_us: [1, 2, 11, 1052, 17, 1] }],
+  total: stage(1)(['total', 'the whole write, from socket to ack', 930, 1084, 1790, 4400, 12_300]), brokers: [{ broker: 0, stages_only: false }], requests: {},
+  breakdown: [{ name: 'median', count: 6124, total_us: 1084, socket_us: 0.5, stages_us: [1, 2, 11, 1052, 17, 1] }],
   before: { sentence: 'Since the start it was 0.9 ms.', stages: STAGES.map(stage(0.84)) },
 }
 
@@ -130,7 +130,7 @@ export const slow = {
     return { broker: index % 3, at_ms: NOW - Math.floor(index / 4) * 41_000 - 900, shard: index % 2, topic: index % 3 ? 'orders' : 'payments', partition: index % 12, bytes: 14_000 + Math.round(roll(90_000)), peer: `10.0.0.${11 + (index % 4)}:5${1000 + index}`, protocol: 'kafka', total_us: stages.reduce((a, b) => a + b), stages_us: stages }
   }),
 }
-const core = (name, busy, spin, more = {}) => ({ broker: 0, name, busy_percent: busy, spin_percent: spin, sleep_percent: 100 - busy - spin, in_bytes: busy * 460_000, out_bytes: busy * 1_060_000, memory_percent: 12 + busy / 4, device_writes: busy * 31, connections: 4 + Math.round(busy / 3), stalls: 0, ...more })
+const core = (name, busy, spin, more = {}) => ({ broker: 0, name, busy_percent: busy, spin_percent: spin, wait_percent: 0, pauses: 0, sleep_percent: 100 - busy - spin, in_bytes: busy * 460_000, out_bytes: busy * 1_060_000, memory_percent: 12 + busy / 4, device_writes: busy * 31, connections: 4 + Math.round(busy / 3), stalls: 0, ...more })
 export const cores = { seconds: 2, shards: [core('shard 0', 62, 5), core('shard 1', 12, 0, { stalls: 1 }), core('shard 2', 9, 2), core('shard 3', 7, 0)] }
 
 const CONFIGS = [

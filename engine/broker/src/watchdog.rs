@@ -5,11 +5,16 @@
 //! logged with the task's name and log, once when it is detected and once when it ends. A stall
 //! only slightly longer than the limit may end between two polls and go undetected.
 
+mod pauses;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_model::ShardId;
+use millrace_net::pauses::MIN_PAUSE;
 use millrace_net::task_watch::{Doing, TaskWatch};
+
+use pauses::PauseMonitor;
 
 /// Number of polls per stall limit.
 const LOOKS: u32 = 4;
@@ -51,16 +56,30 @@ impl Watchdog {
     ) -> std::io::Result<Self> {
         let (stop, stopped) = flume::bounded::<()>(0);
         let pause = (bound / LOOKS).max(SHORTEST_PAUSE);
+        for task_watch in &task_watches {
+            task_watch.pauses().has_watchdog = true;
+        }
         let watch = move || {
+            let mut monitor = PauseMonitor::new(&task_watches, pause);
+            let mut due = Instant::now() + pause;
             let mut known: Vec<Option<ShardState>> = vec![None; task_watches.len()];
             // Nothing is ever sent: the channel disconnects when the watchdog is dropped.
             while stopped.recv_timeout(pause) == Err(flume::RecvTimeoutError::Timeout) {
                 let now = Instant::now();
+                monitor.poll(due..now);
+                if now - due >= MIN_PAUSE {
+                    // A pause of the whole process is not the running task's fault.
+                    known
+                        .iter_mut()
+                        .flatten()
+                        .for_each(|it| it.since += now - due);
+                }
                 for ((shard, task_watch), known) in (0..).zip(&task_watches).zip(&mut known) {
                     if let Some(sight) = look(ShardId(shard), task_watch, known, now, bound) {
                         tell(sight);
                     }
                 }
+                due = Instant::now() + pause;
             }
         };
         let thread = std::thread::Builder::new().name("watchdog".to_owned());

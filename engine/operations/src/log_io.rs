@@ -16,6 +16,7 @@ use millrace_shard::notice::Signal;
 use millrace_shard::pages::Run;
 use millrace_shard::partition::{Access, BatchInput, LogRead, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;
+use millrace_shard::trace::Reception;
 use millrace_storage::{AbortedTransaction, ReadError};
 
 /// Where the frames of a read came from.
@@ -194,7 +195,7 @@ pub(crate) async fn append(
     partition.append(ProducedBatch {
         sent: BatchInput::Batch(batch),
         memory: None,
-        receive_nanos: 0,
+        reception: Reception::default(),
         whole: now,
         turn: now,
         growth,

@@ -13,14 +13,24 @@ pub struct Trace {
     nanos: [u64; TRACED],
 }
 
+/// The stages of a batch up to its last byte.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reception {
+    /// The time in [`Stage::Socket`].
+    pub socket_nanos: u64,
+    /// The time in [`Stage::Receive`].
+    pub receive_nanos: u64,
+}
+
 impl Trace {
-    /// Starts the trace of a batch of `len` bytes that took `receive_nanos` to arrive.
-    pub fn begin(len: usize, receive_nanos: u64) -> Self {
+    /// Starts the trace of a batch of `len` bytes.
+    pub fn begin(len: usize, reception: Reception) -> Self {
         let mut trace = Self {
             len: u32::try_from(len).unwrap_or(u32::MAX),
             ..Self::default()
         };
-        trace.set(Stage::Receive, receive_nanos);
+        trace.set(Stage::Socket, reception.socket_nanos);
+        trace.set(Stage::Receive, reception.receive_nanos);
         trace
     }
 
@@ -54,7 +64,13 @@ mod tests {
 
     #[test]
     fn a_trace_adds_up_what_it_was_told() {
-        let mut trace = Trace::begin(1_000, 5);
+        let mut trace = Trace::begin(
+            1_000,
+            Reception {
+                socket_nanos: 2,
+                receive_nanos: 5,
+            },
+        );
         trace.set(Stage::Device, 80_000);
         trace.set(Stage::Replicate, u64::MAX);
         assert_eq!(trace.nanos(Stage::Receive), 5);

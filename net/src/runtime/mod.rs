@@ -8,7 +8,9 @@
 //!
 //! Invariant: an idle endpoint causes no wake-ups, because nothing here runs periodically.
 
+mod arrivals;
 mod counters;
+mod receive;
 mod send_turns;
 mod socket;
 mod spin;
@@ -17,6 +19,7 @@ mod thread_bound;
 mod timer;
 mod wait_estimate;
 
+pub use arrivals::chunk_arrival;
 pub use counters::DatagramCounters;
 pub(crate) use counters::add;
 pub use millrace_runtime::PREEMPTION_TIMER;

@@ -11,13 +11,14 @@
 //! [`crate::steering::SEND_BUFFER`] holds more than a link drains in that time, so the link stays
 //! busy.
 
+use super::arrivals;
 use super::counters::{DatagramCounters, add};
+use super::receive::receive;
 use super::send_turns::{SendTurns, Sender};
 use super::spin::Spinner;
 use super::stint::Stint;
 use super::thread_bound::ThreadBound;
 use super::wait_estimate::WaitEstimate;
-use crate::bind::plain;
 use crate::steering::Route;
 use futures_lite::ready;
 use millrace_runtime::Sleep;
@@ -38,7 +39,7 @@ use std::time::{Duration, Instant};
 /// Messages per `recvmmsg` call. Each can be a GRO batch of up to 64 KiB. quinn's receive buffer
 /// has room for 32, but only the used part becomes resident, so this limits it to 1 MiB per
 /// endpoint.
-const RECEIVE_BATCH: usize = 16;
+pub(super) const RECEIVE_BATCH: usize = 16;
 
 /// Bytes that are received before yielding, however long that takes. A [`Stint`] includes the time
 /// of other tasks, so a busy shard would otherwise read one batch per turn, and heartbeats would
@@ -121,6 +122,9 @@ impl ShardSocket {
         peer_addresses: PeerAddresses,
     ) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
+        if peer_addresses == PeerAddresses::Plain {
+            crate::timestamp::enable(&socket);
+        }
         let inner = Inner {
             socket,
             peer_addresses,
@@ -206,10 +210,14 @@ impl Inner {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<usize> {
+        let is_listener = self.peer_addresses == PeerAddresses::Plain;
         let mut stint = self.stint.borrow_mut();
         if !(1..MIN_RECEIVED_PER_TURN).contains(&self.received.get())
             && stint.poll_go_on(cx).is_pending()
         {
+            if is_listener {
+                arrivals::next_turn();
+            }
             self.received.set(0);
             return Poll::Pending;
         }
@@ -227,20 +235,21 @@ impl Inner {
                     return Poll::Pending;
                 }
                 add(&self.counters.wakeups, 1);
+                if is_listener {
+                    arrivals::expire();
+                }
                 *waiting = None;
             }
             let batch = buffers.len().min(RECEIVE_BATCH);
-            match self
-                .state
-                .recv((&self.socket).into(), &mut buffers[..batch], metas)
-            {
+            let received = match is_listener {
+                true => receive(&self.socket, &mut buffers[..batch], metas),
+                false => self
+                    .state
+                    .recv((&self.socket).into(), &mut buffers[..batch], metas),
+            };
+            match received {
                 Ok(count) => {
                     self.came(millrace_runtime::now());
-                    if self.peer_addresses == PeerAddresses::Plain {
-                        for meta in &mut metas[..count] {
-                            meta.addr = plain(meta.addr);
-                        }
-                    }
                     self.has_moved(metas[..count].iter().map(|meta| meta.len).sum());
                     self.count_received(&metas[..count]);
                     if count < batch {
@@ -340,7 +349,7 @@ impl Inner {
 }
 
 /// Returns the number of datagrams in a received message.
-fn segments(meta: &RecvMeta) -> usize {
+pub(super) fn segments(meta: &RecvMeta) -> usize {
     meta.len.div_ceil(meta.stride.max(1)).max(1)
 }
 

@@ -1,7 +1,7 @@
 //! A TCP connection bound to an executor.
 
 use super::rope::Rope;
-use super::socket::TcpSocket;
+use super::socket::{TcpPath, TcpSocket};
 use super::tls::TlsLayer;
 use crate::runtime::{Spinner, Stint};
 use crate::tls::TcpIdentity;
@@ -12,7 +12,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Bytes of a long message to wait for per wake-up, unless fewer remain. Waking for each segment or
 /// TLS record would cost more than the read. The value is small enough never to block the sender.
@@ -47,6 +47,7 @@ impl TcpAcceptor {
     /// The socket is broken.
     pub fn new(listener: TcpListener, spinner: Spinner) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
+        crate::timestamp::enable(&listener);
         let listener = Listener::System(listener);
         Ok(Self { listener, spinner })
     }
@@ -269,6 +270,25 @@ impl TcpConnection {
         self.received.get()
     }
 
+    /// Returns the kernel's timestamp for the last read. The kernel merges waiting segments, and
+    /// keeps the time of the newest.
+    #[must_use]
+    pub fn arrival(&self) -> Option<Instant> {
+        self.socket.arrival.get()
+    }
+
+    /// Returns the number of received bytes that the TLS layer holds.
+    #[must_use]
+    pub fn buffered(&self) -> usize {
+        self.tls.borrow().as_ref().map_or(0, TlsLayer::here)
+    }
+
+    /// Returns the state of the path to the client.
+    #[must_use]
+    pub fn path(&self) -> TcpPath {
+        self.socket.path()
+    }
+
     /// Returns the bytes sent so far.
     #[must_use]
     pub fn sent(&self) -> u64 {
@@ -318,9 +338,8 @@ impl TcpConnection {
     /// # Panics
     /// If called outside a runtime.
     pub async fn readable_for(&self, wanted: usize) {
-        let here = self.tls.borrow().as_ref().map_or(0, TlsLayer::here);
         // Ciphertext is never shorter than its plaintext.
-        match wanted.saturating_sub(here) {
+        match wanted.saturating_sub(self.buffered()) {
             ..SHORT_READ => self.read_by(1),
             missing => self.read_by(missing.min(LONG_READ)),
         }

@@ -19,5 +19,5 @@ pub(crate) use connection::WRITE_RETRY_DELAY;
 pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};
 pub use rope::Rope;
-pub use socket::TcpSocket;
+pub use socket::{TcpPath, TcpSocket};
 pub use tls::TlsLayer;

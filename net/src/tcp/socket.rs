@@ -1,8 +1,10 @@
 //! A connected TCP socket, real or simulated.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use millrace_runtime::{readable, writable};
@@ -11,16 +13,30 @@ use socket2::{Domain, SockRef, Socket, Type};
 use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
 use crate::bind::plain;
+use crate::timestamp::{Clocks, ControlBuffer};
 
 #[cfg(test)]
 thread_local! {
     /// The number of this thread's `sendmsg` calls.
-    pub(super) static SENDS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(super) static SENDS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// A connected TCP socket, real or simulated. It can be moved to another shard.
 #[derive(Debug)]
-pub struct TcpSocket(Carrier);
+pub struct TcpSocket {
+    carrier: Carrier,
+    /// The receive timestamp of the last read.
+    pub(super) arrival: Cell<Option<Instant>>,
+}
+
+/// The kernel's view of the path to a peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TcpPath {
+    /// The shortest round trip of the last minutes.
+    pub round_trip: Duration,
+    /// Bytes that wait for the peer's window or for the network.
+    pub unsent_bytes: u64,
+}
 
 #[derive(Debug)]
 enum Carrier {
@@ -31,14 +47,20 @@ enum Carrier {
 
 impl From<TcpStream> for TcpSocket {
     fn from(stream: TcpStream) -> Self {
-        Self(Carrier::System(stream))
+        Self {
+            carrier: Carrier::System(stream),
+            arrival: Cell::default(),
+        }
     }
 }
 
 #[cfg(feature = "simulated")]
 impl From<super::simulated::Streams> for TcpSocket {
     fn from(streams: super::simulated::Streams) -> Self {
-        Self(Carrier::Simulated(streams))
+        Self {
+            carrier: Carrier::Simulated(streams),
+            arrival: Cell::default(),
+        }
     }
 }
 
@@ -71,7 +93,7 @@ impl TcpSocket {
 
     /// Returns the local and peer addresses.
     pub(super) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => {
                 Ok((plain(stream.local_addr()?), plain(stream.peer_addr()?)))
             }
@@ -82,7 +104,7 @@ impl TcpSocket {
 
     /// Sets `TCP_NODELAY`.
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => stream.set_nodelay(true),
             #[cfg(feature = "simulated")]
             Carrier::Simulated(_) => Ok(()),
@@ -91,7 +113,7 @@ impl TcpSocket {
 
     /// See [`super::TcpConnection::limit_buffers`].
     pub(super) fn limit_buffers(&self, len: usize) -> io::Result<()> {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => {
                 let socket = SockRef::from(stream);
                 // The kernel doubles the value to allow for its overhead.
@@ -107,8 +129,11 @@ impl TcpSocket {
 
     /// Duplicates the socket for another shard.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
-        match &self.0 {
-            Carrier::System(stream) => stream.try_clone().map(Self::from),
+        match &self.carrier {
+            Carrier::System(stream) => Ok(Self {
+                carrier: Carrier::System(stream.try_clone()?),
+                arrival: self.arrival.clone(),
+            }),
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => Ok(streams.clone().into()),
         }
@@ -119,7 +144,7 @@ impl TcpSocket {
     /// # Panics
     /// If called outside a runtime.
     pub async fn readable(&self) {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => readable(stream.as_raw_fd()).await,
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => streams.readable().await,
@@ -128,7 +153,7 @@ impl TcpSocket {
 
     /// Waits until the socket is writable or has an error.
     pub(super) async fn writable(&self) {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => writable(stream.as_raw_fd()).await,
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => streams.writable().await,
@@ -137,7 +162,7 @@ impl TcpSocket {
 
     /// Shuts down both directions.
     pub(super) fn shut_down(&self) {
-        match &self.0 {
+        match &self.carrier {
             // An error means that the connection is already closed.
             Carrier::System(stream) => drop(stream.shutdown(Shutdown::Both)),
             #[cfg(feature = "simulated")]
@@ -150,7 +175,7 @@ impl TcpSocket {
         &self,
         mut rooms: [Room<'_>; N],
     ) -> io::Result<Option<usize>> {
-        let stream = match &self.0 {
+        let stream = match &self.carrier {
             Carrier::System(stream) => stream,
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => return streams.receive(rooms),
@@ -163,6 +188,9 @@ impl TcpSocket {
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
         message.msg_iov = slices.as_mut_ptr();
         message.msg_iovlen = N;
+        let mut control = ControlBuffer::default();
+        message.msg_control = control.as_mut_ptr().cast();
+        message.msg_controllen = size_of_val(&control);
         // SAFETY: the message points to live, exclusively borrowed memory, and the kernel writes
         // only within it.
         let read =
@@ -170,6 +198,9 @@ impl TcpSocket {
         let Some(read) = outcome(read)? else {
             return Ok(None);
         };
+        // SAFETY: the kernel has just filled in the message, and `control` is live.
+        self.arrival
+            .set(unsafe { Clocks::reference().arrival(&message) });
         let mut left = read;
         for room in rooms {
             let filled = left.min(room.spare_len());
@@ -184,7 +215,7 @@ impl TcpSocket {
     /// Sets `SO_RCVLOWAT`. With fewer than `len` bytes, the socket becomes readable only at end of
     /// stream, on an error or under memory pressure.
     pub(super) fn set_least(&self, len: usize) -> io::Result<()> {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => {
                 let len = libc::c_int::try_from(len).unwrap_or(libc::c_int::MAX);
                 let size = size_of_val(&len)
@@ -208,7 +239,7 @@ impl TcpSocket {
     /// Returns whether less than half of the receive buffer is in use. Linux closes the receive
     /// window only above that.
     pub(super) fn is_window_open(&self) -> bool {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => {
                 // The first two fields of `SO_MEMINFO`: the memory in use and the buffer's size.
                 let mut memory = [0_u32; 2];
@@ -230,9 +261,40 @@ impl TcpSocket {
         }
     }
 
+    /// Returns the state of the path, or zeros if the kernel does not report it.
+    pub(super) fn path(&self) -> TcpPath {
+        match &self.carrier {
+            Carrier::System(stream) => {
+                // `struct tcp_info`, up to `tcpi_notsent_bytes` and `tcpi_min_rtt`.
+                let mut info = [0_u32; 38];
+                let mut len: libc::socklen_t = 4 * 38;
+                // SAFETY: the kernel writes at most `len` bytes, which is the size of `info`.
+                unsafe {
+                    libc::getsockopt(
+                        stream.as_raw_fd(),
+                        libc::IPPROTO_TCP,
+                        libc::TCP_INFO,
+                        info.as_mut_ptr().cast(),
+                        &raw mut len,
+                    )
+                };
+                let [.., unsent_bytes, round_trip_us] = info;
+                TcpPath {
+                    round_trip: match round_trip_us {
+                        u32::MAX => Duration::ZERO,
+                        us => Duration::from_micros(us.into()),
+                    },
+                    unsent_bytes: unsent_bytes.into(),
+                }
+            }
+            #[cfg(feature = "simulated")]
+            Carrier::Simulated(_) => TcpPath::default(),
+        }
+    }
+
     /// Returns the number of bytes received but not yet read.
     pub(super) fn unread(&self) -> usize {
-        match &self.0 {
+        match &self.carrier {
             Carrier::System(stream) => {
                 let mut len: libc::c_int = 0;
                 // SAFETY: the kernel writes an int, which lives until the call returns.
@@ -258,7 +320,7 @@ impl TcpSocket {
         slices: &[IoSlice<'_>],
         flags: libc::c_int,
     ) -> io::Result<Option<usize>> {
-        let stream = match &self.0 {
+        let stream = match &self.carrier {
             Carrier::System(stream) => stream,
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => return streams.send(slices),

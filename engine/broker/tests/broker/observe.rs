@@ -43,6 +43,7 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
     assert_eq!(consume_all(&client, "t").await.len(), 40);
     let all = document(&rig, "&per=shard");
     for stage in [
+        Stage::Socket,
         Stage::Receive,
         Stage::Queue,
         Stage::Append,
@@ -75,6 +76,9 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
         let line = format!("millrace_topic_{way}_records_total{{topic=\"t\"}} 40\n");
         assert!(metrics.contains(&line), "{metrics}");
     }
+    let bytes = |name: &str| all.shards.iter().map(|it| it.counters[name]).sum::<u64>();
+    assert_eq!(bytes("produced"), bytes("consumed"));
+    assert!(nanos(&Stage::Socket) > 0, "datagrams have timestamps");
     let one = document(&rig, "&shard=1&stage=device");
     let counts = one.stage(Stage::Device).unwrap();
     assert_eq!(Some(counts), all.shards[1].stage(Stage::Device));

@@ -14,6 +14,7 @@ use millrace_shard::clock;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;
+use millrace_shard::trace::Reception;
 
 use super::ShardCoordinators;
 use super::checkpoint::{Checkpoints, least_bytes};
@@ -110,7 +111,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
         sent: BatchInput::Batch(&batch.expect("a batch with a record is valid").into()),
         memory: None,
         growth: None,
-        receive_nanos: 0,
+        reception: Reception::default(),
         whole: now,
         turn: now,
         completion: Rc::new(IgnoreResult),

@@ -16,6 +16,7 @@ use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Offset, ProducerStamp, 
 use millrace_replication::partition::Acks;
 use millrace_shard::lane::{LaneSlot, Settle};
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
+use millrace_shard::trace::Reception;
 use millrace_storage::Guard;
 
 use super::machine::ShellEvent;
@@ -144,7 +145,7 @@ impl CoordinatorLog {
             sent,
             memory: None,
             growth: None,
-            receive_nanos: 0,
+            reception: Reception::default(),
             whole: begun,
             turn: begun,
             completion: Rc::clone(completion),

@@ -23,7 +23,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     let latencies = sections[0].collect(shard).await?;
     let document = ClientsDocument {
         version: VERSION,
-        broker_us: latencies.sum_of_produce_medians_us(),
+        broker_us: latencies.median_us(),
         clients,
     };
     Ok(match as_json {

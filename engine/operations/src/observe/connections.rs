@@ -49,7 +49,10 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
     Ok(beside(items, show).await)
 }
 
-async fn gather(shard: &Rc<Shard>, asked: &[ShardId]) -> Result<Vec<Connected>, Refusal> {
+pub(super) async fn gather(
+    shard: &Rc<Shard>,
+    asked: &[ShardId],
+) -> Result<Vec<Connected>, Refusal> {
     let mut all = Vec::new();
     for owner in asked {
         let here = async |shard: Rc<Shard>| {

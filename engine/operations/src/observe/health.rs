@@ -157,6 +157,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
         version: VERSION,
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
+        is_cpu_throttled: shard.is_cpu_throttled(),
         certificates: shard.certificates().refused(),
         storage: Vec::new(),
         set_aside: Vec::new(),

@@ -63,7 +63,7 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refu
 }
 
 /// Collects the partitions from all shards, oldest transaction first.
-async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal> {
+pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| held_back_here(&shard).await;
     for of_one in shard.on_all(here).await {

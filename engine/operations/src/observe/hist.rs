@@ -302,6 +302,8 @@ fn counted(shard: &Shard, stages: Vec<StageCounts>) -> ShardDocument {
     let metrics = shard.metrics();
     let counters = Counter::ALL.iter();
     let counters = counters.map(|counter| (counter.name().to_owned(), metrics.counter(*counter)));
+    let pauses: u64 = shard.pauses().iter().map(|it| it.count).sum();
+    let counters = counters.chain([("pauses".to_owned(), pauses)]);
     let gauges = Gauge::ALL.iter();
     let gauges = gauges.map(|gauge| (gauge.name().to_owned(), metrics.gauge(*gauge)));
     ShardDocument {

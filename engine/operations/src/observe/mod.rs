@@ -7,7 +7,7 @@
 //! | path | query | response |
 //! | --- | --- | --- |
 //! | `/hist` | `format` (text, json, hgrm, html), `window` (start, 1m, 5m, 10m), `shard`, `stage`, `topic`, `per=shard` | latencies by stage |
-//! | `/slow` | `format` (text, json), `shard`, `limit` | the slowest batches of the last ten minutes |
+//! | `/slow` | `format` (text, json), `shard`, `limit`, `topic`, `since_ms`, `until_ms` | the slowest batches of the last ten minutes |
 //! | `/history` | `stage`, `topic` | latency and traffic over the last hour |
 //! | `/connections` | `format` (text, json), `shard`, `limit` | open connections and their activity |
 //! | `/clients` | `format` (text, json), `limit` | metrics reported by clients |

@@ -1,16 +1,35 @@
 //! `/sample`: the counters of the broker and its host that `millctl doctor` evaluates.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::rc::Rc;
 
 use millrace_config::checks::kernel::Kernel;
-use millrace_latency::sample::{BrokerSample, HostCounters};
-use millrace_replication::cluster::DiskFault;
+use millrace_latency::sample::{BrokerSample, CommitSample, HostCounters};
+use millrace_replication::cluster::{ClusterTopic, DiskFault};
+use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::services::Connected;
 
-use super::{Page, PageError, TopicFilter, json};
+use super::{Page, PageError, TopicFilter, connections, held_back, json};
+use crate::coordinator::groups;
 use crate::operations::storage_status;
+
+/// Maximum size of the committed offsets in a sample, which must fit a native response.
+const MAX_COMMIT_BYTES: usize = 512 << 10;
+
+/// The size of a committed offset in JSON, without its names.
+const COMMIT_OVERHEAD: usize = 64;
+
+/// Maximum number of groups that are listed as active.
+const MAX_GROUPS: usize = 512;
+
+/// The number of transactions, and of connections of each kind, that serve as evidence.
+const EXAMPLES: usize = 16;
+
+/// A connection is active if it was used within this time.
+const ACTIVE_SECONDS: f64 = 30.0;
 
 pub(super) async fn answer(
     shard: &Rc<Shard>,
@@ -28,27 +47,96 @@ pub(super) async fn answer(
             Some(DiskFault::Slow | DiskFault::Hung)
         ),
         throttled_ms_ago: shard.quotas().throttled_ms_ago(),
+        throttled_clients: shard.quotas().throttled_clients(),
+        now_ms: clock::timestamp().0,
         storage: storage_status::summary(shard).await?,
         ..BrokerSample::default()
     };
     let mut pace = shard.pace();
     for part in shard
-        .on_all(async |shard: Rc<Shard>| shard.sample().await)
+        .on_all(async |shard: Rc<Shard>| {
+            (
+                shard.sample().await,
+                shard.metrics().latencies().breakdown(None),
+            )
+        })
         .await
     {
-        let mut part = part?;
+        let (mut part, breakdown) = part?;
+        sample.breakdown.merge(&breakdown);
         let visible = pace.filter_map(part.partitions, |it| may_describe(&it.topic).then_some(it));
         part.partitions = visible.await;
         sample.shards.push(part);
     }
+    sample.commits = commits(shard, may_describe).await?;
+    let transactions = held_back::of_all_shards(shard).await?;
+    sample.transactions = pace
+        .filter_map(transactions, |it| may_describe(&it.topic).then_some(it))
+        .await;
+    sample.transactions.truncate(EXAMPLES);
+    add_placement(shard, &mut sample).await;
+    let connections = connections::gather(shard, &Vec::from_iter(shard.all_shards())).await?;
     // These files are slow to read on a host with many CPUs, so another thread is always used.
     let finish = move || {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         sample.host = host(&read("/proc/stat"), &read("/proc/net/snmp"));
         sample.host.memory_stall_us = Kernel::this().waited().as_micros() as u64;
+        sample.host.throttled_us = Kernel::this().throttled().as_micros() as u64;
+        add_connections(connections, &mut sample);
         json(&sample)
     };
     Ok(beside(usize::MAX, finish).await)
+}
+
+async fn commits(
+    shard: &Rc<Shard>,
+    may_describe: TopicFilter<'_>,
+) -> Result<Vec<CommitSample>, PageError> {
+    let (mut commits, mut bytes, mut pace) = (Vec::new(), 0, shard.pace());
+    for it in groups::commits(shard).await?.progress {
+        bytes += it.group.escape_default().count() + it.topic.len() + COMMIT_OVERHEAD;
+        if bytes > MAX_COMMIT_BYTES {
+            break;
+        }
+        if may_describe(&it.topic) {
+            commits.push(CommitSample {
+                group: it.group,
+                topic: it.topic,
+                partition: it.partition,
+                offset: it.committed,
+            });
+        }
+        pace.step().await;
+    }
+    Ok(commits)
+}
+
+async fn add_placement(shard: &Shard, sample: &mut BrokerSample) {
+    let (cluster, mut pace) = (shard.metadata().cluster().clone(), shard.pace());
+    for (_, partition) in cluster.topics().flat_map(ClusterTopic::logs) {
+        sample.incoming_replicas += u64::from(partition.adding.contains(&shard.broker()));
+        if let (None, Some(first)) = (partition.leader, partition.replicas.first()) {
+            *sample.leaderless.entry(first.0).or_default() += 1;
+        }
+        pace.step().await;
+    }
+}
+
+fn add_connections(all: Vec<Connected>, sample: &mut BrokerSample) {
+    let mut all: Vec<_> = all.into_iter().map(|it| it.entry).collect();
+    for group in all.iter_mut().filter_map(|it| it.group.take()) {
+        if sample.active_groups.len() < MAX_GROUPS {
+            sample.active_groups.insert(group);
+        }
+    }
+    all.sort_by_key(|it| Reverse(it.unsent_bytes));
+    let blocked = all.partition_point(|it| it.unsent_bytes > 0);
+    sample
+        .connections
+        .extend(all.drain(..blocked.min(EXAMPLES)));
+    all.retain(|it| it.idle_seconds < ACTIVE_SECONDS);
+    all.sort_by_key(|it| Reverse(it.round_trip_us));
+    sample.connections.extend(all.into_iter().take(EXAMPLES));
 }
 
 /// Parses the contents of `/proc/stat` and `/proc/net/snmp`.
@@ -64,6 +152,7 @@ fn host(stat: &str, snmp: &str) -> HostCounters {
         demand_ticks: RUNNING.into_iter().filter_map(ticks).sum::<u64>() + steal_ticks,
         steal_ticks,
         memory_stall_us: 0,
+        throttled_us: 0,
         tcp_sent: network("Tcp:", "OutSegs"),
         tcp_retransmitted: network("Tcp:", "RetransSegs"),
         udp_received: network("Udp:", "InDatagrams"),

@@ -1,5 +1,6 @@
 //! `/slow`: the slowest batches of the last minutes, with their per-stage latencies.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use millrace_latency::{Coverage, SlowDocument, SlowEntry, Stage, VERSION};
@@ -17,15 +18,26 @@ pub(crate) struct SlowReport {
     as_json: bool,
     shard: Option<String>,
     limit: usize,
+    topic: Option<String>,
+    period_ms: RangeInclusive<i64>,
 }
 
 impl Report for SlowReport {
     type Document = SlowDocument;
 
-    const KEYS: &'static [&'static str] = &["format", "shard", "limit", "brokers"];
+    const KEYS: &'static [&'static str] = &[
+        "format", "shard", "limit", "topic", "since_ms", "until_ms", "brokers",
+    ];
 
-    fn parse(_: &Shard, query: &Query<'_>) -> Result<Vec<Self>, PageError> {
+    fn parse(shard: &Shard, query: &Query<'_>) -> Result<Vec<Self>, PageError> {
+        super::hist::topic(shard, query)?;
+        let time = |name, default| {
+            let parsed = query.value(name).map_or(Ok(default), str::parse::<i64>);
+            parsed.map_err(|_| PageError::Query(format!("{name} must be milliseconds since 1970")))
+        };
         Ok(vec![Self {
+            topic: query.value("topic").map(str::to_owned),
+            period_ms: time("since_ms", i64::MIN)?..=time("until_ms", i64::MAX)?,
             as_json: query.one_of("format", &[("text", false), ("json", true)])?,
             shard: query.value("shard").map(str::to_owned),
             limit: query.limit(DEFAULT_LIMIT)?,
@@ -39,14 +51,20 @@ impl Report for SlowReport {
         };
         for owner in shards(shard, self.shard.as_deref())? {
             let kept = shard.on(owner, |owner| async move { kept(&owner) }).await?;
-            all.batches.extend(kept);
+            all.batches.extend(kept.into_iter().filter(|it| {
+                self.period_ms.contains(&it.at_ms)
+                    && self.topic.as_ref().is_none_or(|name| *name == it.topic)
+            }));
             all.keep_slowest(self.limit);
         }
         Ok(all)
     }
 
     fn path(&self, query: &Query<'_>) -> String {
-        format!("/slow?format=json{}", query.only(&["shard", "limit"]))
+        format!(
+            "/slow?format=json{}",
+            query.only(&["shard", "limit", "topic", "since_ms", "until_ms"])
+        )
     }
 
     fn label(&self, document: &mut SlowDocument, broker: u32) {
@@ -98,6 +116,7 @@ fn kept(shard: &Shard) -> Vec<SlowEntry> {
             Some(topic) => topic.name.to_string(),
             None => batch.log.topic.to_string(),
         },
+        is_deleted: cluster.topic(batch.log.topic).is_none(),
         partition: batch.log.parent().partition.0,
         bytes: batch.trace.len,
         peer: batch.peer.to_string(),

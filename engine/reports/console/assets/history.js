@@ -9,6 +9,8 @@ import { brokerIds, choices, coverage, header, quantile, scope, STAGES, topicFil
 
 const EVERY_MS = 10_000
 const MINUTE_MS = 60_000
+/** The lengths of the time axis in minutes. The default is the shortest that shows all data. */
+const PERIODS = [4, 10, 20, 40, 60]
 /** The current step has no rate until it is this old. */
 const YOUNGEST_MS = 2000
 /** There is one colour for each group. */
@@ -19,9 +21,11 @@ export async function latencyHistory(page) {
   await page.live(EVERY_MS, async () => {
     page.source = at('history', { stage: page.query.get('stage'), ...scope(page) })
     const [found, lags] = await Promise.all([get(page.source, page.signal), get('history/lag', page.signal).catch(error => ({ error }))])
-    const time = timeAxis(found, page.query.get('minutes') === '10' ? 10 : 60)
+    const age = found.now_ms + found.step_ms - Math.min(...Object.keys(found.steps).map(Number))
+    const chosen = PERIODS.find(minutes => String(minutes) === page.query.get('minutes'))
+    const time = timeAxis(found, chosen ?? PERIODS.find(minutes => minutes * MINUTE_MS >= age) ?? 60)
     page.show('Latency history',
-      header(page, await ids, choices(page, 'Period', 'minutes', [['10', '10 min'], ['', 'hour']]), topicFilter(page)),
+      header(page, await ids, choices(page, 'Period', 'minutes', [['', 'all data'], ['10', '10 min'], ['60', 'hour']]), topicFilter(page)),
       missing(found.brokers),
       coverage(page, found.brokers.covered),
       h('section', h('h2', 'Latency over time'), choices(page, 'Stage', 'stage', ['total', ...STAGES].map(stage => [stage, stage]), 'total'), heat(found, time)),
@@ -35,7 +39,7 @@ function timeAxis({ now_ms: now, step_ms: step }, minutes) {
   const span = minutes * MINUTE_MS
   const from = now - now % step + step - span
   const starts = Array.from({ length: span / step }, (_, index) => from + index * step)
-  return { starts, ...linearAxis(from, from + span, minutes === 60 ? span / 4 : span / 5, ms => clock(ms).replace(/:00$/, '')) }
+  return { starts, ...linearAxis(from, from + span, minutes === 10 ? span / 5 : span / 4, ms => clock(ms).replace(/:00$/, '')) }
 }
 
 function heat({ steps, stage, step_ms: step, bounds_ns: nanos }, time) {

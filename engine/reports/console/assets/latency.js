@@ -14,20 +14,15 @@ const POINTS_PER_NINE = 16
 /** Stages with a smaller share of the bar are not labelled. */
 const NAMED = 0.12
 
-/** Renders a stacked bar of the medians of the stages that a producer waits for. */
-export function composition(produce) {
-  const sum = produce.reduce((sum, stage) => sum + stage.p50_us, 0)
-  return [
-    h('div.parts', { role: 'img', 'aria-label': produce.map(stage => `${stage.stage} ${micros(stage.p50_us)}`).join(', ') }, produce.map(stage => {
-      const part = stage.p50_us / sum
-      return h('div', { class: fill(stage.stage), title: `${stage.stage}: ${micros(stage.p50_us)}, ${Math.round(part * 100)} %`, style: { 'flex-grow': part } }, part >= NAMED && h('span', stage.stage, ' ', Math.round(part * 100), ' %'))
-    })),
-    h('p.soft', `${micros(sum)}: the sum of the stages\u2019 medians, drawn to scale`),
-  ]
+/** Renders the shares of the stages in the writes of a band. */
+export function composition(band) {
+  const parts = stagesOf(band).map(([stage, us]) => ({ stage, part: us / band.total_us, text: `${stage} ${Math.round(100 * us / band.total_us)} %` }))
+  return h('div.parts', { role: 'img', 'aria-label': parts.map(({ text }) => text).join(', ') },
+    parts.map(({ stage, part, text }) => h('div', { class: fill(stage), title: text, style: { 'flex-grow': part } }, part >= NAMED && h('span', text))))
 }
 
 /** Returns the stages in a response that a producer waits for. */
-export const waited = ({ stages }) => stages.filter(stage => stage.count > 0 && !isRead(stage.stage))
+const waited = ({ stages }) => stages.filter(stage => stage.count > 0 && !isRead(stage.stage))
 
 export async function latency(page) {
   const ids = brokerIds(page)
@@ -118,9 +113,9 @@ function folded(batches) {
   return rows.toSorted((a, b) => b.total_us - a.total_us)
 }
 
-function stagesOf(batch) {
-  const named = Array.isArray(batch.stages_us) ? batch.stages_us.map((us, index) => [STAGES[index], us]) : Object.entries(batch.stages_us)
-  return named.filter(([, us]) => us > 0)
+/** The API includes the socket stage in the first value. */
+function stagesOf({ socket_us: socket = 0, stages_us: [first, ...rest] }) {
+  return [socket, first - socket, ...rest].map((us, index) => [STAGES[index], us]).filter(([, us]) => us > 0)
 }
 
 function slowest(batches, several) {

@@ -3,7 +3,7 @@
 import { at, get, sentence, topicPath } from './api.js'
 import { copies, h } from './dom.js'
 import { bytes, count, hover, lasting, many, micros, moment, whole } from './format.js'
-import { composition, waited } from './latency.js'
+import { composition } from './latency.js'
 import { actions, session } from './session.js'
 import { bar, command, missing, notice, state, strange, table } from './parts.js'
 
@@ -77,7 +77,7 @@ function nothingYet(cluster) {
 
 export async function overview(page) {
   let looks = 0
-  let latency = { stages: [] }
+  let latency = { breakdown: [] }
   let changes = { changes: [] }
   // The latency bar is optional, so errors are ignored.
   const lately = async () => { latency = await get('latency?window=1m', page.signal).catch(() => latency) }
@@ -98,7 +98,7 @@ export async function overview(page) {
     const answering = brokers.filter(broker => broker.answers && broker.state === 'active').length
     const late = (groups.groups ?? []).filter(({ verdict }) => !['keeps up', 'idle'].includes(verdict))
     const written = (topics.topics ?? []).filter(topic => topic.in_bytes > 0)
-    const stages = waited(latency)
+    const [median] = latency.breakdown
     const most = Math.max(...written.map(topic => topic.in_bytes), 1)
     const alone = brokers.length === 1
     page.show('',
@@ -113,7 +113,7 @@ export async function overview(page) {
         figure('topics', whole(cluster.topics), { under: many(cluster.partitions, 'partition') }),
         figure('written', rates ? `${bytes(rates.in_bytes)}/s` : '–', { under: rates && `${count(rates.in_records)} records/s`, line: seen.in, title: 'What producers sent in the last seconds' }),
         figure('read', rates ? `${bytes(rates.out_bytes)}/s` : '–', { under: rates && `${count(rates.out_records)} records/s`, line: seen.out, title: 'What consumers got in the last seconds' }),
-        figure('produce latency', acknowledged?.p50_us ? micros(acknowledged.p50_us) : '–', { under: acknowledged?.p99_us ? `99 % within ${micros(acknowledged.p99_us)}` : rates && 'nothing written lately' })),
+        figure('produce latency', acknowledged?.p50_us ? micros(acknowledged.p50_us) : '–', { under: acknowledged?.p99_us ? `median of the last seconds; p99 ${micros(acknowledged.p99_us)}` : rates && 'nothing written lately' })),
       cluster.topics === 0 ? nothingYet(cluster) : h('div.halves',
         h('section', h('h2', h('a', { href: 'groups' }, 'Groups with lag')),
           missing(groups, brokers),
@@ -138,7 +138,7 @@ export async function overview(page) {
                   { label: '', cell: row => bar(row.in_bytes / most) },
                 ],
               }))),
-      stages.length > 0 && h('section', h('h2', h('a', { href: 'latency' }, 'Produce latency by stage')), h('p', latency.sentence), composition(stages)),
+      median && h('section', h('h2', h('a', { href: 'latency' }, 'Produce latency by stage')), composition(median), h('p.soft', 'Measured on the median writes (p45 to p55) of the last minute.')),
       changes.changes.length > 0 && h('section', h('h2', 'Recent changes'), h('ul.lately', changes.changes.map(change))))
     return rates ? EVERY_MS : FIRST_MS
   })

@@ -50,12 +50,14 @@ function details({ shards, seconds }, one) {
       },
       { label: 'Busy', num: true, cell: row => `${Math.round(row.busy_percent)} %` },
       { label: 'Polling', num: true, cell: row => `${Math.round(row.spin_percent)} %` },
+      { label: 'Waiting', num: true, cell: row => percent(row.wait_percent) },
       { label: 'Idle', num: true, cell: row => `${Math.round(row.sleep_percent)} %` },
       { label: 'In', minor: true, num: true, cell: row => `${bytes(row.in_bytes)}/s` },
       { label: 'Out', minor: true, num: true, cell: row => `${bytes(row.out_bytes)}/s` },
       { label: 'Memory', minor: true, num: true, cell: row => `${Math.round(row.memory_percent)} %` },
       { label: 'Connections', minor: true, num: true, cell: row => whole(row.connections) },
       { label: 'Stalls', num: true, cell: row => (row.stalls > 0 ? state('behind', row.stalls) : h('span.soft', '0')) },
+      { label: 'Pauses', num: true, cell: row => (row.pauses > 0 ? state('behind', row.pauses) : h('span.soft', '0')) },
     ].filter(Boolean),
-  }), h('p.soft.small', `Measured over the last ${Math.round(seconds)} s. Polling is not load: it stops when work arrives.`)]
+  }), h('p.soft.small', `Measured over the last ${Math.round(seconds)} s. Polling is not load: it stops when work arrives. A waiting shard has work but no CPU.`)]
 }

@@ -5,9 +5,9 @@ import { h } from './dom.js'
 import { notice } from './parts.js'
 
 /** The stages in processing order. The index determines the colour, as in the broker's reports. */
-export const STAGES = ['receive', 'queue', 'append', 'device', 'replicate', 'ack', 'deliver', 'remote']
+export const STAGES = ['socket', 'receive', 'queue', 'append', 'device', 'replicate', 'ack', 'deliver', 'remote']
 export const isRead = stage => stage === 'deliver' || stage === 'remote'
-const colour = stage => (stage === 'total' ? '-total' : Math.max(0, STAGES.indexOf(stage)) % 6)
+const colour = stage => (stage === 'total' || stage === 'socket' ? `-${stage}` : Math.max(0, STAGES.indexOf(stage) - 1) % 6)
 export const fill = stage => `f${colour(stage)}${isRead(stage) ? ' striped' : ''}`
 export const stroke = stage => `s${colour(stage)}${isRead(stage) ? ' dashed' : ''}`
 

@@ -15,6 +15,7 @@ const UNUSUAL_US: f64 = 100.0;
 #[must_use]
 pub const fn words(stage: Stage) -> &'static str {
     match stage {
+        Stage::Socket => "waiting in the socket",
         Stage::Receive => "from its first byte to its last",
         Stage::Queue => "waiting in the queue",
         Stage::Append => "copied and checked",
@@ -22,7 +23,7 @@ pub const fn words(stage: Stage) -> &'static str {
         Stage::Replicate => "until all replicas in sync have it",
         Stage::Ack => "until its acknowledgement leaves",
         Stage::Deliver => "until a waiting consumer gets it",
-        Stage::Total => "the whole write, from receive to ack",
+        Stage::Total => "the whole write, from socket to ack",
         Stage::Remote => "loading records from remote storage",
     }
 }
@@ -213,15 +214,6 @@ pub fn time(ms: i64) -> String {
     }
 }
 
-/// Returns the median latency of a write, or `None` if no batch arrived. Falls back to the sum of
-/// the stages' medians, because earlier releases do not record the total.
-#[must_use]
-pub fn total_us(document: &Document) -> Option<f64> {
-    let total = document.stage(Stage::Total).filter(|it| !it.is_empty());
-    let median = total.map(|total| total.quantile(0.5) as f64 / 1e3);
-    median.or_else(|| document.sum_of_produce_medians_us())
-}
-
 fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
     let known = stages.iter().filter(|stage| !stage.latency.is_empty());
     let known = known.filter_map(|counts| {
@@ -235,7 +227,7 @@ fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
 /// Describes producer latency and its largest stages, compared with a named baseline period.
 #[must_use]
 pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String {
-    let Some(total) = total_us(document) else {
+    let Some(total) = document.median_us() else {
         return "Nothing was produced in this time.".to_owned();
     };
     let mut largest = match document.breakdown.median() {
@@ -266,7 +258,7 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         "A batch is acknowledged after {} in the median. {where_to}",
         micros(total)
     );
-    let compared = before.and_then(|(when, before)| Some((when, total_us(before)?)));
+    let compared = before.and_then(|(when, before)| Some((when, before.median_us()?)));
     match compared {
         Some((when, usual)) if total > 2.0 * usual && total - usual > UNUSUAL_US => {
             format!("{told} That is unusual: {when} it was {}.", micros(usual))

@@ -78,9 +78,14 @@ impl Diagnosis {
                 "The result is incomplete: the brokers that answered show no bottleneck."
             }
             0 if produced + consumed == 0.0 => {
-                "Nothing limits the cluster, but it is idle: repeat this under load."
+                "No records were produced or consumed, and the brokers show no bottleneck: repeat this under load."
             }
-            0 => "Nothing limits the cluster at this load.",
+            0 => {
+                "The brokers show no bottleneck at this load. If clients are slow, the cause was not found: check them and their network."
+            }
+            1 if findings[0].cause == Cause::UnexplainedLatency => {
+                "Writes are slow, and no cause was found."
+            }
             1 => "Found 1 bottleneck.",
             count => &format!("Found {count} bottlenecks; an earlier one may cause a later one."),
         };

@@ -1,12 +1,14 @@
 //! The difference between two samples of a broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use millrace_latency::sample::{
     BrokerSample, FollowerWait, HostCounters, PartitionSample, RemoteCounters, ShardCounters,
     ShardSample,
 };
 use millrace_latency::storage::StorageDocument;
+use millrace_latency::{Breakdown, ConnectionEntry, HeldBackEntry, Stage};
 
 /// What a broker did between two samples.
 #[derive(Default)]
@@ -28,6 +30,37 @@ pub(crate) struct Interval {
     pub(crate) follower_waits: BTreeMap<u32, FollowerWait>,
     /// The lower number of each follower's replicas that were out of sync in the two samples.
     pub(crate) out_of_sync: BTreeMap<u32, u64>,
+    /// The time for which the most affected shard was paused, by cause.
+    pub(crate) paused_us: BTreeMap<String, u64>,
+    pub(crate) requests: BTreeMap<String, u64>,
+    pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) writes: Breakdown,
+    pub(crate) full_partitions: u64,
+    pub(crate) leaderless: BTreeMap<u32, u64>,
+    pub(crate) incoming_replicas: u64,
+    /// The connections in both samples, with the lower number of unsent bytes.
+    pub(crate) connections: Vec<ConnectionEntry>,
+    /// The transactions that stayed open.
+    pub(crate) transactions: Vec<HeldBackEntry>,
+    pub(crate) now_ms: i64,
+    pub(crate) partitions: BTreeMap<PartitionKey, PartitionInterval>,
+    /// The committed offsets in both samples, by group.
+    pub(crate) commits: BTreeMap<String, BTreeMap<PartitionKey, Range<u64>>>,
+    /// The groups that had members in either sample.
+    pub(crate) active_groups: BTreeSet<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PartitionKey {
+    pub(crate) topic: String,
+    pub(crate) partition: u32,
+}
+
+pub(crate) struct PartitionInterval {
+    pub(crate) produced_bytes: u64,
+    pub(crate) consumed_bytes: u64,
+    /// The offsets that were written.
+    pub(crate) offsets: Range<u64>,
 }
 
 pub(crate) struct ShardInterval {
@@ -55,7 +88,17 @@ impl Interval {
             broker,
             seconds: micros as f64 / 1e6,
             is_disk_slow: before.is_disk_slow || after.is_disk_slow,
-            quotas: quotas.map(|(name, _)| name.clone()).collect(),
+            quotas: quotas
+                .map(|(name, _)| match after.throttled_clients.get(name) {
+                    Some(client) => format!("{name} (last: {client})"),
+                    None => name.clone(),
+                })
+                .collect(),
+            writes: after.breakdown.since(&before.breakdown),
+            leaderless: after.leaderless.clone(),
+            incoming_replicas: after.incoming_replicas.max(before.incoming_replicas),
+            now_ms: after.now_ms,
+            active_groups: &before.active_groups | &after.active_groups,
             host: after.host.since(before.host),
             storage: after.storage.clone(),
             remote: RemoteCounters::from(&after.storage).since((&before.storage).into()),
@@ -64,12 +107,92 @@ impl Interval {
         for (before, after) in before.shards.iter().zip(&after.shards) {
             interval.add_shard(before, after);
         }
+        interval.add_clients(before, after);
         Some(interval)
+    }
+
+    fn add_clients(&mut self, before: &BrokerSample, after: &BrokerSample) {
+        for now in &after.connections {
+            if let Some(then) = before.connections.iter().find(|it| it.peer == now.peer) {
+                let unsent_bytes = now.unsent_bytes.min(then.unsent_bytes);
+                self.connections.push(ConnectionEntry {
+                    unsent_bytes,
+                    ..now.clone()
+                });
+            }
+        }
+        let id = |it: &HeldBackEntry| (it.producer_id, it.since_ms);
+        let open = after
+            .transactions
+            .iter()
+            .filter(|now| before.transactions.iter().any(|then| id(then) == id(now)));
+        self.transactions = open.cloned().collect();
+        let earlier: BTreeMap<_, _> = before
+            .commits
+            .iter()
+            .map(|it| ((&it.group, &it.topic, it.partition), it.offset))
+            .collect();
+        for it in &after.commits {
+            if let Some(start) = earlier.get(&(&it.group, &it.topic, it.partition)) {
+                let key = PartitionKey {
+                    topic: it.topic.clone(),
+                    partition: it.partition,
+                };
+                self.commits
+                    .entry(it.group.clone())
+                    .or_default()
+                    .insert(key, *start..it.offset);
+            }
+        }
+    }
+
+    fn add_partitions(&mut self, before: &ShardSample, after: &ShardSample) {
+        let earlier: BTreeMap<_, _> = before
+            .partitions
+            .iter()
+            .map(|it| ((&it.topic, it.partition), it))
+            .collect();
+        self.partitions
+            .extend(after.partitions.iter().filter_map(|now| {
+                let then = earlier.get(&(&now.topic, now.partition))?;
+                let interval = PartitionInterval {
+                    produced_bytes: now.bytes.checked_sub(then.bytes)?,
+                    consumed_bytes: now.consumed.checked_sub(then.consumed)?,
+                    offsets: then.end?..now.end?,
+                };
+                Some((
+                    PartitionKey {
+                        topic: now.topic.clone(),
+                        partition: now.partition,
+                    },
+                    interval,
+                ))
+            }));
     }
 
     fn add_shard(&mut self, before: &ShardSample, after: &ShardSample) {
         let counters = after.counters.since(before.counters);
         self.total.merge(counters);
+        self.add_partitions(before, after);
+        self.full_partitions += after.full_partitions;
+        add_increase(
+            &mut self.paused_us,
+            &before.paused_us,
+            &after.paused_us,
+            u64::max,
+        );
+        add_increase(
+            &mut self.requests,
+            &before.requests,
+            &after.requests,
+            u64::saturating_add,
+        );
+        add_increase(
+            &mut self.errors,
+            &before.errors,
+            &after.errors,
+            u64::saturating_add,
+        );
         self.memory_waiters += after.memory_waiters.min(before.memory_waiters);
         for (follower, waits) in &after.follower_waits {
             let earlier = before.follower_waits.get(follower).copied();
@@ -92,6 +215,11 @@ impl Interval {
         });
     }
 
+    /// Returns the mean time of writes in a stage, or `None` if there were no writes.
+    pub(crate) fn mean_us(&self, stage: Stage) -> Option<f64> {
+        Some(self.writes.slower_than(0)?.stages_us[stage as usize])
+    }
+
     /// Converts a count to a rate per second.
     pub(crate) fn rate(&self, count: u64) -> f64 {
         count as f64 / self.seconds
@@ -100,6 +228,21 @@ impl Interval {
     /// Converts microseconds to a fraction of the interval.
     pub(crate) fn fraction(&self, micros: u64) -> f64 {
         self.rate(micros) / 1e6
+    }
+}
+
+fn add_increase(
+    all: &mut BTreeMap<String, u64>,
+    before: &BTreeMap<String, u64>,
+    after: &BTreeMap<String, u64>,
+    combine: fn(u64, u64) -> u64,
+) {
+    for (name, count) in after {
+        let total = all.entry(name.clone()).or_default();
+        *total = combine(
+            *total,
+            count.saturating_sub(*before.get(name).unwrap_or(&0)),
+        );
     }
 }
 

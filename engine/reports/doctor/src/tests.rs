@@ -1,7 +1,10 @@
 //! Tests the rules on three brokers with 64 shards each, observed for one second.
 
-use millrace_latency::sample::{FollowerWait, PartitionSample, ShardCounters, ShardSample};
+use millrace_latency::sample::{
+    CommitSample, FollowerWait, PartitionSample, ShardCounters, ShardSample,
+};
 use millrace_latency::storage::{DirectoryEntry, StoreEntry};
+use millrace_latency::{BreakdownRecorder, Stage, StageNanos};
 
 use super::Cause::*;
 use super::*;
@@ -34,6 +37,8 @@ fn healthy(seconds: u64) -> BrokerSample {
             topic: "orders".to_owned(),
             partition: 7,
             bytes: count,
+            consumed: count,
+            end: Some(count),
         }],
         ..ShardSample::default()
     };
@@ -77,7 +82,11 @@ fn saturate(counters: &mut ShardCounters) {
 
 #[test]
 fn a_healthy_cluster_has_no_finding_even_if_it_spins() {
-    assert!(check(&[], |_| ()).summary.starts_with("Nothing"));
+    assert!(
+        check(&[], |_| ())
+            .summary
+            .starts_with("The brokers show no bottleneck")
+    );
     check_all_shards(&[], |it| it.cpu_us += 800_000);
 }
 
@@ -242,5 +251,98 @@ fn a_store_is_reported_only_if_it_delays_something() {
     check(&[RemoteReaders], |it| {
         it.storage.stores = vec![store(0)];
         it.storage.tiering.cache_misses = 100;
+    });
+}
+
+fn record(sample: &mut BrokerSample, count: usize, stage: Stage, millis: u64) {
+    let (mut recorder, mut stages) = (BreakdownRecorder::default(), StageNanos::default());
+    stages[stage as usize] = millis * 1_000_000;
+    (0..count).for_each(|_| recorder.record(stages.iter().sum(), stages));
+    sample.breakdown = (&recorder).into();
+}
+
+#[test]
+fn slow_writes_are_attributed_by_their_stage() {
+    for (cause, count, stage, millis) in [
+        (SlowDevice, 1, Stage::Device, 900),
+        (SlowReplication, 50, Stage::Replicate, 30),
+        (SlowClientLink, 50, Stage::Receive, 30),
+        (SlowProcessing, 50, Stage::Queue, 30),
+        (UnexplainedLatency, 1, Stage::Socket, 900),
+    ] {
+        check(&[cause], |it| record(it, count, stage, millis));
+        check(&[], |it| record(it, count, stage, millis / 10));
+    }
+}
+
+#[test]
+fn pauses_and_cpu_quotas_are_not_blamed_on_the_disk() {
+    check(&[Pauses], |it| {
+        it.shards[3].paused_us.insert("stopped".to_owned(), 900_000);
+        record(it, 1, Stage::Device, 900);
+    });
+    check(&[CpuQuota], |it| {
+        (it.host.throttled_us, it.is_disk_slow) = (900_000, true)
+    });
+}
+
+#[test]
+fn one_slow_disk_is_named_despite_cpu_contention() {
+    check(&[StolenCpu, SlowDevice], |it| {
+        record(it, 50, Stage::Socket, 2);
+        for shard in &mut it.shards {
+            shard.counters.run_queue_us = 400_000;
+            shard.counters.log_write_us += 50_000_000;
+            shard.counters.device_write_bytes += 1 << 28;
+            shard.counters.bytes_in += 1 << 27;
+        }
+    });
+}
+
+#[test]
+fn lag_that_the_commit_interval_explains_is_not_reported() {
+    // The partition grows from 200,000 to 202,000 records.
+    let has_lag = |from, to, is_active: bool| {
+        let [before, after] = [(100, from), (101, to)].map(|(seconds, offset)| {
+            let mut sample = healthy(seconds);
+            sample.commits.push(CommitSample {
+                group: "g".to_owned(),
+                topic: "orders".to_owned(),
+                partition: 7,
+                offset,
+            });
+            sample
+                .active_groups
+                .extend(is_active.then(|| "g".to_owned()));
+            Samples::from([(1, Ok(sample))])
+        });
+        diagnose(&before, &after)
+            .findings
+            .iter()
+            .any(|it| it.cause == GrowingLag)
+    };
+    assert!(has_lag(180_000, 180_200, false), "slow");
+    assert!(has_lag(9, 9, true), "stuck");
+    assert!(!has_lag(9, 9, false), "abandoned");
+    assert!(!has_lag(150_000, 150_000, true), "between commits");
+    assert!(!has_lag(9, 9_000, true), "catching up");
+}
+
+#[test]
+fn wasted_work_and_failures_are_named() {
+    let one = |name: &str, count| [(name.to_owned(), count)].into();
+    check(&[RejectedRequests], |it| {
+        it.shards[0].errors = one("failed logins", 50)
+    });
+    check(&[RequestStorm], |it| {
+        it.shards[0].requests = one("Fetch", 5_000)
+    });
+    check(&[], |it| it.shards[0].requests = one("Metadata", 5_000));
+    check(&[FullDisk], |it| it.shards[0].full_partitions = 1);
+    check(&[UnavailableBroker], |it| it.leaderless = [(2, 4)].into());
+    check_all_shards(&[ConnectionChurn], |it| it.connections = 1);
+    check_all_shards(&[UnstableGroups], |it| it.rebalances = 1);
+    check_all_shards(&[ReadAmplification, ColdReaders], |it| {
+        (it.device_read_bytes, it.bytes_out, it.cache_misses) = (1 << 20, 1 << 16, 5)
     });
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::Stage;
 use crate::scale::Scale;
 
-/// Eight buckets per doubling take 12 KiB in total.
+/// Eight buckets per doubling take 14 KiB in total.
 type Buckets = Scale<3>;
 
 /// Nanoseconds for each stage of [`Stage::PRODUCE`].
@@ -19,10 +19,44 @@ pub type StageNanos = [u64; Stage::PRODUCE.len()];
 
 /// The writes in one bucket of the total latency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "JsonSums", into = "JsonSums")]
 struct Sums {
     count: u64,
     /// The sums wrap, so that their differences stay exact.
     stages_ns: StageNanos,
+}
+
+/// [`Sums`] in the layout that [`crate::stage_list`] describes.
+#[derive(Serialize, Deserialize)]
+struct JsonSums {
+    count: u64,
+    #[serde(default)]
+    socket_ns: u64,
+    stages_ns: [u64; 6],
+}
+
+impl From<Sums> for JsonSums {
+    fn from(Sums { count, stages_ns }: Sums) -> Self {
+        let [socket_ns, mut stages_ns @ ..] = stages_ns;
+        stages_ns[0] = stages_ns[0].wrapping_add(socket_ns);
+        Self {
+            count,
+            socket_ns,
+            stages_ns,
+        }
+    }
+}
+
+impl From<JsonSums> for Sums {
+    fn from(json: JsonSums) -> Self {
+        let mut stages_ns = [json.socket_ns; Stage::PRODUCE.len()];
+        stages_ns[1..].copy_from_slice(&json.stages_ns);
+        stages_ns[1] = stages_ns[1].wrapping_sub(json.socket_ns);
+        Self {
+            count: json.count,
+            stages_ns,
+        }
+    }
 }
 
 /// The fixed-size table that a shard records into.
@@ -43,6 +77,7 @@ pub struct Band {
     /// Their mean total latency, which is the sum of `stages_us`.
     pub total_us: f64,
     /// Their mean time in each stage of [`Stage::PRODUCE`].
+    #[serde(flatten, with = "crate::stage_list")]
     pub stages_us: [f64; Stage::PRODUCE.len()],
 }
 
@@ -121,6 +156,13 @@ impl Breakdown {
     #[must_use]
     pub fn tail(&self) -> Option<Band> {
         self.band("slowest 1 %", 990, 1000)
+    }
+
+    /// Returns the writes in the buckets from `nanos` upwards, or `None` if there are none.
+    #[must_use]
+    pub fn slower_than(&self, nanos: u64) -> Option<Band> {
+        let slow = self.0.iter().filter(|(start, _)| *start >= nanos);
+        Self(slow.copied().collect()).band("slow", 0, 1000)
     }
 
     /// Returns the median, the slowest 1 % and the slowest 0.1 %.
@@ -211,8 +253,8 @@ impl fmt::Display for Breakdown {
 mod tests {
     use super::*;
 
-    const USUAL: StageNanos = [1_000, 1_000, 2_000, 90_000, 5_000, 1_000];
-    const SLOW_FOLLOWER: StageNanos = [1_000, 1_000, 2_000, 90_000, 9_905_000, 1_000];
+    const USUAL: StageNanos = [400, 600, 1_000, 2_000, 90_000, 5_000, 1_000];
+    const SLOW_FOLLOWER: StageNanos = [400, 600, 1_000, 2_000, 90_000, 9_905_000, 1_000];
 
     fn of(writes: &[(usize, StageNanos)]) -> Breakdown {
         let mut recorder = BreakdownRecorder::default();
@@ -235,6 +277,27 @@ mod tests {
         assert_eq!(bands.collect::<Vec<_>>(), expected);
         assert_eq!(of(&[]).bands(), []);
         assert_eq!(of(&[(1, USUAL)]).bands().len(), 3);
+    }
+
+    #[test]
+    fn json_keeps_the_six_stages_of_earlier_releases() {
+        let all = of(&[(1, [3_000, 1_000, 0, 0, 8_000, 0, 0])]);
+        let json = serde_json::to_string(&(&all, all.bands())).unwrap();
+        assert!(
+            json.contains(r#""stages_ns":[4000,0,0,8000,0,0]"#),
+            "{json}"
+        );
+        assert!(
+            json.contains(r#""stages_us":[4.0,0.0,0.0,8.0,0.0,0.0]"#),
+            "{json}"
+        );
+        let parse = |json: &str| serde_json::from_str::<(Breakdown, Vec<Band>)>(json).unwrap();
+        assert_eq!(parse(&json), (all.clone(), all.bands()));
+        let earlier = of(&[(1, [0, 4_000, 0, 0, 8_000, 0, 0])]);
+        assert_eq!(
+            parse(&json.replace("socket", "unknown")),
+            (earlier.clone(), earlier.bands())
+        );
     }
 
     #[test]

@@ -55,6 +55,12 @@ pub struct ConnectionEntry {
     pub bytes_in: u64,
     /// Bytes sent.
     pub bytes_out: u64,
+    /// The shortest recent round trip in microseconds, or zero if it is unknown.
+    #[serde(default)]
+    pub round_trip_us: u64,
+    /// Bytes that wait in the socket for the client or the network. Zero for native connections.
+    #[serde(default)]
+    pub unsent_bytes: u64,
     /// Bytes received in the last second.
     pub bytes_in_per_second: f64,
     /// Bytes sent in the last second.

@@ -17,7 +17,7 @@ pub struct Document {
     pub version: u32,
     /// Seconds since the responding shard started.
     pub uptime_seconds: f64,
-    /// The window's name: `start`, `1m`, `5m`, `10m`.
+    /// The window's name: `start`, `1m`, `5m`, `10m`, or `recording` for one that `millctl` timed.
     pub window: String,
     /// The length of the window, in seconds.
     pub seconds: f64,
@@ -202,6 +202,15 @@ impl Document {
         }
     }
 
+    /// Returns the median latency of a write, or `None` if no batch arrived. Falls back to the sum
+    /// of the stages' medians, because earlier releases do not record the total.
+    #[must_use]
+    pub fn median_us(&self) -> Option<f64> {
+        let total = self.stage(Stage::Total).filter(|it| !it.is_empty());
+        let median = total.map(|total| total.quantile(0.5) as f64 / 1e3);
+        median.or_else(|| self.sum_of_produce_medians_us())
+    }
+
     /// Returns the sum of the medians of the produce stages in microseconds, which approximates
     /// the median of [`Stage::Total`]. Returns `None` if no batch arrived.
     #[must_use]
@@ -225,12 +234,13 @@ impl Document {
         let what = match (self.window.as_str(), &self.topic) {
             ("start", Some(_)) => "Since recording of the topic started".to_owned(),
             ("start", None) => "Since the start".to_owned(),
+            ("recording", _) => "Recording".to_owned(),
             (window, _) => format!("The last {window}"),
         };
         format!("{what} ({:.0} s)", self.seconds)
     }
 
-    fn heading(&self) -> String {
+    pub(crate) fn heading(&self) -> String {
         let topic = self.topic.as_ref();
         let topic = topic.map_or_else(String::new, |topic| format!(", topic {topic}"));
         format!("{}: stages in microseconds{topic}", self.time_in_words())
@@ -261,9 +271,9 @@ pub(crate) fn stage_rows(stages: &[StageCounts]) -> Vec<(&str, &Counts)> {
     let used = stages.iter().filter(|it| !it.latency.is_empty());
     let mut rows: Vec<_> = used.map(|it| (it.stage.as_str(), &it.latency)).collect();
     rows.sort_by_key(|(name, _)| {
-        [Stage::Deliver, Stage::Remote]
-            .iter()
-            .position(|it| it.name() == *name)
+        let stage = Stage::named(name);
+        let is_read = matches!(stage, Some(Stage::Deliver | Stage::Remote));
+        (is_read, stage.map(|it| it as usize))
     });
     rows
 }

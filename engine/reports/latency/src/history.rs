@@ -20,7 +20,7 @@ pub const STEPS: usize = 120;
 /// Two buckets per doubling are enough for a heat map.
 type Buckets = Scale<1>;
 
-const _: () = assert!(STEPS * size_of::<(u64, Slot)>() <= 236 << 10);
+const _: () = assert!(STEPS * size_of::<(u64, Slot)>() <= 258 << 10);
 
 /// Bytes and records that were produced and consumed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct Traffic {
     pub out_records: u64,
 }
 
-/// The history that a shard records into. It grows to at most 236 KiB.
+/// The history that a shard records into. It grows to at most 258 KiB.
 #[derive(Debug, Default)]
 pub struct HistoryRecorder {
     open: Slot,

@@ -85,7 +85,10 @@ pub fn chart(stages: &[StageCounts]) -> Chart {
 /// Returns a stage's colour and stroke, which are the same in every chart.
 #[must_use]
 pub fn look(stage: &str) -> (usize, Stroke) {
-    let colour = Stage::named(stage).map_or(0, |stage| stage as usize);
+    let colour = match Stage::named(stage) {
+        Some(Stage::Socket) => Stage::COUNT,
+        stage => stage.map_or(0, |stage| stage as usize - 1),
+    };
     match colour {
         ..COLOURS => (colour, Stroke::Solid),
         _ => (colour, Stroke::Dashed),

@@ -2,11 +2,12 @@
 //!
 //! Counters are cumulative. Absent fields are read as zero, so that releases can add fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::storage::{StorageDocument, StoreEntry};
+use crate::{Breakdown, ConnectionEntry, HeldBackEntry};
 
 /// The diagnostic page that returns a [`BrokerSample`] as JSON.
 pub const PATH: &str = "/sample";
@@ -29,6 +30,38 @@ pub struct BrokerSample {
     pub storage: StorageDocument,
     /// The shards, in order.
     pub shards: Vec<ShardSample>,
+    /// For each kind of quota, the client that it delayed last.
+    pub throttled_clients: BTreeMap<String, String>,
+    /// The stages of all writes.
+    pub breakdown: Breakdown,
+    /// The committed offsets of the groups that the broker coordinates.
+    pub commits: Vec<CommitSample>,
+    /// The groups that have a member connected to the broker.
+    pub active_groups: BTreeSet<String>,
+    /// The active connections with the longest round trips or the most unsent bytes.
+    pub connections: Vec<ConnectionEntry>,
+    /// The oldest open transactions.
+    pub transactions: Vec<HeldBackEntry>,
+    /// The wall clock, in milliseconds since the Unix epoch.
+    pub now_ms: i64,
+    /// The partitions without a leader whose first replica is on each broker, by broker ID.
+    pub leaderless: BTreeMap<u32, u64>,
+    /// The replicas that are being moved to the broker.
+    pub incoming_replicas: u64,
+}
+
+/// A group's committed offset in a partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CommitSample {
+    /// The group.
+    pub group: String,
+    /// The topic name.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset.
+    pub offset: u64,
 }
 
 /// The state of a shard at one time.
@@ -45,6 +78,14 @@ pub struct ShardSample {
     pub out_of_sync: BTreeMap<u32, u64>,
     /// The most recently written partitions that the shard leads.
     pub partitions: Vec<PartitionSample>,
+    /// Microseconds for which the shard was paused, by cause.
+    pub paused_us: BTreeMap<String, u64>,
+    /// Kafka requests, by API.
+    pub requests: BTreeMap<String, u64>,
+    /// Rejected batches, logins, operations and connections, by reason.
+    pub errors: BTreeMap<String, u64>,
+    /// The partitions that reject writes because the disk is full.
+    pub full_partitions: u64,
 }
 
 /// The traffic of a partition since it was opened.
@@ -57,6 +98,10 @@ pub struct PartitionSample {
     pub partition: u32,
     /// Bytes produced.
     pub bytes: u64,
+    /// Bytes consumed.
+    pub consumed: u64,
+    /// The high watermark. Earlier releases do not report it.
+    pub end: Option<u64>,
 }
 
 macro_rules! counters {
@@ -130,6 +175,20 @@ counters! {
         quic_sent,
         /// Those of the packets that were lost.
         quic_lost,
+        /// Connections accepted.
+        connections,
+        /// Batches that producers sent again although they were stored.
+        duplicates,
+        /// Rebalances of classic groups.
+        rebalances,
+        /// Times that a follower left an ISR.
+        isr_shrinks,
+        /// Bytes that compaction has rewritten.
+        compacted_bytes,
+        /// Bytes that the scrubber has read.
+        scrubbed_bytes,
+        /// Records of share groups whose lock expired.
+        lock_timeouts,
     }
 }
 
@@ -142,6 +201,8 @@ counters! {
         steal_ticks,
         /// Microseconds for which tasks stalled on memory, on the host plus in the control group.
         memory_stall_us,
+        /// Microseconds for which a CPU quota throttled the broker, summed over the CPUs.
+        throttled_us,
         /// TCP segments sent.
         tcp_sent,
         /// TCP segments retransmitted.

@@ -30,6 +30,9 @@ pub struct SlowEntry {
     pub shard: u8,
     /// The topic's name, or its id if it was deleted.
     pub topic: String,
+    /// Whether the topic was deleted.
+    #[serde(default)]
+    pub is_deleted: bool,
     /// The partition.
     pub partition: u32,
     /// The size of the batch.
@@ -41,6 +44,7 @@ pub struct SlowEntry {
     /// The time from the first byte to the acknowledgement, in microseconds.
     pub total_us: f64,
     /// The time in each stage of [`Stage::PRODUCE`], in order, in microseconds.
+    #[serde(flatten, with = "crate::stage_list")]
     pub stages_us: Vec<f64>,
 }
 
@@ -95,11 +99,16 @@ impl SlowEntry {
         for us in &self.stages_us {
             write!(f, " {us:>11.1}")?;
         }
+        let topic = if self.is_deleted {
+            "(deleted topic)"
+        } else {
+            &self.topic
+        };
         let from = format!("{} {}", self.protocol, self.peer);
         write!(
             f,
             " {:>9}  {from:<15} {}/{}",
-            self.bytes, self.topic, self.partition
+            self.bytes, topic, self.partition
         )
     }
 }
@@ -115,12 +124,13 @@ mod tests {
             broker: 0,
             shard: 1,
             topic: "orders".to_owned(),
+            is_deleted: false,
             partition: 7,
             bytes: 1_100,
             peer: "127.0.0.1".to_owned(),
             protocol: "native".to_owned(),
             total_us: 1_234.5,
-            stages_us: vec![1.0, 2.0, 3.0, 1_200.0, 0.0, 28.5],
+            stages_us: vec![0.0, 1.0, 2.0, 3.0, 1_200.0, 0.0, 28.5],
         };
         let document = SlowDocument {
             version: 1,
@@ -134,6 +144,7 @@ mod tests {
             "01:02:03.004",
             "1",
             "1234.5",
+            "0.0",
             "1.0",
             "2.0",
             "3.0",

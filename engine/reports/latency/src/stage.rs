@@ -3,6 +3,8 @@
 /// One step in the processing of a batch, as described in docs/architecture.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
+    /// From when the kernel received the first bytes until the broker starts to process them.
+    Socket,
     /// From a frame's header to its last byte, including the wait for memory. For a Kafka request,
     /// from its first byte to its last.
     Receive,
@@ -29,6 +31,7 @@ pub enum Stage {
 impl Stage {
     /// All stages, in processing order, followed by [`Stage::Total`] and [`Stage::Remote`].
     pub const ALL: &[Self] = &[
+        Self::Socket,
         Self::Receive,
         Self::Queue,
         Self::Append,
@@ -49,6 +52,7 @@ impl Stage {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Socket => "socket",
             Self::Receive => "receive",
             Self::Queue => "queue",
             Self::Append => "append",

@@ -19,6 +19,9 @@ pub struct TroublesDocument {
     /// `full`, `hung` or `slow`, if the disk of a broker in a cluster has a fault. Earlier versions do not report it.
     #[serde(default)]
     pub disk: Option<String>,
+    /// Whether a CPU quota throttles the broker, which makes its disk appear slow.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cpu_throttled: bool,
     /// Why new certificates were rejected, so that the previous ones remain in use. Earlier
     /// versions do not report it.
     #[serde(default)]

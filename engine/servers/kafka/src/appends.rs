@@ -13,11 +13,11 @@ use millrace_operations::coordinator::transactions::{InTransaction, admit, refus
 use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::lane::LaneSlot;
-use millrace_shard::metrics::Stage;
 use millrace_shard::partition::{
     BatchInput, BatchRefusal, Partition, ProducedBatch, ValidationLevel, stamp_of,
 };
 use millrace_shard::shard::Shard;
+use millrace_shard::trace::Reception;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -38,7 +38,7 @@ use crate::KafkaShard;
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
     /// Time taken to receive the request.
-    pub(super) receive_nanos: u64,
+    pub(super) reception: Reception,
     /// When its last byte arrived.
     pub(super) whole: Instant,
     /// The replicas that must have the batches before they are acknowledged.
@@ -120,9 +120,9 @@ impl Append {
 /// Appends a batch, now or once its partition accepts it. Its place is always settled.
 pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     let log = append.log;
-    let receive_nanos = append.arrival.receive_nanos;
-    let metrics = shard.metrics();
-    metrics.record(Stage::Receive, log.topic, receive_nanos);
+    shard
+        .metrics()
+        .record_reception(log.topic, append.arrival.reception);
     if let Some((stamp, code)) = append.behind {
         shard.replicas().refused_sequences.note(log, stamp, code);
     }
@@ -289,7 +289,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         // The request holds the memory.
         memory: None,
         growth: None,
-        receive_nanos: append.arrival.receive_nanos,
+        reception: append.arrival.reception,
         whole: append.arrival.whole,
         turn: millrace_runtime::now(),
         completion: Rc::clone(&append.batch_fates) as _,

@@ -49,6 +49,8 @@ pub(crate) struct RequestContext {
     pub local: SocketAddr,
     /// The API version of the request and its response.
     pub version: i16,
+    /// When the request reached the machine.
+    pub(crate) arrived_at: Instant,
     /// When the request's first bytes were seen.
     pub begun: Instant,
     /// When its last byte arrived.

@@ -299,6 +299,7 @@ impl NativeConnection {
                 answered: self.ended.get(),
                 bytes_in: stats.udp_rx.bytes,
                 bytes_out: stats.udp_tx.bytes,
+                round_trip_us: stats.path.min_rtt.as_micros() as u64,
                 ..ConnectionEntry::default()
             },
         }

@@ -130,7 +130,7 @@ async fn serve_stream(
     recv: RecvStream,
     budgets: ConnectionBudgets,
 ) {
-    let mut incoming = Incoming::new(&shard, recv, budgets);
+    let mut incoming = Incoming::new(&shard, known.connection(), recv, budgets);
     let is_strangers = callers::is_stranger(&shard, known);
     let late = async {
         match is_strangers {

@@ -31,13 +31,14 @@ use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::clock;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
 use millrace_shard::lockstep::Lockstep;
-use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
+use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{
     BatchInput, Partition, ProducedBatch, ValidationSampler, checked, nanos, stamp_of_frame,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::stall::{HeldMemory, Watch};
+use millrace_shard::trace::Reception;
 use millrace_storage::Guard;
 use millrace_wire::{
     AckBatch, Acks, ChunkQueue, ProduceOpen, ProduceOpened, StreamKind, TransactionalProduceOpen,
@@ -119,7 +120,7 @@ pub(super) enum Destination {
 pub(super) struct WholeFrame {
     pub(super) chunks: Vec<Bytes>,
     pub(super) memory: Permit,
-    pub(super) receive_nanos: u64,
+    pub(super) reception: Reception,
     pub(super) whole: Instant,
 }
 
@@ -363,6 +364,10 @@ impl Reader<'_> {
         memory: Permit,
         seen: Instant,
     ) -> Result<(), AbortReason> {
+        let socket_nanos = self
+            .incoming
+            .arrival
+            .map_or(0, |at| nanos(seen.saturating_duration_since(at)));
         let chunks = loop {
             if let Some(chunks) = self.cutter.take(header.len()) {
                 break chunks;
@@ -378,13 +383,16 @@ impl Reader<'_> {
         // A reset discards acknowledgements, and only idempotent batches are recognized again.
         self.may_reset = self.may_reset && stamp_of_frame(&chunks).is_some();
         let whole = millrace_runtime::now();
-        let receive_nanos = nanos(whole - seen);
+        let reception = Reception {
+            socket_nanos,
+            receive_nanos: nanos(whole - seen),
+        };
         let metrics = self.shard.metrics();
-        metrics.record(Stage::Receive, self.log.topic, receive_nanos);
+        metrics.record_reception(self.log.topic, reception);
         self.hand_on(WholeFrame {
             chunks,
             memory,
-            receive_nanos,
+            reception,
             whole,
         })
         .await
@@ -411,7 +419,7 @@ impl Reader<'_> {
                     sent: sent(&frame.chunks, keys, leave),
                     growth,
                     memory: Some(frame.memory),
-                    receive_nanos: frame.receive_nanos,
+                    reception: frame.reception,
                     whole: frame.whole,
                     turn: frame.whole,
                     completion: Rc::clone(&self.stream.lane) as _,

@@ -1,13 +1,15 @@
 //! Code shared by all kinds of streams: opening them, and ending them before the client does.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::ErrorCode;
-use millrace_net::transport::{RecvStream, SendStream};
+use millrace_net::runtime::chunk_arrival;
+use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
@@ -83,15 +85,27 @@ pub(super) struct Incoming {
     pub(super) stream: RecvStream,
     pub(super) watch: Rc<Watch>,
     pub(super) budgets: ConnectionBudgets,
+    /// When the last chunk reached the machine, if that is known.
+    pub(super) arrival: Option<Instant>,
+    connection: Connection,
+    peer: SocketAddr,
 }
 
 impl Incoming {
-    pub(super) fn new(shard: &Shard, stream: RecvStream, budgets: ConnectionBudgets) -> Self {
+    pub(super) fn new(
+        shard: &Shard,
+        connection: &Connection,
+        stream: RecvStream,
+        budgets: ConnectionBudgets,
+    ) -> Self {
         let watch = shard.stalls().watch();
         Self {
             stream,
             watch,
             budgets,
+            arrival: None,
+            connection: connection.clone(),
+            peer: connection.remote_address(),
         }
     }
 
@@ -102,6 +116,11 @@ impl Incoming {
         let chunk = or(read, stalled).await?;
         Ok(chunk.map(|chunk| {
             self.watch.moved(chunk.bytes.len());
+            self.arrival = chunk_arrival(self.peer, chunk.bytes.len());
+            if self.arrival.is_none() {
+                // The client may have a new address.
+                self.peer = self.connection.remote_address();
+            }
             chunk.bytes
         }))
     }

@@ -27,6 +27,7 @@ mod topics;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +35,7 @@ use std::time::{Duration, Instant};
 use millrace_latency::Counts;
 pub use millrace_latency::history::Traffic;
 use millrace_model::{ErrorCode, ShardId, TopicId};
+use millrace_net::pauses::PauseTotals;
 
 pub use broker::{
     BrokerReport, BrokersInState, CertificateEnd, ClusterReport, FileSystemReport, MemberLag,
@@ -48,11 +50,11 @@ pub use slow::SlowBatch;
 use slow::SlowBatches;
 pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, StageRecorder, TooManyWatched, WATCH_TIME};
 pub use table::{Counter, Gauge, Unit};
-pub use thread::thread_time;
+pub use thread::{SchedulerStats, ThreadTimes, thread_time};
 use topics::TopicTotals;
 pub use transactions::{HeldBackPartition, TransactionsReport};
 
-use crate::trace::Trace;
+use crate::trace::{Reception, Trace};
 
 /// Rounds a histogram to a precision of 1 %.
 const COARSE_BITS: u32 = 7;
@@ -170,6 +172,15 @@ impl ShardMetrics {
         self.inner.stages.record(stage, topic, nanos);
     }
 
+    /// Records the stages of a batch up to its last byte.
+    #[inline]
+    pub fn record_reception(&self, topic: TopicId, reception: Reception) {
+        self.inner.stages.update(topic, |series| {
+            series.record(Stage::Socket, reception.socket_nanos);
+            series.record(Stage::Receive, reception.receive_nanos);
+        });
+    }
+
     /// Records the `ack` stage of a batch and, if it was stored, the whole write.
     #[inline]
     pub fn record_ack(&self, topic: TopicId, trace: &Trace, ack_nanos: u64) {
@@ -217,6 +228,28 @@ impl ShardMetrics {
         &self.inner.stages
     }
 
+    /// Returns the number of rejected batches, logins, operations and connections, by reason.
+    pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
+        let connections = self.counter(Counter::ConnectionsRefused)
+            + self.counter(Counter::KafkaConnectionsRefused);
+        let mut errors = BTreeMap::from([(
+            "connections refused at a limit or for invalid input".to_owned(),
+            connections,
+        )]);
+        for (code, count) in self.inner.refusals.borrow().iter() {
+            errors.insert(format!("batches rejected with {code}"), *count);
+        }
+        for ((mechanism, is_good), count) in self.inner.logins.borrow().iter() {
+            if !is_good {
+                errors.insert(format!("failed {mechanism} logins"), *count);
+            }
+        }
+        for (resource, count) in self.inner.refused_operations.borrow().iter() {
+            errors.insert(format!("denied {resource} operations"), *count);
+        }
+        errors
+    }
+
     pub(crate) fn topics(&self) -> &TopicTotals {
         &self.inner.topics
     }
@@ -246,6 +279,7 @@ impl ShardMetrics {
             refused_operations: self.inner.refused_operations.borrow().clone(),
             stages: self.inner.stages.all(),
             topics: Vec::new(),
+            pauses: PauseTotals::default(),
         }
     }
 }
@@ -272,6 +306,8 @@ pub struct ShardSnapshot {
     stages: [Latency; Stage::COUNT],
     /// The traffic by topic name. It is filled in by the shard, which knows the names.
     pub topics: Vec<(Arc<str>, Traffic)>,
+    /// The pauses, which the shard also fills in.
+    pub(crate) pauses: PauseTotals,
 }
 
 impl ShardSnapshot {

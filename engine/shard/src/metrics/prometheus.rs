@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_net::pauses::{PauseCause, PauseTotal};
+
 use super::broker::{self, BrokerReport};
 use super::exposition::{Family, Kind, Page};
 use super::groups::{self, GroupsReport};
@@ -61,6 +63,7 @@ impl Report<'_> {
         refusals(&mut page, self.shards);
         kafka_requests(&mut page, self.shards);
         logins(&mut page, self.shards);
+        pauses(&mut page, self.shards);
         stages(&mut page, self.shards);
         topics::render(&mut page, self.shards);
         broker::render(&mut page, self.broker, self.shards);
@@ -119,7 +122,7 @@ fn kafka_requests(page: &mut Page, shards: &[ShardSnapshot]) {
                 .merge(latency);
         }
     }
-    let help = "Time from the first byte of a Kafka request until its response is queued, by API.";
+    let help = "Time from the arrival of a Kafka request until its response is queued, by API.";
     let mut family = page.family(
         "kafka_request_duration",
         Kind::Histogram,
@@ -154,6 +157,24 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
     }
 }
 
+fn pauses(page: &mut Page, shards: &[ShardSnapshot]) {
+    let mut render = |name, unit, help, value: fn(PauseTotal) -> f64| {
+        let mut family = page.family(name, Kind::Counter, unit, help);
+        for shard in shards {
+            for (cause, total) in PauseCause::ALL.into_iter().zip(shard.pauses) {
+                let labels = format_args!("shard=\"{}\",cause=\"{}\"", shard.shard(), cause.name());
+                family.sample(labels, value(total));
+            }
+        }
+    };
+    let help = "Times that the shard did not serve clients for 50 ms or more, by cause.";
+    render("shard_pauses", Unit::Count, help, |it| it.count as f64);
+    let help = "Total length of the shard's pauses, by cause.";
+    render("shard_pause", Unit::Seconds, help, |it| {
+        it.time.as_secs_f64()
+    });
+}
+
 fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Time that batches spent in each processing stage.";
     let mut family = page.family("stage_duration", Kind::Histogram, Unit::Seconds, help);
@@ -167,7 +188,7 @@ fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
         }
     }
     // A separate metric, so that a sum over the stages does not count each write twice.
-    let help = "Time from the first byte of a write to its acknowledgement: the `total` row.";
+    let help = "Time from the arrival of a write to its acknowledgement: the `total` row.";
     let mut family = page.family("write_duration", Kind::Histogram, Unit::Seconds, help);
     for shard in shards {
         let labels = format!("shard=\"{}\"", shard.shard());

@@ -116,8 +116,8 @@ mod tests {
             },
             peer: IpAddr::from([127, 0, 0, 1]),
             protocol: "native",
-            trace: Trace::begin(100, nanos),
-            ack_nanos: 0,
+            trace: Trace::default(),
+            ack_nanos: nanos,
         }
     }
 

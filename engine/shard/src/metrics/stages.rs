@@ -22,7 +22,7 @@ use millrace_net::Stint;
 use super::series::Series;
 use crate::notice::Notice;
 
-/// Maximum number of watched topics. Each costs up to 482 KiB per shard and one comparison per
+/// Maximum number of watched topics. Each costs up to 535 KiB per shard and one comparison per
 /// batch.
 pub const MAX_WATCHED_TOPICS: usize = 8;
 
@@ -69,6 +69,8 @@ pub struct StageRecorder {
     in_minute: Activity,
     /// Activity since the last history step.
     in_step: Activity,
+    /// Activity since the last tick of the pause timer.
+    in_tick: Activity,
     /// The start of the current history step, or `None` while the shard is idle.
     step_ms: Cell<Option<u64>>,
 }
@@ -108,6 +110,7 @@ impl StageRecorder {
             minutes: RefCell::default(),
             in_minute: Activity::default(),
             in_step: Activity::default(),
+            in_tick: Activity::default(),
             step_ms: Cell::new(None),
         }
     }
@@ -123,6 +126,7 @@ impl StageRecorder {
         change(&mut self.all.borrow_mut());
         self.in_minute.note();
         self.in_step.note();
+        self.in_tick.note();
         for watched in self.watched.borrow_mut().iter_mut() {
             if watched.topic == topic {
                 change(&mut watched.series);
@@ -183,6 +187,16 @@ impl StageRecorder {
     /// Waits until there are new values to snapshot.
     pub(crate) async fn fresh(&self) {
         self.in_minute.fresh().await;
+    }
+
+    /// Waits until [`StageRecorder::take_traffic`] would return true.
+    pub(crate) async fn traffic(&self) {
+        self.in_tick.fresh().await;
+    }
+
+    /// Returns whether a batch was produced or consumed since the last call.
+    pub(crate) fn take_traffic(&self) -> bool {
+        self.in_tick.is_fresh.take()
     }
 
     /// Stores a snapshot, and drops expired topic watches. May yield after each histogram.

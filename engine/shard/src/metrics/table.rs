@@ -50,10 +50,10 @@ macro_rules! table {
 table! {
     /// A metric that only increases.
     Counter {
-        "Bytes of frames that producers sent." BytesIn = "produced", Bytes;
+        "Bytes of record batches that were appended." BytesIn = "produced", Bytes;
         "Batches that were appended." BatchesIn = "produced_batches", Count;
         "Records that were appended." RecordsIn = "produced_records", Count;
-        "Bytes of frames handed to consumers." BytesOut = "consumed", Bytes;
+        "Bytes of record batches handed to consumers." BytesOut = "consumed", Bytes;
         "Batches handed to consumers." BatchesOut = "consumed_batches", Count;
         "Records handed to consumers." RecordsOut = "consumed_records", Count;
         "Records handed to consumers by this broker as a follower." FollowerRecordsOut = "consumed_records_as_follower", Count;
@@ -95,7 +95,8 @@ table! {
         "Times a task blocked the shard for longer than shard.stall.ms." Stalls = "stalls", Count;
         "Times a listing or another large request paused to let other work run." ListingPauses = "listing_pauses", Count;
         "Microseconds that the shard's thread ran." CpuMicros = "cpu_microseconds", Count;
-        "Microseconds in which tasks ran. The remaining thread time was spent polling." TaskMicros = "task_microseconds", Count;
+        "Microseconds that the shard's thread waited for a CPU." RunQueueMicros = "run_queue_microseconds", Count;
+        "Microseconds that elapsed in tasks, including preemption." TaskMicros = "task_microseconds", Count;
         "Control requests answered." Requests = "requests", Count;
         "Control requests answered with an error." RequestErrors = "request_errors", Count;
         "Times a stream waited for memory." BudgetWaits = "memory_waits", Count;

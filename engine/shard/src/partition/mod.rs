@@ -64,7 +64,7 @@ use crate::metrics::Stage;
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
-use crate::trace::Trace;
+use crate::trace::{Reception, Trace};
 use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
@@ -161,6 +161,19 @@ impl BatchInput<'_> {
         }
     }
 
+    /// Returns the size without the frame's header and padding, which is the same in both protocols.
+    fn batch_len(&self) -> usize {
+        match self {
+            Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => {
+                // The field follows the magic, the checksum and the length of the frame.
+                let at = 3 * size_of::<u32>();
+                let mut field = chunks.iter().flatten().skip(at).copied();
+                u32::from_le_bytes(std::array::from_fn(|_| field.next().unwrap_or(0))) as usize
+            }
+            _ => self.len(),
+        }
+    }
+
     fn stamp(&self) -> Option<ProducerStamp> {
         match self {
             Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => stamp_of_frame(chunks),
@@ -176,7 +189,7 @@ pub struct ProducedBatch<'a> {
     /// The batch's memory permit, unless the recipient of the result holds it until settlement.
     pub memory: Option<Permit>,
     /// Time taken to receive the batch or the request that contains it.
-    pub receive_nanos: u64,
+    pub reception: Reception,
     /// Arrival time of the last byte.
     pub whole: Instant,
     /// Time at which the batch left the queue.
@@ -283,6 +296,11 @@ impl Partition {
         self.log.may_append_in_transaction(stamp, None)
     }
 
+    /// Returns the bytes consumed since the partition was opened.
+    pub(crate) fn consumed_bytes(&self) -> u64 {
+        self.stats.consumed_bytes.get()
+    }
+
     /// Counts the data sent to a consumer in the metrics.
     pub fn count_out(&self, run: &crate::pages::Run) {
         self.stats.consumed(run, self.follows());
@@ -385,7 +403,7 @@ impl Partition {
     /// The reason why the batch is rejected.
     pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
-        let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
+        let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
             .spent(&mut trace, Stage::Queue, turn - produced.whole);
         let result = self.take(sent, produced.acks);

@@ -17,6 +17,7 @@ pub(super) struct PartitionStats {
     topic: TopicId,
     metrics: ShardMetrics,
     produced: Cell<ProducedTotals>,
+    pub(super) consumed_bytes: Cell<u64>,
     /// The totals of the topic on this shard, from the partition's first traffic.
     topic_totals: OnceCell<Rc<Cell<Traffic>>>,
     /// The last observed readable end, and the time at which it was first seen.
@@ -36,6 +37,7 @@ impl PartitionStats {
             topic,
             metrics,
             produced: Cell::default(),
+            consumed_bytes: Cell::default(),
             topic_totals: OnceCell::new(),
             readable: Cell::new((readable_end, millrace_runtime::now())),
         }
@@ -73,19 +75,21 @@ impl PartitionStats {
     /// Counts the data sent to a consumer.
     pub(super) fn consumed(&self, run: &Run, as_follower: bool) {
         let bytes = run.as_bytes();
-        let (mut batches, mut records) = (0, 0);
+        let (mut batches, mut records, mut len) = (0, 0, 0);
         for batch in run.batches() {
             batches += 1;
+            len += batch.len() as u64;
             records += u64::from(records_in(&bytes[batch]));
         }
-        self.metrics.add(Counter::BytesOut, bytes.len() as u64);
+        self.metrics.add(Counter::BytesOut, len);
+        self.consumed_bytes.set(self.consumed_bytes.get() + len);
         self.metrics.add(Counter::BatchesOut, batches);
         self.metrics.add(Counter::RecordsOut, records);
         if as_follower {
             self.metrics.add(Counter::FollowerRecordsOut, records);
         }
         self.traffic(Traffic {
-            out_bytes: bytes.len() as u64,
+            out_bytes: len,
             out_records: records,
             ..Traffic::default()
         });

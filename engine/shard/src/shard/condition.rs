@@ -85,7 +85,7 @@ pub(super) async fn write<D: Disk>(
 async fn spread(shard: &Rc<Shard>) {
     let mut before = Condition::default();
     while let Some(condition) = shard.controller.next_condition().await {
-        log(before, condition);
+        log(shard, before, condition);
         before = condition;
         for other in shard.all_shards() {
             let sender = Rc::clone(shard);
@@ -98,9 +98,14 @@ async fn spread(shard: &Rc<Shard>) {
     }
 }
 
-fn log(before: Condition, after: Condition) {
+fn log(shard: &Shard, before: Condition, after: Condition) {
     match after.disk {
         fault if fault == before.disk => {}
+        Some(DiskFault::Slow | DiskFault::Hung) if shard.is_cpu_throttled() => {
+            millrace_log::error!(
+                "writes are slow while the CPU quota throttles this broker: raise the quota; other brokers take over the partitions that have enough healthy replicas"
+            )
+        }
         Some(fault) => millrace_log::error!(
             "the disk is {fault}: other brokers take over the partitions that have enough healthy replicas"
         ),

@@ -188,6 +188,7 @@ impl Shard {
             scrubber: Scrubber::default(),
             is_releasing_spares: false.into(),
             task_watch: parts.task_watch,
+            pause_timer: super::pause_timer::PauseTimer::default(),
             config: LiveConfig::new(Config::clone(&config)),
         });
         for directory in shard.directories() {
@@ -237,6 +238,9 @@ impl Shard {
         tasks::background(scrubber::run(Rc::clone(self)));
         self.learn_cordons();
         self.watch_directories();
+        if self.task_watch.pauses().has_watchdog {
+            tasks::foreground(super::pause_timer::run(Rc::clone(self)));
+        }
         let minutes = maintenance::keep_minutes(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));
         let history = maintenance::keep_history(Rc::clone(self));

@@ -34,6 +34,7 @@ mod opening;
 mod openings;
 pub mod pace;
 mod partitions;
+mod pause_timer;
 pub mod port;
 pub mod presence;
 mod producer_ids;
@@ -149,6 +150,7 @@ pub struct Shard {
     moves: moves::Moves,
     is_reporting_cordons: Cell<bool>,
     task_watch: Arc<TaskWatch>,
+    pause_timer: pause_timer::PauseTimer,
 }
 
 impl Shard {

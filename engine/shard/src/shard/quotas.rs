@@ -31,6 +31,8 @@ pub struct Accounts {
     open: Mutex<Open>,
     /// When the last delay by each kind of quota ends, or zero if there was none.
     throttled_until_ms: [AtomicU64; Quota::ALL.len()],
+    /// The clients that each kind of quota delayed last.
+    throttled_clients: Mutex<BTreeMap<Quota, Arc<SharedBy>>>,
 }
 
 type Key = (Quota, SharedBy);
@@ -53,6 +55,7 @@ pub struct SharedAccount {
 #[derive(Debug)]
 pub struct Meter {
     quota: Quota,
+    clients: Arc<SharedBy>,
     account: SharedAccount,
     allowance: RefCell<Allowance>,
 }
@@ -156,6 +159,7 @@ impl Meter {
         if grant.wait_ms > 0 {
             let until = &self.account.all.throttled_until_ms[self.quota as usize];
             until.fetch_max(now.saturating_add(grant.wait_ms), Ordering::Relaxed);
+            lock(&self.account.all.throttled_clients).insert(self.quota, Arc::clone(&self.clients));
         }
         Duration::from_millis(grant.wait_ms)
     }
@@ -198,6 +202,20 @@ impl ShardQuotas {
             (until > 0).then(|| (quota.name().to_owned(), now.saturating_sub(until)))
         });
         throttled.collect()
+    }
+
+    /// Describes the clients that each kind of quota delayed last.
+    pub fn throttled_clients(&self) -> BTreeMap<String, String> {
+        let describe = |clients: &SharedBy| match clients {
+            SharedBy::User(user) => format!("user {user:?}"),
+            SharedBy::Client(client) => format!("client {client:?}"),
+            SharedBy::UserClient(user, client) => format!("client {client:?} of user {user:?}"),
+            SharedBy::Address(address) => format!("address {address}"),
+        };
+        let all = lock(&self.accounts.throttled_clients);
+        all.iter()
+            .map(|(quota, it)| (quota.name().to_owned(), describe(it)))
+            .collect()
     }
 
     /// Resolves when the quotas change.
@@ -249,6 +267,7 @@ impl ShardQuotas {
         let meter = Rc::new(Meter {
             quota,
             account,
+            clients: Arc::new(limit.shared_by.clone()),
             allowance: RefCell::default(),
         });
         meters.insert(key, Rc::downgrade(&meter));

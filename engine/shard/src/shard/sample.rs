@@ -5,10 +5,12 @@ use std::collections::BinaryHeap;
 
 use millrace_latency::sample::{PartitionSample, ShardCounters, ShardSample};
 use millrace_model::Companion;
+use millrace_net::pauses::PauseCause;
 
 use super::Shard;
 use super::snapshot::gather_ring;
 use crate::metrics::{Counter, Stage};
+use crate::partition::troubles::TroubleKind;
 
 /// Maximum partitions in a broker's sample, which then fits a native response even with the longest
 /// topic names.
@@ -19,7 +21,25 @@ impl Shard {
     pub async fn sample(&self) -> ShardSample {
         self.gather_services().await;
         let replicas = self.replicas.get();
+        self.endpoints.gather(&self.metrics);
+        let pauses = PauseCause::ALL
+            .into_iter()
+            .zip(self.pauses())
+            .filter(|(_, it)| it.count > 0);
+        let requests = self.metrics.latencies().requests().into_iter();
+        let full = self
+            .troubles()
+            .into_iter()
+            .filter(|it| it.kind == TroubleKind::DiskFull);
         let mut sample = ShardSample {
+            paused_us: pauses
+                .map(|(cause, it)| (cause.name().to_owned(), it.time.as_micros() as u64))
+                .collect(),
+            requests: requests
+                .map(|(api, it)| (api.to_owned(), it.histogram.len()))
+                .collect(),
+            errors: self.metrics.errors(),
+            full_partitions: full.count() as u64,
             counters: self.counters(),
             memory_waiters: self.budget().waiters() as u64,
             follower_waits: replicas
@@ -43,7 +63,7 @@ impl Shard {
         ShardCounters {
             cpu_us: counter(Counter::CpuMicros),
             task_us: counter(Counter::TaskMicros),
-            run_queue_us: run_queue_nanos().unwrap_or(0) / 1000,
+            run_queue_us: counter(Counter::RunQueueMicros),
             batches: counter(Counter::BatchesIn),
             bytes_in: counter(Counter::BytesIn),
             bytes_out: counter(Counter::BytesOut),
@@ -63,6 +83,14 @@ impl Shard {
             memory_waits: counter(Counter::BudgetWaits),
             quic_sent: counter(Counter::QuicPacketsSent),
             quic_lost: counter(Counter::QuicPacketsLost),
+            connections: counter(Counter::ConnectionsOpened)
+                + counter(Counter::KafkaConnectionsOpened),
+            duplicates: counter(Counter::Duplicates),
+            rebalances: counter(Counter::GroupRebalances),
+            isr_shrinks: counter(Counter::IsrShrinks),
+            compacted_bytes: counter(Counter::CompactedBytes),
+            scrubbed_bytes: counter(Counter::Scrubbed),
+            lock_timeouts: counter(Counter::ShareLockTimeouts),
         }
     }
 
@@ -86,22 +114,29 @@ impl Shard {
                     *sample.out_of_sync.entry(replica.0).or_default() += 1;
                 }
             }
-            recent.push((Reverse(partition.readable_since()), log, bytes));
+            // Delayed records are produced long before they can be consumed.
+            let consumed = if waiting.is_some() {
+                0
+            } else {
+                partition.consumed_bytes()
+            };
+            let end = partition.readable_end().0;
+            recent.push((
+                Reverse(partition.readable_since()),
+                log,
+                [bytes, consumed, end],
+            ));
             if recent.len() > limit {
                 recent.pop();
             }
         }
-        let named = pace.map(recent, |(_, log, bytes)| PartitionSample {
+        let named = pace.map(recent, |(_, log, [bytes, consumed, end])| PartitionSample {
             topic: self.metadata.name(log.topic).to_string(),
             partition: log.partition.0,
             bytes,
+            consumed,
+            end: Some(end),
         });
         sample.partitions = named.await;
     }
-}
-
-/// Returns the time for which the calling thread has waited for a CPU.
-fn run_queue_nanos() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split_whitespace().nth(1)?.parse().ok()
 }

@@ -13,7 +13,7 @@ use millrace_storage::JournalStats;
 
 use super::Shard;
 use crate::clock;
-use crate::metrics::{Counter, Gauge, ShardMetrics, ShardSnapshot, thread_time};
+use crate::metrics::{Counter, Gauge, SchedulerStats, ShardMetrics, ShardSnapshot, thread_time};
 use crate::partition::BlockingTransaction;
 use crate::partition::troubles::{Trouble, TroubleKind};
 
@@ -32,6 +32,7 @@ impl Shard {
             .await;
         let mut snapshot = self.metrics.snapshot();
         snapshot.topics = topics;
+        snapshot.pauses = self.pauses();
         snapshot
     }
 
@@ -207,4 +208,8 @@ pub(super) fn gather_ring(metrics: &ShardMetrics) {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     metrics.add(Counter::TaskMicros, micros(done.ran));
     metrics.reach(Counter::CpuMicros, micros(thread_time()));
+    metrics.reach(
+        Counter::RunQueueMicros,
+        micros(SchedulerStats::open().read().waiting),
+    );
 }

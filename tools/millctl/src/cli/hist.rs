@@ -2,18 +2,26 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use millrace_client::Client;
+use millrace_latency::page::page;
+use millrace_latency::{Comparison, Document, VERSION};
+use millrace_model::Timestamp;
 
 use super::exit::{Exit, Failure};
 use super::output::{Output, note};
 use super::scope::{EARLIER_RELEASE, Scope};
+use super::time::{parse_seconds, parse_timestamp};
+
+/// The windows that brokers keep.
+const WINDOWS: [&str; 4] = ["start", "1m", "5m", "10m"];
 
 /// Show latency histograms for each stage of a write and each Kafka API, over all brokers.
 #[derive(Debug, Args)]
 pub(super) struct Hist {
-    /// Show only this stage: receive, queue, append, device, replicate, ack, total or deliver.
+    /// Show only this stage: socket, receive, queue, append, device, replicate, ack, total or deliver.
     #[arg(long)]
     stage: Option<String>,
     /// Show only this shard of each broker.
@@ -23,9 +31,19 @@ pub(super) struct Hist {
     /// after the last.
     #[arg(long, conflicts_with = "window")]
     topic: Option<String>,
-    /// The time window: start (since the broker started), 1m, 5m or 10m.
+    /// The time window: start (since the broker started), 1m, 5m or 10m. Any other duration is
+    /// recorded, as with --record.
     #[arg(long)]
     window: Option<String>,
+    /// Record from now for this long, such as 30s.
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, conflicts_with = "window")]
+    record: Option<Duration>,
+    /// Also save the histograms to this file, for --compare.
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+    /// Compare with saved histograms. With two files, compare them without a broker.
+    #[arg(long, value_name = "FILE", num_args = 1..=2, action = clap::ArgAction::Set, conflicts_with_all = ["format", "per_shard"])]
+    compare: Vec<PathBuf>,
     /// Also show each shard separately.
     #[arg(long)]
     per_shard: bool,
@@ -45,6 +63,15 @@ pub(super) struct Slow {
     /// Show only batches from this shard's connections.
     #[arg(long)]
     shard: Option<u8>,
+    /// Show only batches of this topic.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Show only batches since this time, such as 30s, '2 minutes ago' or 2026-11-22T13:29:15Z.
+    #[arg(long, visible_alias = "window", value_name = "TIME", value_parser = parse_time)]
+    since: Option<Timestamp>,
+    /// Show only batches up to this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Timestamp>,
     /// Maximum number of batches to show.
     #[arg(long, default_value_t = 50)]
     limit: usize,
@@ -100,9 +127,82 @@ impl Hist {
             .with("stage", self.stage.as_ref())
             .with("shard", self.shard)
             .with("topic", self.topic.as_ref())
-            .with("window", self.window.as_ref())
+            .with(
+                "window",
+                self.window.as_deref().filter(|it| WINDOWS.contains(it)),
+            )
             .with("per", self.per_shard.then_some("shard"))
             .text
+    }
+
+    /// Returns whether the command compares two files.
+    pub(super) fn is_offline(&self) -> bool {
+        self.compare.len() == 2
+    }
+
+    fn recording_time(&self) -> Result<Option<Duration>, Failure> {
+        match self.window.as_deref().filter(|it| !WINDOWS.contains(it)) {
+            None => Ok(self.record),
+            Some(window) => parse_seconds(window).map(Some).map_err(|_| {
+                Failure::usage(format!(
+                    "window must be one of {}, or a duration to record, not `{window}`",
+                    WINDOWS.join(", ")
+                ))
+            }),
+        }
+    }
+
+    async fn read(&self, client: &Client) -> Result<Document, Failure> {
+        let text = fetch(client, self.scope, &self.path(Format::Json)).await?;
+        parse(&text)
+            .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
+    }
+
+    async fn record(&self, client: &Client, time: Duration) -> Result<Document, Failure> {
+        let before = self.read(client).await?;
+        note(&format!("recording for {time:?}"));
+        let end = tokio::time::Instant::now() + time;
+        loop {
+            // Queries keep the recording of a topic alive.
+            let next = end.min(tokio::time::Instant::now() + Duration::from_secs(300));
+            tokio::time::sleep_until(next).await;
+            let after = self.read(client).await?;
+            if next < end {
+                continue;
+            }
+            if !after.continues(&before) {
+                return Err(Failure::new(
+                    Exit::Connection,
+                    "a broker restarted or did not respond during the recording",
+                ));
+            }
+            return Ok(Document {
+                window: "recording".to_owned(),
+                ..after.since(&before)
+            });
+        }
+    }
+
+    fn show_comparison(
+        &self,
+        before: &Document,
+        after: &Document,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let comparison = Comparison::new(before, after);
+        let text = if output.is_json() {
+            json(&comparison)
+        } else {
+            comparison.to_string()
+        };
+        self.show(text, output)
+    }
+
+    fn show(&self, text: String, output: &Output) -> Result<(), Failure> {
+        match &self.output {
+            None => output.bytes(with_line_end(text).as_bytes()),
+            Some(file) => write(file, &text),
+        }
     }
 }
 
@@ -111,16 +211,86 @@ pub(super) async fn hist(client: &Client, hist: &Hist, output: &Output) -> Resul
         true => Format::Json,
         false => hist.format,
     };
-    let path = hist.path(format);
-    let text = fetch(client, hist.scope, &path).await?;
-    match &hist.output {
-        None => output.bytes(with_line_end(text).as_bytes()),
-        Some(file) => std::fs::write(file, text).map_err(|error| {
-            Failure::new(
-                Exit::Other,
-                format!("cannot write {}: {error}", file.display()),
-            )
-        }),
+    let time = hist.recording_time()?;
+    let baseline = hist.compare.first().map(|it| load(it)).transpose()?;
+    if time.is_none() && baseline.is_none() && hist.save.is_none() {
+        return hist.show(fetch(client, hist.scope, &hist.path(format)).await?, output);
+    }
+    if format == Format::Hgrm && hist.stage.is_none() {
+        return Err(Failure::usage("hgrm requires a single stage; add --stage"));
+    }
+    let document = match time {
+        Some(time) => hist.record(client, time).await?,
+        None => hist.read(client).await?,
+    };
+    // A recording is shown even if it cannot be saved.
+    let saved = hist
+        .save
+        .as_ref()
+        .map_or(Ok(()), |file| write(file, &json(&document)));
+    let text = match (baseline, format) {
+        (Some(baseline), _) => {
+            return saved.and(hist.show_comparison(&baseline, &document, output));
+        }
+        (None, Format::Text) => document.to_string(),
+        (None, Format::Json) => json(&document),
+        (None, Format::Hgrm) => document.stages.iter().map(|it| it.latency.hgrm()).collect(),
+        (None, Format::Html) => page(&[document]),
+    };
+    saved.and(hist.show(text, output))
+}
+
+pub(super) fn compare_files(hist: &Hist, output: &Output) -> Result<(), Failure> {
+    let has_filter = [&hist.stage, &hist.topic, &hist.window]
+        .into_iter()
+        .any(Option::is_some);
+    if has_filter
+        || hist.shard.is_some()
+        || hist.record.is_some()
+        || hist.save.is_some()
+        || !hist.scope.is_cluster()
+    {
+        return Err(Failure::usage(
+            "a comparison of two files accepts only --output and --json",
+        ));
+    }
+    hist.show_comparison(&load(&hist.compare[0])?, &load(&hist.compare[1])?, output)
+}
+
+fn parse(text: &str) -> Option<Document> {
+    let document: Document = serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()?;
+    (document.version == VERSION).then_some(document)
+}
+
+fn json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("all map keys are strings")
+}
+
+fn load(file: &std::path::Path) -> Result<Document, Failure> {
+    let name = file.display();
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    parse(&text).ok_or_else(|| {
+        Failure::usage(format!(
+            "{name} was not written by `millctl hist --save` or `--json`"
+        ))
+    })
+}
+
+fn write(file: &std::path::Path, text: &str) -> Result<(), Failure> {
+    std::fs::write(file, text).map_err(|error| {
+        Failure::new(
+            Exit::Other,
+            format!("cannot write {}: {error}", file.display()),
+        )
+    })
+}
+
+/// Parses a time, or a duration before now.
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    match parse_seconds(text) {
+        Ok(age) => Ok(Timestamp(super::time::now_ms() - age.as_millis() as i64)),
+        Err(_) => parse_timestamp(text),
     }
 }
 
@@ -131,6 +301,9 @@ pub(super) async fn slow(client: &Client, slow: &Slow, output: &Output) -> Resul
             Some(if output.is_json() { "json" } else { "text" }),
         )
         .with("shard", slow.shard)
+        .with("topic", slow.topic.as_ref())
+        .with("since_ms", slow.since.map(|it| it.0))
+        .with("until_ms", slow.until.map(|it| it.0))
         .with("limit", Some(slow.limit))
         .text;
     let text = fetch(client, slow.scope, &path).await?;
@@ -163,6 +336,9 @@ mod tests {
             shard: Some(1),
             topic: None,
             window: Some("5m".to_owned()),
+            record: None,
+            save: None,
+            compare: Vec::new(),
             per_shard: true,
             format: Format::Hgrm,
             output: None,

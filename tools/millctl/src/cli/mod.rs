@@ -198,6 +198,7 @@ fn run(millctl: Millctl) -> Result<(), Failure> {
             data_dir,
             password,
         }) => user::reset(&name, &data_dir, &password, &output),
+        Command::Hist(hist) if hist.is_offline() => hist::compare_files(&hist, &output),
         online => {
             let runtime = tokio::runtime::Builder::new_multi_thread()
                 .enable_all()

@@ -478,6 +478,32 @@ fn latencies_are_shown_by_stage_by_batch_and_by_core() {
     assert!(page.contains("<svg"), "{page}");
     let slow = json(&broker.ok(&["slow", "--json"], b""));
     assert_eq!(slow["batches"][0]["topic"], "t");
+    broker.ok(&["topic", "create", "other"], b"");
+    for (option, value, is_listed) in [
+        ("--topic", "t", true),
+        ("--topic", "other", false),
+        ("--since", "1h", true),
+        ("--until", "1 hour ago", false),
+    ] {
+        let slow = json(&broker.ok(&["slow", "--json", option, value], b""));
+        assert_eq!(
+            slow["batches"][0].is_object(),
+            is_listed,
+            "{option} {value}"
+        );
+    }
+    let saved = directory.path().join("saved.json");
+    let saved = saved.to_str().unwrap();
+    broker.fails(2, &["hist", "--compare", saved], b"");
+    broker.ok(&["hist", "--save", saved], b"");
+    let same = json(&broker.ok(&["hist", "--json", "--compare", saved, saved], b""));
+    assert_eq!(same["rows"][0]["name"], "socket");
+    assert_eq!(same["rows"][0]["before"], same["rows"][0]["after"]);
+    let idle = json(&broker.ok(
+        &["hist", "--json", "--record", "10ms", "--compare", saved],
+        b"",
+    ));
+    assert!(idle["rows"][0]["before"].is_object() && idle["rows"][0]["after"].is_null());
     let top = text(broker.ok(&["top", "--once"], b""));
     assert!(top.contains("BUSY%") && top.contains("\nall "), "{top}");
     broker.fails(3, &["hist", "--topic", "nothing"], b"");

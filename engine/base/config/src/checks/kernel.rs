@@ -105,6 +105,31 @@ impl Kernel {
         texts.filter_map(|text| total_wait(&text)).sum()
     }
 
+    /// Returns the cumulative time for which CPU quotas have throttled the process's cgroups, summed
+    /// over the CPUs.
+    pub fn throttled(&self) -> Duration {
+        let groups = self.unified_groups().chain(self.legacy_groups("cpu"));
+        let time = |line: &str| match line.split_once(' ')? {
+            ("throttled_usec", time) => time.parse().ok().map(Duration::from_micros),
+            ("throttled_time", time) => time.parse().ok().map(Duration::from_nanos),
+            _ => None,
+        };
+        groups
+            .filter_map(|it| text(&it.join("cpu.stat"))?.lines().find_map(time))
+            .sum()
+    }
+
+    /// Returns the cumulative steal time of each CPU.
+    pub fn stolen(&self) -> Vec<Duration> {
+        let stat = text(&self.root.join("proc/stat")).unwrap_or_default();
+        let cpus = stat.lines().skip(1).take_while(|it| it.starts_with("cpu"));
+        // The eighth value, in hundredths of a second: see proc_stat(5).
+        let ticks = cpus.filter_map(|it| it.split_whitespace().nth(8)?.parse::<u64>().ok());
+        ticks
+            .map(|it| Duration::from_millis(it.saturating_mul(10)))
+            .collect()
+    }
+
     fn machine(&self) -> Option<AvailableMemory> {
         let info = text(&self.root.join("proc/meminfo"))?;
         let bytes = |name: &str| {

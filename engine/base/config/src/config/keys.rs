@@ -337,7 +337,8 @@ settings! {
     /// Time that an active shard polls for work before it sleeps, or up to four times as long for
     /// events that usually arrive soon. An idle shard always sleeps.
     shard_spin: Period = "shard.spin", "0s", Restart;
-    /// Time after which a task that blocks its shard is logged by name. 0 disables the check.
+    /// Time after which a task that blocks its shard is logged by name. 0 disables the check,
+    /// and the detection of pauses.
     shard_stall: Period = "shard.stall.ms", "500", Restart;
     /// I/O backend: uring (io_uring), portable (epoll and threads, which uses more CPU), or auto
     /// for io_uring if the host or container allows it.

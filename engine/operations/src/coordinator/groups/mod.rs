@@ -44,6 +44,7 @@ use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
 use super::{Coordinators, ShardCoordinators, all_here, code_of};
+pub(crate) use report::commits;
 pub use report::report;
 use topics_image::Images;
 

@@ -45,7 +45,7 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
 }
 
 /// Builds the report without the high watermarks.
-async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
+pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
     for of_one in shard.on_all(here).await {

@@ -25,6 +25,7 @@ use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::{Shard, partition_count};
+use millrace_shard::trace::Reception;
 use millrace_wire::MarkerToWrite;
 
 use super::TransactionMachine;
@@ -259,7 +260,7 @@ impl InFlightMarker {
             sent: BatchInput::Marker(&self.ending.marker, self.ending.flow),
             memory: None,
             growth: None,
-            receive_nanos: 0,
+            reception: Reception::default(),
             whole: now,
             turn: now,
             completion: me,

@@ -1,8 +1,8 @@
 //! Rules for the behaviour of clients.
 
-use millrace_latency::words::{micros, size};
+use millrace_latency::words::size;
 
-use super::{MIN_EVENTS, percent, ratio};
+use super::{MIN_EVENTS, any_of, percent, ratio};
 use crate::interval::Interval;
 
 /// Below this size, the fixed cost of a batch far exceeds the cost of its bytes.
@@ -15,8 +15,14 @@ const TINY_BATCH_RATE: f64 = 1000.0;
 /// The fraction of a broker's produce requests that may be in lockstep.
 const LOCKSTEP: f64 = 0.5;
 
-/// The mean produce latency that is not called healthy, even if no rule explains it.
-const HIGH_LATENCY_US: f64 = 50_000.0;
+/// New connections per second from which clients are not reusing them.
+const CHURN_RATE: f64 = 20.0;
+
+/// Requests of one API per second that make a storm, if they also outnumber the batches.
+const STORM_RATE: f64 = 200.0;
+
+/// Fetches that return fewer bytes than a batch header on average are mostly empty.
+const EMPTY_FETCH_BYTES: f64 = 61.0;
 
 pub(super) fn quota(broker: &Interval) -> Option<String> {
     let names = broker.quotas.join(" and ");
@@ -47,8 +53,34 @@ pub(super) fn one_in_flight(broker: &Interval) -> Option<String> {
     })
 }
 
-pub(super) fn high_latency(broker: &Interval) -> Option<String> {
-    let latency = ratio(broker.total.ack_us, broker.total.acks);
-    (broker.total.acks >= MIN_EVENTS && latency >= HIGH_LATENCY_US)
-        .then(|| format!("a produce request took {} on average", micros(latency)))
+pub(super) fn rejections(broker: &Interval) -> Option<String> {
+    let errors = broker
+        .errors
+        .iter()
+        .map(|(reason, count)| (reason.as_str(), *count));
+    let all = errors.chain([(
+        "batches sent again after a timeout or a lost connection",
+        broker.total.duplicates,
+    )]);
+    any_of(all.map(|(reason, count)| (count >= MIN_EVENTS).then(|| format!("{count} {reason}"))))
+}
+
+pub(super) fn churn(broker: &Interval) -> Option<String> {
+    let rate = broker.rate(broker.total.connections);
+    (rate >= CHURN_RATE).then(|| format!("clients opened {rate:.0} connections/s"))
+}
+
+pub(super) fn storm(broker: &Interval) -> Option<String> {
+    any_of(broker.requests.iter().map(|(api, &count)| {
+        let is_wasteful = match api.as_str() {
+            "Produce" | "ShareAcknowledge" => false,
+            "Fetch" | "ShareFetch" => ratio(broker.total.bytes_out, count) < EMPTY_FETCH_BYTES,
+            // Each commit is a batch itself.
+            "OffsetCommit" => count > broker.total.acks,
+            _ => count > broker.total.batches,
+        };
+        let rate = broker.rate(count);
+        (is_wasteful && rate >= STORM_RATE)
+            .then(|| format!("clients sent {rate:.0} {api} requests/s"))
+    }))
 }

@@ -1,5 +1,7 @@
 //! Rules for shards that get no CPU time or use all of it.
 
+use millrace_latency::words::micros;
+
 use super::{MIN_EVENTS, any_of, median, percent, ratio};
 use crate::Cause;
 use crate::interval::{Interval, ShardInterval};
@@ -15,6 +17,49 @@ const SATURATED: f64 = 0.7;
 
 /// The fraction of a hot shard's produced bytes from which one partition is the cause.
 const DOMINANT: f64 = 0.6;
+
+/// The fraction of the time that a CPU quota may throttle a broker.
+const THROTTLED: f64 = 0.03;
+
+/// Pauses of one cause are reported from this total, and from this fraction of the time.
+const PAUSED_US: u64 = 200_000;
+const PAUSED: f64 = 0.01;
+
+pub(super) fn quota(broker: &Interval) -> Option<String> {
+    let throttled = broker.host.throttled_us;
+    any_of([
+        (broker.fraction(throttled) >= THROTTLED).then(|| {
+            format!(
+                "its control group was throttled for {}, summed over the CPUs",
+                micros(throttled as f64)
+            )
+        }),
+        paused(broker, "cpu_quota", "by the quota"),
+    ])
+}
+
+pub(super) fn pauses(broker: &Interval) -> Option<String> {
+    any_of([
+        paused(
+            broker,
+            "stopped",
+            "because the process was stopped or frozen",
+        ),
+        paused(broker, "task", "by its own tasks"),
+        paused(broker, "unknown", "in short stops or blocking calls"),
+    ])
+}
+
+fn paused(broker: &Interval, cause: &str, reason: &str) -> Option<String> {
+    let time = *broker.paused_us.get(cause)?;
+    (time >= PAUSED_US && broker.fraction(time) >= PAUSED)
+        .then(|| format!("a shard was paused for {} {reason}", micros(time as f64)))
+}
+
+/// Returns whether the broker stood still at times, which inflates whichever stage was under way.
+pub(super) fn is_interrupted(broker: &Interval) -> bool {
+    quota(broker).is_some() || pauses(broker).is_some()
+}
 
 pub(super) fn stolen(broker: &Interval) -> Option<String> {
     let shard = broker
@@ -35,12 +80,16 @@ pub(super) fn stolen(broker: &Interval) -> Option<String> {
         }),
         (steal >= STEAL && is_steal_relevant)
             .then(|| format!("the hypervisor withheld {} of the CPU time", percent(steal))),
+        paused(broker, "run_queue", "by other threads"),
+        paused(broker, "steal", "by the hypervisor"),
     ])
 }
 
 /// Returns whether a shard may notice completed I/O late.
 pub(super) fn is_short(broker: &Interval) -> bool {
-    stolen(broker).is_some() || broker.shards.iter().any(|it| it.busy >= SATURATED)
+    is_interrupted(broker)
+        || stolen(broker).is_some()
+        || broker.shards.iter().any(|it| it.busy >= SATURATED)
 }
 
 pub(super) fn median_busy(cluster: &[Interval]) -> f64 {

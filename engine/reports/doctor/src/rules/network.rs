@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use millrace_latency::sample::FollowerWait;
-use millrace_latency::words::micros;
+use millrace_latency::words::{micros, size};
+use millrace_latency::{ConnectionEntry, Stage};
 
-use super::{MIN_EVENTS, any_of, median, ratio};
+use super::{MIN_EVENTS, any_of, cpu, median, ratio, stages};
+use crate::Evidence;
 use crate::interval::Interval;
 
 /// The fraction of packets that may be lost. Congestion control causes some loss by design.
@@ -16,6 +18,52 @@ const SLOW_FOLLOWER_US: f64 = 10_000.0;
 
 /// A slow follower takes this many times as long as the median of the others.
 const SLOW_FOLLOWER_FACTOR: f64 = 3.0;
+
+/// A round trip of this length leaves the region.
+const LONG_ROUND_TRIP_US: u64 = 15_000;
+
+/// A connection is blocked if this much was unsent in both samples.
+const BLOCKED_BYTES: u64 = 64 << 10;
+
+pub(super) fn slow_replication(broker: &Interval) -> Option<String> {
+    let shrinks = broker.total.isr_shrinks;
+    any_of([
+        stages::slow(broker, Stage::Replicate).or_else(|| stages::stall(broker, Stage::Replicate)),
+        (shrinks > 0).then(|| format!("followers left the ISR {shrinks} times")),
+    ])
+}
+
+pub(super) fn slow_client(broker: &Interval) -> Option<String> {
+    let clients = || broker.connections.iter().filter(|it| it.broker.is_none());
+    let name = |it: &ConnectionEntry| match &it.client_id {
+        Some(id) => format!("client {id:?} at {}", it.peer),
+        None => it.peer.clone(),
+    };
+    // QUIC measures round trips in the process, so they include waits for the CPU.
+    let is_short = cpu::is_short(broker);
+    let distant = clients()
+        .find(|it| it.round_trip_us >= LONG_ROUND_TRIP_US && (it.protocol == "kafka" || !is_short));
+    let blocked = clients().find(|it| it.unsent_bytes >= BLOCKED_BYTES);
+    let uploads =
+        stages::slow(broker, Stage::Receive).or_else(|| stages::stall(broker, Stage::Receive));
+    any_of([
+        distant.map(|it| {
+            format!(
+                "a round trip to {} takes {}",
+                name(it),
+                micros(it.round_trip_us as f64)
+            )
+        }),
+        blocked.map(|it| {
+            format!(
+                "{} waited to be sent to {}",
+                size(it.unsent_bytes as f64),
+                name(it)
+            )
+        }),
+        uploads.filter(|_| broker.total.memory_waits == 0 && !cpu::is_interrupted(broker)),
+    ])
+}
 
 pub(super) fn packet_loss(broker: &Interval) -> Option<String> {
     let (total, host) = (&broker.total, &broker.host);
@@ -61,7 +109,35 @@ impl Followers {
             }
         }
         all.waits.retain(|_, waits| waits.batches >= MIN_EVENTS);
+        // A paused leader finds all followers slow, and the wait for a paused follower that is fenced
+        // is charged to the one that remains.
+        let paused: Vec<u32> = cluster
+            .iter()
+            .filter(|it| cpu::pauses(it).is_some())
+            .map(|it| it.broker)
+            .collect();
+        all.waits
+            .retain(|id, _| paused.is_empty() || paused.contains(id));
         all
+    }
+
+    /// Returns the brokers whose partitions have no leader, or that are silent and out of sync.
+    pub(super) fn unavailable(&self, cluster: &[Interval]) -> Vec<Evidence> {
+        let mut all = BTreeMap::new();
+        for (&broker, &count) in &self.out_of_sync {
+            if count > 0 && cluster.iter().all(|it| it.broker != broker) {
+                all.insert(
+                    broker,
+                    format!("it was not observed, and {count} of its replicas stayed out of sync"),
+                );
+            }
+        }
+        for (&broker, count) in cluster.iter().flat_map(|it| &it.leaderless) {
+            all.insert(broker, format!("{count} of its partitions have no leader"));
+        }
+        all.into_iter()
+            .map(|(broker, text)| Evidence { broker, text })
+            .collect()
     }
 
     pub(super) fn slow(&self, broker: &Interval) -> Option<String> {

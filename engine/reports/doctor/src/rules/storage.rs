@@ -1,8 +1,9 @@
 //! Rules for the disk and for memory.
 
+use millrace_latency::Stage;
 use millrace_latency::words::{micros, size};
 
-use super::{MIN_EVENTS, any_of, cpu, percent, ratio};
+use super::{MIN_EVENTS, any_of, cpu, median, percent, ratio, stages};
 use crate::interval::Interval;
 
 /// The mean latency of slow writes. Network volumes take a few milliseconds when they are healthy.
@@ -31,17 +32,72 @@ const COLD_FRACTION: f64 = 0.25;
 /// Consumers that read this many times the produced bytes are probably replaying old data.
 const REPLAY_FACTOR: f64 = 10.0;
 
-pub(super) fn exhausted_iops(broker: &Interval) -> Option<String> {
-    slow_writes(broker).filter(|_| has_many_small_writes(broker))
+/// A disk stands out if its writes take this many times as long as those of the other brokers, plus
+/// the margin.
+const OUTLIER_FACTOR: f64 = 3.0;
+const OUTLIER_MARGIN_US: f64 = 4_000.0;
+
+/// Disk reads are amplified from this multiple of the consumed bytes.
+const AMPLIFICATION: f64 = 3.0;
+
+/// The medians of the other brokers.
+pub(super) struct Peers {
+    /// Zero if they wrote too little.
+    write_us: f64,
+    cpu_wait: f64,
 }
 
-pub(super) fn slow_device(broker: &Interval) -> Option<String> {
+impl Peers {
+    pub(super) fn of(cluster: &[Interval], broker: &Interval) -> Self {
+        let others = || cluster.iter().filter(|it| it.broker != broker.broker);
+        Self {
+            write_us: median(others().filter_map(write_us)),
+            cpu_wait: median(others().map(cpu_wait)),
+        }
+    }
+
+    /// Returns whether the broker's disk is slower than theirs by more than its CPU explains.
+    fn are_faster(&self, broker: &Interval, latency: f64) -> bool {
+        // A shard notices a completed write about as late as a request in its socket.
+        let is_comparable = cpu_wait(broker) <= 2.0 * self.cpu_wait || !cpu::is_short(broker);
+        let delay = broker
+            .mean_us(Stage::Socket)
+            .or(is_comparable.then_some(0.0));
+        let limit = |delay: f64| OUTLIER_FACTOR * self.write_us.max(delay) + OUTLIER_MARGIN_US;
+        self.write_us > 0.0
+            && !cpu::is_interrupted(broker)
+            && delay.is_some_and(|it| latency >= limit(it))
+    }
+}
+
+fn cpu_wait(broker: &Interval) -> f64 {
+    broker.fraction(broker.total.run_queue_us)
+}
+
+pub(super) fn is_slow(broker: &Interval, peers: &Peers) -> bool {
+    exhausted_iops(broker, peers)
+        .or_else(|| slow_device(broker, peers))
+        .is_some()
+}
+
+pub(super) fn full_disk(broker: &Interval) -> Option<String> {
+    let count = broker.full_partitions;
+    (count > 0).then(|| format!("{count} of its partitions reject writes"))
+}
+
+pub(super) fn exhausted_iops(broker: &Interval, peers: &Peers) -> Option<String> {
+    slow_writes(broker, peers).filter(|_| has_many_small_writes(broker))
+}
+
+pub(super) fn slow_device(broker: &Interval, peers: &Peers) -> Option<String> {
     let probe = "the disk probe reports a slow or hung disk";
-    let probe = broker.is_disk_slow.then(|| probe.to_owned());
-    any_of([slow_writes(broker), probe]).filter(|_| exhausted_iops(broker).is_none())
+    let probe = (broker.is_disk_slow && cpu::quota(broker).is_none()).then(|| probe.to_owned());
+    let stall = stages::stall(broker, Stage::Device).filter(|_| !cpu::is_interrupted(broker));
+    any_of([slow_writes(broker, peers).or(stall), probe])
+        .filter(|_| exhausted_iops(broker, peers).is_none())
 }
 
-fn slow_writes(broker: &Interval) -> Option<String> {
+fn write_us(broker: &Interval) -> Option<f64> {
     let total = &broker.total;
     let (count, latency) = match is_journaling(broker) {
         // A batch waits for the write in flight and then for its own.
@@ -54,13 +110,24 @@ fn slow_writes(broker: &Interval) -> Option<String> {
             ratio(total.log_write_us, total.log_writes),
         ),
     };
+    (count >= MIN_EVENTS).then_some(latency)
+}
+
+fn slow_writes(broker: &Interval, peers: &Peers) -> Option<String> {
+    // A quota also throttles the threads that perform the writes.
+    let latency = write_us(broker).filter(|_| cpu::quota(broker).is_none())?;
+    let (total, is_outlier) = (&broker.total, peers.are_faster(broker, latency));
+    let comparison = match is_outlier {
+        true => format!(" (other brokers: {})", micros(peers.write_us)),
+        false => String::new(),
+    };
     let limit = match cpu::is_short(broker) {
         true => SLOW_WRITE_WITHOUT_CPU_US,
         false => SLOW_WRITE_US,
     };
-    (count >= MIN_EVENTS && latency >= limit).then(|| {
+    (is_outlier || latency >= limit).then(|| {
         format!(
-            "a write took {} on average, at {:.0} writes/s and {}/s, with {:.1} logs waiting at a time",
+            "a write took {} on average{comparison}, at {:.0} writes/s and {}/s, with {:.1} logs waiting at a time",
             micros(latency),
             broker.rate(total.device_writes),
             size(broker.rate(total.device_write_bytes)),
@@ -103,6 +170,39 @@ pub(super) fn memory_pressure(broker: &Interval) -> Option<String> {
             )
         }),
     ])
+}
+
+pub(super) fn background_work(broker: &Interval) -> Option<String> {
+    let (replicas, compacted) = (
+        broker.incoming_replicas,
+        broker.rate(broker.total.compacted_bytes),
+    );
+    any_of([
+        (replicas > 0).then(|| format!("{replicas} replicas were being moved to it")),
+        (compacted >= COLD_BYTES_PER_SECOND)
+            .then(|| format!("compaction rewrote {}/s", size(compacted))),
+    ])
+}
+
+pub(super) fn read_amplification(broker: &Interval, cluster: &[Interval]) -> Option<String> {
+    let total = &broker.total;
+    let is_copying =
+        cluster.iter().any(|it| it.incoming_replicas > 0) || !broker.out_of_sync.is_empty();
+    // Compaction reads a segment twice.
+    let background = total.scrubbed_bytes + 2 * total.compacted_bytes;
+    let (read, consumed) = (
+        broker.rate(total.device_read_bytes.saturating_sub(background)),
+        broker.rate(total.bytes_out),
+    );
+    let is_amplified =
+        consumed > 0.0 && read >= COLD_BYTES_PER_SECOND.max(AMPLIFICATION * consumed);
+    (is_amplified && !is_copying && total.cache_misses >= MIN_EVENTS).then(|| {
+        format!(
+            "the disk read {}/s, {:.0} times what consumers received",
+            size(read),
+            read / consumed
+        )
+    })
 }
 
 pub(super) fn cold_readers(broker: &Interval) -> Option<String> {

@@ -80,7 +80,7 @@ mod tests {
             at_ms: 1_000,
             topic: "orders".to_owned(),
             total_us: 500.0,
-            stages_us: vec![100.0, 0.0, 50.0, 300.0, 0.0, 50.0],
+            stages_us: vec![0.0, 100.0, 0.0, 50.0, 300.0, 0.0, 50.0],
             ..SlowEntry::default()
         };
         let spans = of(&batch);

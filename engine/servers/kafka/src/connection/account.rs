@@ -130,6 +130,7 @@ impl Connection {
         let (software, software_version) = account.software.as_deref().cloned().unzip();
         let seconds = |since| now.saturating_duration_since(since).as_secs_f64();
         let in_flight = self.in_flight.get() as u64;
+        let path = self.socket.path();
         Connected {
             id: 0,
             entry: ConnectionEntry {
@@ -141,6 +142,8 @@ impl Connection {
                 software_version,
                 group: account.group.clone(),
                 broker: None,
+                round_trip_us: path.round_trip.as_micros() as u64,
+                unsent_bytes: path.unsent_bytes,
                 since_ms: account.since.0,
                 age_seconds: seconds(account.begun),
                 idle_seconds: seconds(account.last),

@@ -70,6 +70,8 @@ pub(super) struct Frame {
     pub(super) bytes: Bytes,
     /// The memory permit for `bytes`.
     pub(super) memory: Memory,
+    /// When it reached the machine.
+    pub(super) arrived_at: Instant,
     /// When its first bytes were seen.
     pub(super) begun: Instant,
     /// When its last byte arrived.
@@ -129,6 +131,8 @@ pub(super) struct Frames<'a> {
     pending: BytesMut,
     /// Whether the last read was short. Waiting for readiness is then cheaper than reading again.
     is_drained: bool,
+    /// When the previous frame reached the machine.
+    last_arrival: Option<Instant>,
     stint: Stint,
 }
 
@@ -147,6 +151,7 @@ impl<'a> Frames<'a> {
             watch: shard.stalls().watch(),
             pending,
             is_drained: false,
+            last_arrival: None,
             stint: Stint::default(),
         }
     }
@@ -204,6 +209,8 @@ impl<'a> Frames<'a> {
         }
         let begun = millrace_runtime::now();
         let len = self.take_prefix(sender)?;
+        let arrived_at = self.arrival(len, begun);
+        self.last_arrival = Some(arrived_at);
         while sender == Sender::Stranger && self.pending.len() < len {
             if self.read_pending().await? == 0 {
                 return Err(ReadEnd::CutShort);
@@ -217,6 +224,7 @@ impl<'a> Frames<'a> {
         Ok(Some(Frame {
             bytes,
             memory,
+            arrived_at,
             begun,
             whole: millrace_runtime::now(),
         }))
@@ -231,6 +239,25 @@ impl<'a> Frames<'a> {
         unserved.extend_from_slice(frame);
         unserved.extend_from_slice(&self.pending);
         unserved
+    }
+
+    /// Returns when the frame whose length was just read reached the machine.
+    ///
+    /// Frames that are read together have the timestamp of the last one. If they accumulated in a
+    /// pause of the shard, they are assumed to have arrived at an even rate.
+    fn arrival(&self, len: usize, now: Instant) -> Instant {
+        let Some(newest) = self.socket.arrival().filter(|at| *at <= now) else {
+            return now;
+        };
+        let Some(start) = self.shard.pause_start(newest, now) else {
+            return newest;
+        };
+        let start = self
+            .last_arrival
+            .map_or(start, |last| last.clamp(start, newest));
+        let buffered = self.pending.len() + self.socket.buffered();
+        let share = len as f64 / buffered.max(len).max(1) as f64;
+        start + (newest - start).mul_f64(share)
     }
 
     fn take_prefix(&mut self, sender: Sender) -> Result<usize, ReadEnd> {

@@ -371,6 +371,7 @@ impl Connection {
         let Frame {
             bytes,
             memory,
+            arrived_at,
             begun,
             whole,
         } = frame;
@@ -462,6 +463,7 @@ impl Connection {
             peer: self.socket.peer(),
             local: self.socket.local(),
             version: header.version,
+            arrived_at,
             begun,
             whole,
             is_patient,
@@ -499,7 +501,7 @@ impl Connection {
             }
             let reply = large::encode(version, correlation_id, reply).await;
             let len = connection.finish_request(api, version, correlation_id, place, &reply);
-            let took = millrace_runtime::elapsed(begun);
+            let took = millrace_runtime::elapsed(arrived_at);
             connection.shard.metrics().kafka_request(api.name(), took);
             if let Some(charge) = charged.filter(|_| is_fetch) {
                 charge.fetched(len);

@@ -165,7 +165,7 @@ impl Connection {
             (Reply::Silence, _) => {}
             _ => self.end(),
         }
-        let took = millrace_runtime::elapsed(to.context.begun);
+        let took = millrace_runtime::elapsed(to.context.arrived_at);
         self.shard.metrics().kafka_request(api.name(), took);
     }
 

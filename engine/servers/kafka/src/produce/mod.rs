@@ -45,6 +45,7 @@ use millrace_shard::lane::LaneSlot;
 use millrace_shard::metrics::{Counter, SlowBatch};
 use millrace_shard::partition::{ValidationLevel, nanos};
 use millrace_shard::shard::Shard;
+use millrace_shard::trace::Reception;
 use millrace_transactions::codes::{Api, code_for};
 
 use super::appends::{Append, Arrival, append};
@@ -79,7 +80,10 @@ pub(super) fn start(
 ) -> PendingProduce {
     let memory = Rc::new(memory);
     let arrival = Arrival {
-        receive_nanos: nanos(context.whole - context.begun),
+        reception: Reception {
+            socket_nanos: nanos(context.begun - context.arrived_at),
+            receive_nanos: nanos(context.whole - context.begun),
+        },
         whole: context.whole,
         acks: match request.acks {
             -1 => partition::Acks::All,

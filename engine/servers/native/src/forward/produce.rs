@@ -21,6 +21,7 @@ use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};
+use millrace_shard::trace::Reception;
 
 use crate::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
 
@@ -49,7 +50,7 @@ struct ForwardedFrame {
     /// Its bytes.
     chunks: Vec<Bytes>,
     /// Time taken to receive it.
-    receive_nanos: u64,
+    reception: Reception,
     /// When its last byte arrived.
     whole: Instant,
 }
@@ -104,7 +105,7 @@ impl ProduceLink {
         state.frames.borrow_mut().push_back(waiting);
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
-            receive_nanos: frame.receive_nanos,
+            reception: frame.reception,
             whole: frame.whole,
         };
         state
@@ -229,7 +230,7 @@ async fn append_all(
             // The receiving shard holds the memory until the outcome is known. Acquiring it again
             // here could deadlock two shards that forward to each other.
             memory: None,
-            receive_nanos: frame.receive_nanos,
+            reception: frame.reception,
             whole: frame.whole,
             turn: millrace_runtime::now(),
             completion: Rc::clone(lane) as _,

@@ -291,7 +291,8 @@ fn a_blocked_response_survives_key_updates_and_thread_changes() {
     let (plain, mut rope, mut read) = (random(5, MIB), Rope::default(), Vec::new());
     rope.push(plain.clone());
     while !rope.is_empty() {
-        let write = || pair.server.write(&pair.socket, &mut rope).unwrap();
+        let (server, socket, unsent) = (&mut pair.server, &mut pair.socket, &mut rope);
+        let write = move || server.write(socket, unsent).unwrap();
         std::thread::scope(|scope| drop(scope.spawn(write)));
         pair.client.refresh_traffic_keys().unwrap();
         pair.request(b"a");

@@ -134,7 +134,13 @@ fn key_mismatch(keys: &BTreeMap<Option<u16>, Vec<u32>>) -> Option<String> {
 }
 
 fn disk_of(broker: BrokerId, told: &str) -> Option<String> {
-    let fault = serde_json::from_str::<TroublesDocument>(told).ok()?.disk?;
+    let document = serde_json::from_str::<TroublesDocument>(told).ok()?;
+    let fault = document.disk?;
+    if document.is_cpu_throttled && fault != "full" {
+        return Some(format!(
+            "writes of broker {broker} are {fault} while its CPU quota throttles it"
+        ));
+    }
     Some(format!("the disk of broker {broker} is {fault}"))
 }
 

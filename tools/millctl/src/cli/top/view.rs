@@ -1,6 +1,6 @@
 //! Formats the activity of the brokers' shards during an interval as tables.
 
-use millrace_latency::{Counts, Coverage, Document, ShardDocument, Stage};
+use millrace_latency::{Counts, Coverage, Document, ShardDocument, ShardTime, Stage};
 use serde::Serialize;
 
 use crate::cli::output::tables_within;
@@ -28,9 +28,10 @@ pub(super) struct Row {
     /// The shard's broker, if the view covers several.
     #[serde(skip_serializing_if = "Option::is_none")]
     broker: Option<u32>,
-    /// The percentages of time spent running tasks, spinning and sleeping.
+    /// The percentages of time spent running tasks, spinning, waiting for a CPU and sleeping.
     busy_percent: f64,
     spin_percent: f64,
+    wait_percent: f64,
     sleep_percent: f64,
     in_megabytes: f64,
     in_batches: f64,
@@ -53,6 +54,7 @@ pub(super) struct Row {
     /// percentage since startup. `None` if none ever arrived.
     owned_percent: Option<f64>,
     stalls: u64,
+    pauses: u64,
     stages: Vec<Latency>,
 }
 
@@ -137,9 +139,7 @@ impl Row {
             0.0 => 0.0,
             whole => (100.0 * part / whole).clamp(0.0, 100.0),
         };
-        let time = 1e6 * seconds * shards as f64;
-        let busy_percent = share(counter("task_microseconds"), time);
-        let awake = share(counter("cpu_microseconds"), time).max(busy_percent);
+        let time = ShardTime::new(shard, seconds * shards as f64);
         let owned = |of: &ShardDocument| {
             let owned = count(of, "streams_owned") + count(of, "kafka_partitions_owned");
             let foreign = count(of, "streams_foreign") + count(of, "kafka_partitions_foreign");
@@ -158,9 +158,10 @@ impl Row {
         Self {
             name: name.to_owned(),
             broker: None,
-            busy_percent,
-            spin_percent: awake - busy_percent,
-            sleep_percent: 100.0 - awake,
+            busy_percent: time.busy,
+            spin_percent: time.spin,
+            wait_percent: time.wait,
+            sleep_percent: time.sleep,
             in_megabytes: rate("produced") / 1e6,
             in_batches: rate("produced_batches"),
             in_records: rate("produced_records"),
@@ -175,6 +176,7 @@ impl Row {
             connections: gauge("connections") + gauge("kafka_connections"),
             owned_percent: owned(shard).or_else(|| owned(ever)),
             stalls: counter("stalls") as u64,
+            pauses: counter("pauses") as u64,
             stages: stages.collect(),
         }
     }
@@ -193,6 +195,7 @@ impl Row {
             self.label(),
             whole(self.busy_percent),
             whole(self.spin_percent),
+            whole(self.wait_percent),
             whole(self.sleep_percent),
             tenth(self.in_megabytes),
             whole(self.in_batches),
@@ -208,6 +211,7 @@ impl Row {
             self.connections.to_string(),
             self.owned_percent.map_or("-".to_owned(), whole),
             self.stalls.to_string(),
+            self.pauses.to_string(),
         ]
     }
 
@@ -234,9 +238,10 @@ fn micros(us: f64) -> String {
     }
 }
 
-const TRAFFIC: [&str; 18] = [
-    "SHARD", "BUSY%", "SPIN%", "SLEEP%", "IN-MB/S", "BATCH/S", "REC/S", "OUT-MB/S", "REC/S",
-    "MEM%", "DISK-Q", "WRITE/S", "MB/S", "MESH/S", "MESH-Q", "CONN", "OWN%", "STALLS",
+const TRAFFIC: [&str; 20] = [
+    "SHARD", "BUSY%", "SPIN%", "WAIT%", "SLEEP%", "IN-MB/S", "BATCH/S", "REC/S", "OUT-MB/S",
+    "REC/S", "MEM%", "DISK-Q", "WRITE/S", "MB/S", "MESH/S", "MESH-Q", "CONN", "OWN%", "STALLS",
+    "PAUSES",
 ];
 
 impl View {

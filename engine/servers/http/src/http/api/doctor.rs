@@ -47,7 +47,7 @@ async fn sample_all(request: &Request<'_>) -> Samples {
     join::all(samples, AT_A_TIME).await.into_iter().collect()
 }
 
-/// Returns a broker's sample without the topics that the caller may not describe.
+/// Returns a broker's sample without the topics and groups that the caller may not describe.
 async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample, String> {
     let text = if broker == request.shard.broker() {
         let page = request.console.cluster_queries.page(PATH, &|_| true).await;
@@ -70,5 +70,12 @@ async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample,
         });
         shard.partitions = visible.await;
     }
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+    sample.transactions.retain(|it| may_describe(&it.topic));
+    let visible = pace.filter_map(std::mem::take(&mut sample.commits), |it| {
+        (may_describe(&it.topic) && caller.can(Operation::Describe, Resource::group(&it.group)))
+            .then_some(it)
+    });
+    sample.commits = visible.await;
     Ok(sample)
 }

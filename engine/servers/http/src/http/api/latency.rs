@@ -8,7 +8,7 @@ use futures_lite::future::zip;
 use hyper::StatusCode;
 use millrace_console::answers::{Before, Core, CoresTold, LagHistory, Latency, StageTold};
 use millrace_console::sentences;
-use millrace_latency::{Document, ShardDocument, Stage, StageCounts};
+use millrace_latency::{Document, ShardDocument, ShardTime, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
@@ -288,7 +288,7 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
             window,
             seconds: now.seconds,
             sentence: sentences::latency(&now, compared),
-            total_p50_us: sentences::total_us(&now),
+            total_p50_us: now.median_us(),
             total: now.stages.iter().find(|it| is_total(it)).and_then(told),
             breakdown: now.breakdown.bands(),
             requests: requests
@@ -390,14 +390,15 @@ fn core(broker: BrokerId, shard: &ShardDocument, seconds: f64) -> Core {
         true => (100.0 * part / whole).clamp(0.0, 100.0),
         false => 0.0,
     };
-    let busy = percent(count("task_microseconds"), 1e6 * seconds);
-    let awake = percent(count("cpu_microseconds"), 1e6 * seconds).max(busy);
+    let time = ShardTime::new(shard, seconds);
     Core {
         broker: broker.0,
         name: shard.shard.to_string(),
-        busy_percent: busy,
-        spin_percent: awake - busy,
-        sleep_percent: 100.0 - awake,
+        busy_percent: time.busy,
+        spin_percent: time.spin,
+        wait_percent: time.wait,
+        sleep_percent: time.sleep,
+        pauses: count("pauses") as u64,
         in_bytes: rate("produced"),
         out_bytes: rate("consumed"),
         memory_percent: percent(gauge("memory_used") as f64, gauge("memory_limit") as f64),

@@ -699,7 +699,7 @@ impl Broker {
             sent: BatchInput::Batch(&batch),
             memory: None,
             growth: None,
-            receive_nanos: 0,
+            reception: crate::trace::Reception::default(),
             whole: now,
             turn: now,
             completion: Rc::clone(fates) as _,
