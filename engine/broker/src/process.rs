@@ -81,6 +81,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Task::Config => print(effective.to_toml()),
         Task::Check => check(effective),
         Task::Tune { json } => tune(&effective.config, json),
+        Task::TuneFiles { root } => tune_files(&effective.config, &root),
         Task::Health => health(&effective.config),
         _ => serve(invocation, effective),
     }
@@ -167,6 +168,13 @@ fn tune(config: &Config, as_json: bool) -> ExitCode {
         printed
     } else {
         ExitCode::from(LACKING)
+    }
+}
+
+fn tune_files(config: &Config, root: &Path) -> ExitCode {
+    match tune::Findings::of(&tune::Host::this(), config).write_files(root) {
+        Ok(summary) => print(summary),
+        Err(error) => complain(&error.to_string(), FAILED),
     }
 }
 

@@ -42,6 +42,11 @@ pub enum Task {
         /// Whether to print JSON.
         json: bool,
     },
+    /// Write the files that apply the advice of `Tune` at every boot.
+    TuneFiles {
+        /// The directory that receives `etc`.
+        root: PathBuf,
+    },
     /// Query the health of the broker that runs with this configuration.
     Health,
     /// Print a completion script.
@@ -110,7 +115,10 @@ impl Invocation {
             },
             Some(("tune", inner)) => {
                 let json = inner.get_flag("json");
-                (Task::Tune { json }, inner)
+                match inner.get_one("write").cloned() {
+                    Some(root) => (Task::TuneFiles { root }, inner),
+                    None => (Task::Tune { json }, inner),
+                }
             }
             Some(("health", inner)) => (Task::Health, inner),
             Some(("completions", inner)) => {
@@ -175,7 +183,10 @@ impl Invocation {
         }
         layers = layers.environment(environment);
         // Health checks run often, and perhaps as a user who cannot read the keys.
-        if !matches!(self.task, Task::Health | Task::Tune { .. }) {
+        if !matches!(
+            self.task,
+            Task::Health | Task::Tune { .. } | Task::TuneFiles { .. }
+        ) {
             layers = layers.checking_certificates();
         }
         for (key, text) in &self.flags {
@@ -421,9 +432,16 @@ fn tune() -> Command {
         .long("json")
         .help("Print the findings as JSON")
         .action(ArgAction::SetTrue);
+    let write = Arg::new("write")
+        .long("write")
+        .value_name("ROOT")
+        .value_parser(clap::value_parser!(PathBuf))
+        .conflicts_with_all(["check", "json"])
+        .help("Write files under ROOT/etc that apply the advice at every boot");
     Command::new("tune")
         .about("Report host settings that limit performance, and the commands that fix them")
-        .after_help("Exit codes: 0 no problems found, 1 problems found.")
+        .after_help("Exit codes: 0 no problems found or files written, 1 problems found.")
+        .arg(write)
         .arg(check)
         .arg(json)
 }

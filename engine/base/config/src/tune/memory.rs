@@ -1,11 +1,18 @@
 //! Memory checks: locked memory, huge pages, swap and dirty pages.
 
-use super::{Check, Host};
+use super::{BootSetting, Check, Host};
 use crate::config::{Config, DiskMode};
 
 /// Upper bound, with headroom, on the locked memory of one shard's rings. See docs/performance.md,
 /// "Quirks that shaped the code".
 const LOCKED_A_SHARD: u64 = 2 << 20;
+
+/// `LimitMEMLOCK` of the packaged unit, which a drop-in must not lower.
+const PACKAGED_LOCKED: u64 = 64 << 20;
+
+/// The recommended `vm.dirty_background_bytes` and `vm.dirty_bytes`.
+const DIRTY_BACKGROUND_BYTES: u64 = 64 << 20;
+const DIRTY_BYTES: u64 = 256 << 20;
 
 /// The highest acceptable `vm.dirty_background_ratio`, in percent.
 const EARLY_WRITING: u64 = 5;
@@ -31,26 +38,34 @@ fn locked(host: &Host, config: &Config) -> Check {
         u64::MAX => "unlimited".to_owned(),
         limit => format!("{} KiB", limit >> 10),
     };
-    Check::good(name, found, purpose).unless(
-        limit >= wanted,
-        format!(
-            "ulimit -l {} (in a systemd unit: LimitMEMLOCK={wanted})",
-            wanted >> 10
-        ),
-    )
+    Check::good(name, found, purpose)
+        .at_boot(BootSetting::limit("MEMLOCK", wanted.max(PACKAGED_LOCKED)))
+        .unless(
+            limit >= wanted,
+            format!(
+                "ulimit -l {} (in a systemd unit: LimitMEMLOCK={wanted})",
+                wanted >> 10
+            ),
+        )
 }
 
 fn huge_pages(host: &Host) -> Check {
     let (name, purpose) = (
         "huge-pages",
-        "with `always` the kernel compacts memory under a page fault, which takes milliseconds now and then",
+        "disk buffers use huge pages, but with `always` any page fault can wait milliseconds for compaction",
     );
     let file = "/sys/kernel/mm/transparent_hugepage/enabled";
     match host.chosen(file) {
         None => Check::unknown(name, "not supported by the kernel", purpose),
         Some(chosen) => {
-            let check = Check::good(name, &chosen, purpose);
-            check.unless(chosen != "always", format!("echo madvise > {file}"))
+            let check =
+                Check::good(name, &chosen, purpose).at_boot(BootSetting::sysfs(file, "madvise"));
+            let fix = format!("echo madvise > {file}");
+            match chosen.as_str() {
+                "always" => check.lacking(fix),
+                "never" => check.worth_a_thought(fix),
+                _ => check,
+            }
         }
     }
 }
@@ -71,11 +86,14 @@ fn swap(host: &Host) -> Check {
             name,
             format!("swap is enabled, with vm.swappiness {swappiness}"),
             purpose,
-        ),
+        )
+        .at_boot(BootSetting::sysctl("vm.swappiness", swappiness)),
         (_, swappiness) => {
             let swappiness = swappiness.map_or("unknown".to_owned(), |number| number.to_string());
             let found = format!("swap is enabled, with vm.swappiness {swappiness}");
-            Check::good(name, found, purpose).lacking("sysctl -w vm.swappiness=1, or swapoff -a")
+            Check::good(name, found, purpose)
+                .lacking("sysctl -w vm.swappiness=1, or swapoff -a")
+                .at_boot(BootSetting::sysctl("vm.swappiness", 1))
         }
     }
 }
@@ -92,20 +110,35 @@ fn dirty(host: &Host, config: &Config) -> Check {
         return Check::unknown(name, "not reported by the kernel", purpose);
     };
     if bytes > 0 {
-        return Check::good(
+        let check = Check::good(
             name,
             format!("vm.dirty_background_bytes is {bytes}"),
             purpose,
-        );
+        )
+        .at_boot(BootSetting::sysctl("vm.dirty_background_bytes", bytes));
+        return match host.number("/proc/sys/vm/dirty_bytes") {
+            Some(limit @ 1..) => check.at_boot(BootSetting::sysctl("vm.dirty_bytes", limit)),
+            _ => check,
+        };
     }
     let check = Check::good(
         name,
         format!("vm.dirty_background_ratio is {ratio} %"),
         purpose,
     );
-    let fix = "sysctl -w vm.dirty_background_bytes=67108864 -w vm.dirty_bytes=268435456";
+    if ratio <= EARLY_WRITING {
+        return check;
+    }
+    let check = check
+        .at_boot(BootSetting::sysctl(
+            "vm.dirty_background_bytes",
+            DIRTY_BACKGROUND_BYTES,
+        ))
+        .at_boot(BootSetting::sysctl("vm.dirty_bytes", DIRTY_BYTES));
+    let fix = format!(
+        "sysctl -w vm.dirty_background_bytes={DIRTY_BACKGROUND_BYTES} -w vm.dirty_bytes={DIRTY_BYTES}"
+    );
     match config.disk_mode {
-        _ if ratio <= EARLY_WRITING => check,
         DiskMode::Buffered => check.lacking(fix),
         // The log itself bypasses the page cache.
         DiskMode::Direct => check.worth_a_thought(fix),

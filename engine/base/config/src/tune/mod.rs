@@ -1,5 +1,5 @@
 //! `millrace tune`: reports host settings that limit performance, with the purpose of each and the
-//! command that fixes it. It changes nothing.
+//! command that fixes it. It never changes the running kernel.
 //!
 //! [`crate::checks`] determines whether a broker can run at all; this module determines whether it
 //! can run fast. All values come from kernel files under one root directory, so tests can supply
@@ -8,12 +8,14 @@
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `files` | configuration files that make the advice permanent |
 //! | `host` | reading of kernel files |
 //! | `processor` | cores, governor, clock, interrupts |
 //! | `memory` | locked memory, huge pages, swap, dirty pages |
 //! | `network` | socket buffers, offload, busy polling |
 //! | `storage` | file system, device, io_uring, open files |
 
+mod files;
 mod host;
 mod memory;
 mod network;
@@ -28,6 +30,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use crate::config::Config;
+use files::BootSetting;
 pub use host::Host;
 
 /// The verdict of a check.
@@ -57,6 +60,9 @@ pub struct Check {
     pub purpose: &'static str,
     /// The command that fixes the setting. `None` if the verdict is good or unknown.
     pub fix: Option<String>,
+    /// The settings that make the check pass after a reboot.
+    #[serde(skip)]
+    boot_settings: Vec<BootSetting>,
 }
 
 impl Check {
@@ -68,6 +74,7 @@ impl Check {
             found: found.into(),
             purpose,
             fix: None,
+            boot_settings: Vec::new(),
         }
     }
 
@@ -95,6 +102,12 @@ impl Check {
             fix: Some(fix.into()),
             ..self
         }
+    }
+
+    /// Adds a setting that makes the check pass after a reboot.
+    fn at_boot(mut self, setting: BootSetting) -> Self {
+        self.boot_settings.push(setting);
+        self
     }
 
     /// Marks the check as failed unless `is_good`.

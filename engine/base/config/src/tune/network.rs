@@ -1,6 +1,6 @@
 //! Network checks: UDP buffers, segmentation offload, backlog and busy polling.
 
-use super::{Check, Host};
+use super::{BootSetting, Check, Host};
 
 /// The same recommendation as in [`crate::checks`]: smaller buffers drop datagrams when a core is
 /// busy for a few milliseconds.
@@ -28,7 +28,9 @@ fn buffer(host: &Host, name: &'static str, key: &str) -> Check {
     let Some(bytes) = host.number(&format!("/proc/sys/net/core/{key}")) else {
         return Check::unknown(name, "not reported by the kernel", purpose);
     };
-    let check = Check::good(name, format!("net.core.{key} is {bytes}"), purpose);
+    let check = Check::good(name, format!("net.core.{key} is {bytes}"), purpose).at_boot(
+        BootSetting::sysctl(&format!("net.core.{key}"), bytes.max(WANTED_SOCKET_BUFFER)),
+    );
     check.unless(
         bytes >= WANTED_SOCKET_BUFFER,
         format!("sysctl -w net.core.{key}={WANTED_SOCKET_BUFFER}"),
@@ -66,7 +68,11 @@ fn backlog(host: &Host) -> Check {
         name,
         format!("net.core.netdev_max_backlog is {length}"),
         purpose,
-    );
+    )
+    .at_boot(BootSetting::sysctl(
+        "net.core.netdev_max_backlog",
+        length.max(WANTED_BACKLOG),
+    ));
     match length {
         WANTED_BACKLOG.. => check,
         _ => check.worth_a_thought(format!(
@@ -85,7 +91,10 @@ fn busy_poll(host: &Host) -> Check {
         return Check::unknown(name, "not supported by the kernel", purpose);
     };
     let found = format!("net.core.busy_poll {poll}, net.core.busy_read {read}");
-    let check = Check::good(name, found, purpose);
+    let enabled = |name, micros| BootSetting::sysctl(name, if micros > 0 { micros } else { 50 });
+    let check = Check::good(name, found, purpose)
+        .at_boot(enabled("net.core.busy_poll", poll))
+        .at_boot(enabled("net.core.busy_read", read));
     match (poll, read) {
         (1.., 1..) => check,
         _ => check.worth_a_thought(

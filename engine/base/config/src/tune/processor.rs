@@ -1,6 +1,6 @@
 //! CPU checks: cores, quota, isolation, governor, clock source and interrupts.
 
-use super::{Check, Host};
+use super::{BootSetting, Check, Host};
 use crate::config::Config;
 
 const CPUS: &str = "/sys/devices/system/cpu";
@@ -92,7 +92,9 @@ fn governor(host: &Host) -> Check {
     if governors.is_empty() {
         return Check::unknown(name, "no governor, as in most virtual machines", purpose);
     }
-    let check = Check::good(name, governors.join(", "), purpose);
+    let files = format!("{CPUS}/cpu*/cpufreq/scaling_governor");
+    let check = Check::good(name, governors.join(", "), purpose)
+        .at_boot(BootSetting::sysfs(&files, "performance"));
     check.unless(
         governors == ["performance"],
         "cpupower frequency-set -g performance",
@@ -116,7 +118,14 @@ fn clock(host: &Host) -> Check {
         Some(better) => format!("echo {better} > {CLOCKS}/current_clocksource"),
         None => format!("none of `{available}` is fast; see dmesg for why the TSC was refused"),
     };
-    Check::good(name, source, purpose).unless(is_fast, fix)
+    let check = Check::good(name, &source, purpose).unless(is_fast, fix);
+    match is_fast.then_some(source.as_str()).or(better) {
+        Some(fast) => check.at_boot(BootSetting::sysfs(
+            &format!("{CLOCKS}/current_clocksource"),
+            fast,
+        )),
+        None => check,
+    }
 }
 
 /// Checks that device interrupts are spread over the cores.

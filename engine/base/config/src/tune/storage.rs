@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Check, Host};
+use super::{BootSetting, Check, Host};
 use crate::config::Config;
 use crate::file_system::Mount;
 
@@ -11,6 +11,9 @@ const GOOD_FILE_SYSTEMS: [&str; 2] = ["xfs", "ext4"];
 
 /// Mount options that add extra writes to each write.
 const SLOW_OPTIONS: [&str; 4] = ["sync", "dirsync", "data=journal", "journal_async_commit"];
+
+/// `LimitNOFILE` of the packaged unit, which a drop-in must not lower.
+const PACKAGED_OPEN_FILES: u64 = 65_536;
 
 /// All writes are a multiple of this size.
 const BLOCK: u64 = 4096;
@@ -119,19 +122,39 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
     let Some(chosen) = host.chosen(&file).or_else(|| host.text(&file)) else {
         return Check::unknown(name, "not reported by the device", purpose);
     };
-    if host.number(&format!("{queue}/rotational")) == Some(1) {
-        let check = Check::good(
-            name,
-            format!("{chosen}, on a device that reports as rotational"),
-            purpose,
-        );
-        return check.unless(
-            chosen == "mq-deadline" || chosen == "none",
-            format!("echo mq-deadline > {file}"),
-        );
+    let is_rotational = host.number(&format!("{queue}/rotational")) == Some(1);
+    let wanted = if is_rotational && chosen != "none" {
+        "mq-deadline"
+    } else {
+        "none"
+    };
+    let found = match is_rotational {
+        true => format!("{chosen}, on a device that reports as rotational"),
+        false => chosen.clone(),
+    };
+    let check = Check::good(name, found, purpose)
+        .unless(chosen == wanted, format!("echo {wanted} > {file}"));
+    match udev_match(host, queue) {
+        Some(disk) => check.at_boot(BootSetting::scheduler(&disk, wanted)),
+        None => check,
     }
-    let check = Check::good(name, &chosen, purpose);
-    check.unless(chosen == "none", format!("echo none > {file}"))
+}
+
+/// Returns the udev condition for a disk. Its name is the last resort, because a reboot can change it.
+fn udev_match(host: &Host, queue: &str) -> Option<String> {
+    let attribute = |name: &str| host.text(&format!("{queue}/../{name}"));
+    let is_literal =
+        |id: &String| !id.is_empty() && !id.contains(['"', '\\', '*', '?', '[', '|', '\n']);
+    for name in ["wwid", "device/wwid", "serial"] {
+        if let Some(id) = attribute(name).filter(is_literal) {
+            return Some(format!("ATTR{{{name}}}==\"{id}\""));
+        }
+    }
+    let event = attribute("uevent")?;
+    let name = event
+        .lines()
+        .find_map(|line| line.strip_prefix("DEVNAME="))?;
+    Some(format!("KERNEL==\"{name}\""))
 }
 
 fn write_cache(host: &Host, queue: Option<&str>) -> Check {
@@ -186,8 +209,13 @@ fn open_files(host: &Host, config: &Config) -> Check {
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
     let wanted = crate::checks::wanted_open_files(config, config.cores.shards(cores).get().into());
-    Check::good(name, limit.to_string(), purpose).unless(
-        limit >= wanted,
-        format!("ulimit -n {wanted} (in a systemd unit: LimitNOFILE={wanted})"),
-    )
+    Check::good(name, limit.to_string(), purpose)
+        .at_boot(BootSetting::limit(
+            "NOFILE",
+            wanted.max(PACKAGED_OPEN_FILES),
+        ))
+        .unless(
+            limit >= wanted,
+            format!("ulimit -n {wanted} (in a systemd unit: LimitNOFILE={wanted})"),
+        )
 }

@@ -301,3 +301,43 @@ fn this_host_can_be_looked_at() {
     let findings = Findings::of(&Host::this(), &config);
     assert_ne!(named(&findings, "cores").state, State::Unknown);
 }
+
+#[test]
+fn boot_files_fix_failed_checks_and_lower_nothing() {
+    let findings = Made::with(&[
+        ("proc/sys/net/core/rmem_max", Some("212992")),
+        ("proc/sys/net/core/netdev_max_backlog", Some("1000")),
+        ("proc/sys/kernel/io_uring_disabled", Some("2")),
+        ("sys/dev/block/queue/scheduler", Some("none [bfq]")),
+        ("sys/dev/block/wwid", Some("eui.01")),
+    ])
+    .findings(DATA);
+    let root = tempfile::tempdir().unwrap();
+    let summary = findings.write_files(root.path()).unwrap();
+    assert!(summary.contains("fix io-uring by hand"), "{summary}");
+    let (etc, sysctl) = (root.path().join("etc"), "sysctl.d/90-millrace.conf");
+    for (file, line) in [
+        (sysctl, "\nnet.core.rmem_max = 4194304\n"),
+        (sysctl, "\nnet.core.wmem_max = 8388608\n"),
+        (sysctl, "\n# net.core.netdev_max_backlog = 4096\n"),
+        (
+            "tmpfiles.d/millrace-tune.conf",
+            "/enabled - - - - madvise\n",
+        ),
+        (
+            "udev/rules.d/90-millrace.rules",
+            r#"ATTR{wwid}=="eui.01", ATTR{queue/scheduler}="none""#,
+        ),
+        (
+            "systemd/system/millrace.service.d/10-tune.conf",
+            "\nLimitMEMLOCK=67108864\n",
+        ),
+    ] {
+        let text = fs::read_to_string(etc.join(file)).unwrap();
+        assert!(text.contains(line), "{line} is missing from {text}");
+    }
+    assert_eq!(findings.write_files(root.path()).unwrap(), summary);
+    fs::write(etc.join(sysctl), "custom").unwrap();
+    assert!(findings.write_files(root.path()).is_err());
+    assert_eq!(fs::read_to_string(etc.join(sysctl)).unwrap(), "custom");
+}
