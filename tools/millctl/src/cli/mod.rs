@@ -28,6 +28,7 @@ pub mod output;
 mod partial;
 mod position;
 mod produce;
+mod profile;
 mod queue;
 mod reports;
 mod scope;
@@ -121,6 +122,8 @@ enum Command {
     Clients(clients::Clients),
     /// Show live activity for each core of the broker. Press `q` to quit.
     Top(top::Top),
+    /// Draw a CPU flame graph, by shard, of a broker on this machine. It requires `perf`.
+    Profile(profile::Profile),
     /// Print the URL of the web console, or of its page for a topic, group or record.
     ConsoleLink(console_link::ConsoleLink),
     /// List or forget broker certificates that were trusted on first use.
@@ -223,6 +226,9 @@ async fn run_online(
     if let Command::Cluster(cluster::ClusterCommand::Local(command)) = &command {
         return cluster::run_local(command, output).await;
     }
+    if let Command::Profile(profile) = &command {
+        return profile::run(profile, broker, output).await;
+    }
     if let Command::Trust(command) = &command {
         return trust::run(command, output).await;
     }
@@ -262,6 +268,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         }
         Command::Log(_)
         | Command::Certs(_)
+        | Command::Profile(_)
         | Command::Trust(_)
         | Command::Completions { .. }
         | Command::Man { .. } => {
