@@ -10,6 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::interrupt;
 use crate::measure::{Tally, Track};
 use crate::options::Load;
+use crate::pauses::PauseDetector;
 use crate::progress::{Goal, Live, Progress};
 use crate::report::Measured;
 use crate::stages::{Observation, Probe};
@@ -51,6 +52,7 @@ impl RunContext {
 pub(crate) struct Run {
     pub(crate) context: RunContext,
     metering: Metering,
+    pauses: PauseDetector,
     observation: Observation,
     watchdog: AbortHandle,
     _progress: Progress,
@@ -85,6 +87,7 @@ impl Run {
             std::future::pending::<()>().await; // Keeps the sender alive.
         });
         Self {
+            pauses: PauseDetector::start(clock.at(window.from)),
             metering: meter.start(clock.at(window.from)),
             observation: probe.start(clock.at(window.from)),
             watchdog: watchdog.abort_handle(),
@@ -103,6 +106,7 @@ impl Run {
     /// result.
     pub(crate) async fn end(self, mut tally: Tally, counted: fn(&Tally) -> &Track) -> Measured {
         self.watchdog.abort();
+        tally.generator_pause = self.pauses.end().await;
         let ended = self.context.clock.now();
         let usage = self.metering.end().await.unwrap_or_else(|error| {
             tally.error(format!("cannot read the broker's resource usage: {error}"));
@@ -135,6 +139,7 @@ impl Run {
             stages,
             start: self.context.clock.wall_time(self.context.window.from),
             activity: None,
+            broker_settings: None,
         }
     }
 }
@@ -180,8 +185,12 @@ pub(crate) async fn tidy(target: &Target, topics: &BenchTopics, measured: &mut M
     }
 }
 
-/// Closes the target. A failure is added to the report's errors.
+/// Reads the brokers' settings and closes the target. A failure is added to the report's errors.
 pub(crate) async fn close(target: Target, mut measured: Measured) -> Measured {
+    // After an error, the request might only wait for its timeout.
+    if measured.tally.errors.is_empty() {
+        measured.broker_settings = target.settings().await;
+    }
     if let Err(error) = target.close().await {
         measured.tally.error(error);
     }

@@ -8,7 +8,11 @@ use millrace_engine::{Broker, RunningBroker};
 
 use crate::BenchError;
 use crate::endpoint::Endpoint;
-use crate::options::Load;
+use crate::options::{Load, Setting};
+
+/// The settings that name the data directory, which is new in every run.
+pub(crate) const DIRECTORY_SETTINGS: [&str; 4] =
+    ["data.dir", "log.dir", "log.dirs", "metadata.log.dir"];
 
 /// An in-process broker. It is not pinned and shares the cores with the load generator.
 pub(crate) struct Embedded {
@@ -31,6 +35,15 @@ impl Embedded {
             ("shard.pinned", "false"),
         ] {
             layers = layers.flag(key, value).map_err(|error| refused(&error))?;
+        }
+        for Setting { name, value } in &load.broker_config {
+            let invalid = |why: &dyn std::fmt::Display| {
+                BenchError::Options(format!("--broker-config: {why}"))
+            };
+            if DIRECTORY_SETTINGS.contains(&name.as_str()) {
+                return Err(invalid(&format!("use --data-dir instead of {name}")));
+            }
+            layers = layers.flag(name, value).map_err(|error| invalid(&error))?;
         }
         let config = layers.build().map_err(|error| refused(&error))?.config;
         let broker = Broker::start(config).map_err(|error| refused(&error))?;

@@ -89,6 +89,18 @@ impl Flow {
         Some((lane, parcel))
     }
 
+    /// Records how late a scheduled batch is sent, with as many samples as its latency will have.
+    pub fn record_send_delay(&mut self, parcel: &Parcel, now: Duration) {
+        let samples = due_together(parcel)
+            .filter(|(due, ..)| self.window.counts(*due))
+            .count();
+        if samples > 0 {
+            self.tally
+                .send_delay
+                .record_n(now.saturating_sub(parcel.ready), samples as u64);
+        }
+    }
+
     /// Handles the acknowledgement of the oldest batch in flight on a lane. Returns the number of
     /// its records in the measurement window, or `None` if no batch was in flight.
     pub fn answered(&mut self, lane: usize, now: Duration, code: ErrorCode) -> Option<u64> {
@@ -306,5 +318,18 @@ mod tests {
         let tally = flow.into_tally();
         assert_eq!(tally.errors.values().sum::<u64>(), 1);
         assert_eq!(tally.acked.records, 0);
+    }
+
+    #[test]
+    fn send_delay_excludes_the_warm_up_and_the_linger_time() {
+        let mut flow = Flow::new(window(), 1, 1);
+        flow.record_send_delay(&parcel(0, 50), 160 * MILLI);
+        let lingering = Parcel {
+            ready: 155 * MILLI,
+            ..parcel(1, 150)
+        };
+        flow.record_send_delay(&lingering, 162 * MILLI);
+        let delay = flow.into_tally().send_delay;
+        assert_eq!((delay.count(), delay.max()), (1, 7 * MILLI));
     }
 }

@@ -23,7 +23,8 @@ pub(crate) async fn asked() {
 }
 
 /// Returns whether a signal has been received.
-pub(crate) fn is_asked() -> bool {
+#[must_use]
+pub fn is_asked() -> bool {
     *TOLD.borrow() > 0
 }
 

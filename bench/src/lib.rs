@@ -17,10 +17,12 @@
 
 pub mod application;
 pub mod bottleneck;
+mod broker_settings;
 mod cleanup;
 pub mod compare;
 pub mod consume;
 mod context;
+pub mod driver;
 pub mod e2e;
 mod embedded;
 mod endpoint;
@@ -37,6 +39,7 @@ pub mod measure;
 pub mod mixed;
 pub mod options;
 pub mod pace;
+mod pauses;
 mod payload;
 pub mod produce;
 mod progress;
@@ -57,6 +60,7 @@ pub mod usage;
 pub mod window;
 pub mod workers;
 pub mod workload;
+mod yaml;
 
 pub use kafka::KafkaError;
 

@@ -10,7 +10,8 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use millrace_bench::bottleneck::Around;
-use millrace_bench::interrupt::unless_interrupted;
+use millrace_bench::compare::Experiment;
+use millrace_bench::interrupt::{self, unless_interrupted};
 use millrace_bench::limits::Limits;
 use millrace_bench::options::{
     Compare, Kind, LimitsOptions, Load, Mode, Options, QueueLoad, RunOptions, Sink,
@@ -21,7 +22,7 @@ use millrace_bench::sink::Delays;
 use millrace_bench::workers::Worker;
 use millrace_bench::workload::Workload;
 use millrace_bench::{
-    BenchError, application, compare, consume, e2e, hgrm, html, mixed, produce, queue, ramp, sink,
+    BenchError, application, consume, driver, e2e, hgrm, html, mixed, produce, queue, ramp, sink,
     sweep, transactions,
 };
 use millrace_engine::device_memory::DeviceMemory;
@@ -36,17 +37,19 @@ const USAGE: u8 = 2;
 fn main() -> ExitCode {
     let matches = Options::command().get_matches();
     let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let (_, matches) = matches.subcommand().expect("the mode was parsed");
+    warn_about_units(matches);
     let done = match options.mode {
         Mode::Produce(load) => run(Kind::Produce, &load),
         Mode::Consume(load) => run(Kind::Consume, &load),
         Mode::E2e(load) => run(Kind::E2e, &load),
         Mode::Mixed(load) => run(Kind::Mixed, &load),
-        Mode::Run(options) => run_file(&options, &matches),
+        Mode::Run(options) => run_file(&options, matches),
         Mode::Worker(options) => work(&options),
         Mode::Transactions(options) => in_transactions(&options),
         Mode::Queue(options) => as_queue(&options),
         Mode::Limits(options) => limits(&options),
-        Mode::Compare(reports) => lay_side_by_side(&reports),
+        Mode::Compare(options) => compare(&options),
         Mode::Sink(sink) => serve(sink),
     };
     match done {
@@ -57,6 +60,32 @@ fn main() -> ExitCode {
                 BenchError::Options(_) => ExitCode::from(USAGE),
                 _ => ExitCode::FAILURE,
             }
+        }
+    }
+}
+
+/// Warns about a bare number for a time that Kafka's tools take in milliseconds.
+fn warn_about_units(matches: &ArgMatches) {
+    for option in [
+        "linger",
+        "commit_interval",
+        "commit_every",
+        "transaction",
+        "delay",
+        "work",
+    ] {
+        let value = matches
+            .try_get_raw(option)
+            .ok()
+            .flatten()
+            .and_then(|mut values| values.next()?.to_str());
+        if let Some(value) =
+            value.filter(|value| value.parse().is_ok_and(|number: f64| number > 0.0))
+        {
+            eprintln!(
+                "millrace-bench: warning: --{} {value} means {value} seconds; write {value}ms or {value}s",
+                option.replace('_', "-")
+            );
         }
     }
 }
@@ -72,29 +101,47 @@ fn runtime(threads: Option<NonZeroUsize>) -> std::io::Result<tokio::runtime::Run
 
 fn run(kind: Kind, load: &Load) -> Result<ExitCode, BenchError> {
     load.check(kind).map_err(BenchError::Options)?;
-    show(load, &report(kind, load)?)
+    repeat(kind, load, &[])
 }
 
-fn report(kind: Kind, load: &Load) -> Result<Report, BenchError> {
-    runtime(load.client_threads)?.block_on(unless_interrupted(within_limits(kind, load)))
+/// Runs the load `--repeat` times. The exit code is a failure if any run failed.
+fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchError> {
+    runtime(load.client_threads)?.block_on(unless_interrupted(async {
+        let mut code = ExitCode::SUCCESS;
+        for _ in 0..load.repeat.map_or(1, u32::from) {
+            let report = Report {
+                notes: notes.to_vec(),
+                ..within_limits(kind, load).await?
+            };
+            if show(load, &report)? != ExitCode::SUCCESS {
+                code = ExitCode::FAILURE;
+            }
+            if interrupt::is_asked() {
+                break;
+            }
+        }
+        Ok(code)
+    }))
 }
 
 fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, BenchError> {
-    let (_, matches) = matches.subcommand().expect("the mode was parsed");
     let is_given = |option: &str| matches.value_source(option) == Some(ValueSource::CommandLine);
-    let Workload { kind, load, notes } =
-        Workload::read(&options.file, &options.load, &is_given).map_err(BenchError::Options)?;
+    let mut load = options.load.clone();
+    let driver_note = match &options.driver {
+        Some(path) => driver::apply(path, &mut load, &is_given).map_err(BenchError::Options)?,
+        None => None,
+    };
+    let Workload {
+        kind,
+        load,
+        mut notes,
+    } = Workload::read(&options.file, &load, &is_given).map_err(BenchError::Options)?;
+    notes.extend(driver_note);
     for note in &notes {
         eprintln!("millrace-bench: {note}");
     }
     if !options.dry_run {
-        return show(
-            &load,
-            &Report {
-                notes,
-                ..report(kind, &load)?
-            },
-        );
+        return repeat(kind, &load, &notes);
     }
     let (mut out, mut described) = (std::io::stdout().lock(), load.describe());
     described.insert("mode".to_owned(), kind.to_string());
@@ -186,15 +233,22 @@ fn wrote(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Resul
     written.is_ok()
 }
 
-fn lay_side_by_side(chosen: &Compare) -> Result<ExitCode, BenchError> {
-    let reports = compare::read(&chosen.reports)?;
-    write!(std::io::stdout().lock(), "{}", compare::table(&reports))?;
-    let page = html::page(&reports);
-    let written = chosen
+fn compare(options: &Compare) -> Result<ExitCode, BenchError> {
+    let experiment = Experiment::new(options)?;
+    let mut out = std::io::stdout().lock();
+    match options.json {
+        true => writeln!(out, "{:#}", serde_json::json!(experiment.comparisons))?,
+        false => write!(out, "{}", experiment.text())?,
+    }
+    let written = options
         .html
         .as_ref()
-        .is_none_or(|path| wrote(path, |file| file.write_all(page.as_bytes())));
-    Ok(match written {
+        .is_none_or(|path| wrote(path, |file| file.write_all(experiment.page().as_bytes())));
+    let passed = experiment
+        .comparisons
+        .iter()
+        .all(|comparison| comparison.failures.is_empty());
+    Ok(match written && passed {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
@@ -236,7 +290,7 @@ fn print(report: &(impl serde::Serialize + std::fmt::Display), load: &Load) -> s
         serde_json::to_writer_pretty(&mut out, report)?;
         writeln!(out)
     } else {
-        write!(out, "{report}")
+        writeln!(out, "{report}  target: {}", load.target())
     }
 }
 

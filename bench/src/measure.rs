@@ -75,7 +75,7 @@ impl Latencies {
         self.record_n(latency, 1);
     }
 
-    fn record_n(&mut self, latency: Duration, samples: u64) {
+    pub(crate) fn record_n(&mut self, latency: Duration, samples: u64) {
         let nanos = as_nanos(latency);
         self.histogram
             .record_n(nanos.clamp(1, HIGHEST_NANOS), samples)
@@ -357,6 +357,12 @@ pub struct Tally {
     pub acked: Track,
     /// Records that reached a consumer.
     pub delivered: Track,
+    /// In an open loop, the time from when records could be sent until a producer took them.
+    #[serde(default)]
+    pub send_delay: Latencies,
+    /// The longest pause of the load generator itself.
+    #[serde(default)]
+    pub generator_pause: Duration,
     /// Records that were lost.
     pub lost: Lost,
     /// Counts of rejected batches and lost connections, by reason.
@@ -368,6 +374,8 @@ impl Tally {
     pub fn merge(&mut self, other: &Self) {
         self.acked.merge(&other.acked);
         self.delivered.merge(&other.delivered);
+        self.send_delay.merge(&other.send_delay);
+        self.generator_pause = self.generator_pause.max(other.generator_pause);
         self.lost.merge(&other.lost);
         for (reason, count) in &other.errors {
             *self.errors.entry(reason.clone()).or_default() += count;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use application::{Access, Application, Keys, Mechanism, WorkerOptions};
 pub(crate) use check::MAX_PLACES;
-pub use values::{Bound, Brokers, Connections, Payload, Rate, Setting, SizeRange, Stall};
+pub use values::{Bound, Brokers, Connections, Payload, Percent, Rate, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
 
 /// Default measurement time of a run.
@@ -102,7 +102,7 @@ pub enum Mode {
     /// Measure the limits of this machine: device, QUIC, checksum, copy and mesh, each in
     /// isolation.
     Limits(LimitsOptions),
-    /// Compare the JSON reports of several runs.
+    /// Compare saved reports, or two variants of a load in alternating runs, with confidence intervals.
     Compare(Compare),
     /// Serve the Kafka protocol and discard all records, until interrupted. This shows a client's
     /// own limit. With a known delay, it validates the benchmark itself.
@@ -114,6 +114,9 @@ pub enum Mode {
 pub struct RunOptions {
     /// The workload file (YAML).
     pub file: PathBuf,
+    /// A Kafka driver file of the OpenMessaging Benchmark (YAML). Options override it.
+    #[arg(long, value_name = "FILE")]
+    pub driver: Option<PathBuf>,
     /// Print the load that the file describes, and do not run it.
     #[arg(long)]
     pub dry_run: bool,
@@ -185,7 +188,7 @@ pub struct LimitsOptions {
 #[derive(Clone, Debug, Args)]
 pub struct LimitsArgs {
     /// Measure the likely bottleneck before and after the run, and report the ratio to it.
-    #[arg(long, conflicts_with = "kafka", help_heading = "Limits")]
+    #[arg(long, help_heading = "Limits")]
     pub limits: bool,
     /// Directory on the device that the broker writes to. Defaults to that of the embedded broker.
     #[arg(long, value_name = "DIR", requires = "limits", help_heading = "Limits")]
@@ -204,9 +207,31 @@ pub struct LimitsArgs {
 /// Options of the `compare` mode.
 #[derive(Clone, Debug, Args)]
 pub struct Compare {
-    /// Report files written by `--json`. Use `LABEL=FILE` to relabel a report.
-    #[arg(required = true)]
+    /// Files written by `--json`, each with one or more runs. The first is the baseline. Use
+    /// `LABEL=FILE` to relabel one.
+    #[arg(required_unless_present = "load", conflicts_with_all = ["load", "baseline", "candidate", "repeat", "save"])]
     pub reports: Vec<String>,
+    /// The load to run instead of reading files, such as `produce --rate 5000`.
+    #[arg(last = true)]
+    pub load: Vec<String>,
+    /// Options that the baseline adds to the load, separated by spaces.
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    pub baseline: Option<String>,
+    /// Options that the candidate adds to the load, separated by spaces.
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    pub candidate: Option<String>,
+    /// Runs of each variant.
+    #[arg(long, value_name = "RUNS", default_value = "6", value_parser = clap::value_parser!(u16).range(2..))]
+    pub repeat: u16,
+    /// Save the runs as baseline.json and candidate.json in this directory.
+    #[arg(long, value_name = "DIR")]
+    pub save: Option<PathBuf>,
+    /// Exit with 1 if a figure is significantly worse by more than this, such as `10%`, or a run failed.
+    #[arg(long, value_name = "PERCENT")]
+    pub threshold: Option<Percent>,
+    /// Print the comparisons as JSON.
+    #[arg(long)]
+    pub json: bool,
     /// Write an HTML page with charts of all reports to this file.
     #[arg(long)]
     pub html: Option<PathBuf>,
@@ -261,6 +286,9 @@ pub struct Load {
     /// Parent of the embedded broker's temporary data directory.
     #[arg(long, conflicts_with = "broker", help_heading = "Broker")]
     pub data_dir: Option<PathBuf>,
+    /// Set a setting of the embedded broker. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["broker", "kafka"], help_heading = "Broker")]
+    pub broker_config: Vec<Setting>,
 
     /// Number of topics. They are created for the run and deleted afterwards.
     #[arg(long, default_value = "1", help_heading = "Topics")]
@@ -300,7 +328,13 @@ pub struct Load {
     #[arg(long, help_heading = "Clients")]
     pub in_flight: Option<NonZeroUsize>,
     /// When the broker acknowledges.
-    #[arg(long, value_enum, default_value = "all", help_heading = "Clients")]
+    #[arg(
+        long,
+        value_enum,
+        default_value = "all",
+        allow_negative_numbers = true,
+        help_heading = "Clients"
+    )]
     pub acks: AcksOption,
     /// With `--kafka`: maximum bytes per fetch. Defaults to 1MiB.
     #[arg(long, value_parser = bytes, help_heading = "Clients")]
@@ -328,7 +362,8 @@ pub struct Load {
     /// Maximum records per batch. Defaults to 1, or with `--batch-bytes` to as many as fit.
     #[arg(long, value_name = "RECORDS", help_heading = "Records")]
     pub batch: Option<NonZeroU32>,
-    /// Maximum value bytes per batch.
+    /// Maximum value bytes per batch. With application clients, keys and headers count too, as in
+    /// Kafka's `batch.size`.
     #[arg(long, value_name = "BYTES", value_parser = bytes, help_heading = "Records")]
     pub batch_bytes: Option<u64>,
     /// In an open loop, schedule records individually and let a batch wait this long for more.
@@ -369,6 +404,9 @@ pub struct Load {
     /// How long to run before measuring. Defaults to 1s.
     #[arg(long, value_parser = duration, help_heading = "Time")]
     pub warm_up: Option<Duration>,
+    /// Run the load this many times and print each report, so that `compare` can estimate the noise.
+    #[arg(long, value_name = "RUNS", conflicts_with_all = ["hgrm", "hlog", "html", "ramp", "sweep"], help_heading = "Time")]
+    pub repeat: Option<NonZeroU32>,
 
     /// Options for comparing the run with the machine's limits.
     #[command(flatten)]
@@ -406,11 +444,19 @@ impl Load {
     /// Returns the QUIC addresses of the running brokers, or `None` for an embedded broker.
     #[must_use]
     pub fn running_broker(&self) -> Option<&Brokers> {
-        let is_embedded =
-            self.embedded || self.cold || self.data_dir.is_some() || self.shards.get() > 1;
-        self.broker
+        self.broker.as_ref().or(self
+            .named_broker
             .as_ref()
-            .or(self.named_broker.as_ref().filter(|_| !is_embedded))
+            .filter(|_| !self.selects_embedded()))
+    }
+
+    /// Returns whether an option of the embedded broker is set.
+    pub(crate) fn selects_embedded(&self) -> bool {
+        self.embedded
+            || self.cold
+            || self.data_dir.is_some()
+            || self.shards.get() > 1
+            || !self.broker_config.is_empty()
     }
 
     /// Describes the target broker and the protocol.
@@ -580,6 +626,14 @@ impl Load {
                 "bytes in a batch",
                 self.batch_bytes.map(|of| of.to_string()),
             ),
+            (
+                "client threads",
+                self.client_threads.map(|of| of.to_string()),
+            ),
+            (
+                "TLS",
+                (self.kafka.is_some() && self.access.uses_tls()).then(|| "true".to_owned()),
+            ),
             ("replicas", self.replicas.map(|of| of.to_string())),
             ("linger", self.linger.map(|of| format!("{of:?}"))),
             ("connections", self.connections.map(|of| of.to_string())),
@@ -614,6 +668,7 @@ pub enum AcksOption {
     #[value(name = "1")]
     Leader,
     /// After all in-sync replicas have the batch.
+    #[value(alias = "-1")]
     All,
 }
 

@@ -282,4 +282,13 @@ mod tests {
             assert!(error.contains(&path), "{error}");
         }
     }
+
+    #[test]
+    fn a_batch_of_one_mebibyte_includes_its_headers() {
+        for size in [10, 63, 64, 1024, 8192] {
+            let (mut maker, shapes) = made(&format!("produce --batch-bytes 1MiB --size {size}"));
+            let len = maker.plain(shapes.of(0)).unwrap().len();
+            assert!((900_000..=1 << 20).contains(&len), "{size}: {len}");
+        }
+    }
 }

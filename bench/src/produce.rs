@@ -320,6 +320,9 @@ impl Sending {
             let (lane, parcel) = self.placed(parcel, &shared).await;
             let (sender, batches) = &mut self.lanes[lane];
             let batch = batches.make(&parcel, &self.shapes)?;
+            if matches!(self.coming, BatchSource::Due { .. }) {
+                shared.flow().record_send_delay(&parcel, shared.clock.now());
+            }
             sender.send(batch).await?;
             if !self.answered {
                 let counted = shared.flow().left(lane, shared.clock.now());

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use millrace_latency::words::micros;
 use serde::{Deserialize, Serialize};
 
 use crate::application::Activity;
+use crate::broker_settings::BrokerSettings;
 use crate::hlog::Intervals;
 use crate::limits::Reached;
 use crate::measure::{Latencies, Lost, Series, Step, Tally, Track};
@@ -18,6 +20,12 @@ use crate::usage::{Environment, Usage, file_system, is_in_memory};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
+
+/// The fraction of the requested rate that counts as reached.
+const REACHED: f64 = 0.95;
+
+/// Shorter delays in the load generator are ordinary scheduling, and get no warning.
+const NOTABLE_DELAY_US: f64 = 20_000.0;
 
 /// The combined measurements of all clients, with the resource usage.
 #[derive(Debug)]
@@ -34,6 +42,8 @@ pub struct Measured {
     pub start: SystemTime,
     /// The results of application clients.
     pub activity: Option<Activity>,
+    /// The brokers' settings, if they report them.
+    pub broker_settings: Option<BrokerSettings>,
 }
 
 /// The report of a run. The JSON form has the same fields.
@@ -66,6 +76,12 @@ pub struct Report {
     pub ack_latency: Option<Summary>,
     /// Latency from the send (or scheduled) time to the consumer.
     pub end_to_end_latency: Option<Summary>,
+    /// In an open loop, the part of the latency before a producer took the records.
+    #[serde(default)]
+    pub send_delay: Option<Summary>,
+    /// The longest pause of the load generator itself, in microseconds.
+    #[serde(default)]
+    pub generator_pause_us: Option<f64>,
     /// Acknowledged throughput, if the run has producers.
     #[serde(default)]
     pub produced: Option<Throughput>,
@@ -105,6 +121,9 @@ pub struct Report {
     /// Time per stage inside the broker, if the broker reports it.
     #[serde(default)]
     pub broker: Option<Breakdown>,
+    /// The values of the brokers' settings that are not defaults, if they report them.
+    #[serde(default)]
+    pub broker_settings: Option<BrokerSettings>,
     /// The load options, by name.
     pub load: BTreeMap<String, String>,
     /// The machine and the build.
@@ -204,6 +223,7 @@ impl Report {
             stages,
             start,
             activity,
+            broker_settings,
         } = measured;
         let seconds = wall.as_secs_f64();
         let counted = match mode {
@@ -250,6 +270,8 @@ impl Report {
             megabytes_per_second: per(counted.bytes as f64 / 1e6, seconds),
             ack_latency: summary(&tally.acked.latencies),
             end_to_end_latency: summary(&tally.delivered.latencies),
+            send_delay: summary(&tally.send_delay),
+            generator_pause_us: Some(as_micros(tally.generator_pause)),
             produced: Throughput::new(&tally.acked, seconds),
             consumed: Throughput::new(&tally.delivered, seconds),
             lost: tally.lost,
@@ -268,6 +290,7 @@ impl Report {
             usage: usage.clone(),
             broker_cpu_seconds_per_gb: usage.broker.filter(|_| counted.bytes > 0).map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
+            broker_settings: broker_settings.clone(),
             load: described,
             place: Environment::here(),
             file_system: load.own_directory().and_then(|of| file_system(&of)),
@@ -282,7 +305,33 @@ impl Report {
     #[must_use]
     pub fn fell_short(&self) -> bool {
         self.target_rate
-            .is_some_and(|rate| self.records_per_second < f64::from(rate) * 0.95)
+            .is_some_and(|rate| self.records_per_second < f64::from(rate) * REACHED)
+    }
+
+    /// Returns the rate of all acknowledgements if the broker was overloaded, and spent a notable
+    /// part of the measurement on the warm-up's records.
+    pub(crate) fn overload_rate(&self) -> Option<f64> {
+        let short = self.records_per_second / REACHED..f64::from(self.target_rate?) * REACHED;
+        self.achieved_rate.filter(|rate| short.contains(rate))
+    }
+
+    /// Returns a warning if at least half of the tail latency arose before records were sent.
+    pub(crate) fn delay_caveat(&self) -> Option<String> {
+        let latency = self.ack_latency.as_ref().or(self.latency())?;
+        let explains = |delay: f64, latency: f64| delay >= NOTABLE_DELAY_US.max(latency / 2.0);
+        if let Some(pause) = self
+            .generator_pause_us
+            .filter(|pause| explains(*pause, latency.max_us))
+        {
+            return Some(format!(
+                "the load GENERATOR PAUSED for up to {}, which the latencies include",
+                micros(pause)
+            ));
+        }
+        let delay = self.send_delay.as_ref()?.p99_us;
+        let why = "producers waited for --in-flight, a full buffer or the CPU";
+        explains(delay, latency.p99_us)
+            .then(|| format!("records were SENT LATE, by {} at p99: {why}", micros(delay)))
     }
 
     /// Returns whether the run succeeded: no errors, no losses, the rate was reached and, in a
@@ -314,12 +363,18 @@ impl Report {
             caveats.push("the run had ERRORS, which are listed below".to_owned());
         }
         if let (true, Some(rate)) = (self.fell_short(), self.target_rate) {
-            let reached = self.achieved_rate.unwrap_or(self.records_per_second);
+            let reached = self.records_per_second;
             let percent = 100.0 * reached / f64::from(rate);
             caveats.push(format!(
                 "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
             ));
         }
+        if let Some(rate) = self.overload_rate() {
+            caveats.push(format!(
+                "including the backlog of the warm-up, {rate:.0} records/s were acknowledged"
+            ));
+        }
+        caveats.extend(self.delay_caveat());
         if self.fell_short()
             && self
                 .load
@@ -435,6 +490,15 @@ fn points(series: &Series, wall: Duration) -> Vec<Point> {
     points.collect()
 }
 
+/// Formats a throughput in a unit that shows its digits.
+pub(crate) fn byte_rate(megabytes_per_second: f64) -> String {
+    match megabytes_per_second {
+        1.0.. => format!("{megabytes_per_second:.1} MB/s"),
+        0.001.. => format!("{:.1} kB/s", megabytes_per_second * 1e3),
+        _ => format!("{:.0} B/s", megabytes_per_second * 1e6),
+    }
+}
+
 fn as_micros(latency: Duration) -> f64 {
     latency.as_nanos() as f64 / 1e3
 }
@@ -443,26 +507,28 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} ({} loop), {:.1} s",
-            self.mode, self.loop_kind, self.seconds
+            "{} ({} loop), {:.1} s, {}",
+            self.mode,
+            self.loop_kind,
+            self.seconds,
+            self.load.get("broker").unwrap_or(&self.label)
         )?;
         let caveats = self.caveats();
         for caveat in &caveats {
             writeln!(f, "  {caveat}")?;
         }
-        let of_what = match self.fell_short() {
-            true => " of the records scheduled in this period",
-            false => "",
-        };
         writeln!(
             f,
-            "  {:.0} records/s, {:.1} MB/s ({} records){of_what}",
-            self.records_per_second, self.megabytes_per_second, self.records
+            "  {:.0} records/s, {} ({} records)",
+            self.records_per_second,
+            byte_rate(self.megabytes_per_second),
+            self.records
         )?;
         self.write_both_ways(f)?;
         for (what, summary) in [
             ("ack", &self.ack_latency),
             ("end to end", &self.end_to_end_latency),
+            ("send delay", &self.send_delay),
         ] {
             if let Some(summary) = summary {
                 write!(f, "  {what:<11}{summary}")?;
@@ -475,7 +541,7 @@ impl fmt::Display for Report {
             write!(f, "{limits}")?;
         }
         if let Some(broker) = &self.broker {
-            let client = self.ack_latency.as_ref().map(|summary| summary.p50_us);
+            let client = self.ack_latency.as_ref().map(|summary| summary.mean_us);
             broker.write(f, client)?;
         }
         write_usage(f, &self.usage, self.broker_cpu_seconds_per_gb)?;
@@ -509,8 +575,10 @@ impl Report {
         for (what, of) in [("produced", produced), ("consumed", consumed)] {
             writeln!(
                 f,
-                "  {what}: {:.0} records/s, {:.1} MB/s ({} records)",
-                of.records_per_second, of.megabytes_per_second, of.records
+                "  {what}: {:.0} records/s, {} ({} records)",
+                of.records_per_second,
+                byte_rate(of.megabytes_per_second),
+                of.records
             )?;
         }
         Ok(())
@@ -640,6 +708,7 @@ pub(crate) mod tests {
             usage,
             start: UNIX_EPOCH,
             activity: None,
+            broker_settings: None,
             stages: Some(ClusterStages {
                 document: crate::stages::tests::document(),
                 covered: vec![1],
@@ -701,5 +770,43 @@ pub(crate) mod tests {
         let again: Report = serde_json::from_str(&json).expect("and back");
         assert_eq!(again.to_string(), report.to_string());
         assert_eq!(again.ack_series, report.ack_series);
+    }
+
+    #[test]
+    fn the_verdict_and_its_message_use_the_same_rate() {
+        let mut measured = measured();
+        measured.tally.acked.arrived = 50_000;
+        let report = Report::new(
+            Kind::Produce,
+            &load(&["produce", "--rate", "12500"]),
+            &measured,
+        );
+        assert!(
+            report.caveats()[0].ends_with("achieved 10000 records/s, 80 %"),
+            "{report}"
+        );
+        assert_eq!(report.overload_rate(), None);
+    }
+
+    #[test]
+    fn a_paused_generator_is_distinguished_from_a_slow_broker() {
+        let (mut measured, second) = (measured(), Duration::from_secs(1));
+        let caveat = |measured: &Measured| {
+            Report::new(Kind::Produce, &load(&["produce"]), measured).delay_caveat()
+        };
+        measured.tally.acked.overdue(second, second, 1_000);
+        assert_eq!(caveat(&measured), None);
+        measured.tally.send_delay.record(second);
+        assert!(caveat(&measured).unwrap().contains("SENT LATE"));
+        measured.tally.generator_pause = second;
+        assert!(caveat(&measured).unwrap().contains("PAUSED for up to 1 s"));
+    }
+
+    #[test]
+    fn small_rates_keep_their_digits() {
+        assert_eq!(
+            [12.34, 0.05, 0.000_2].map(byte_rate),
+            ["12.3 MB/s", "50.0 kB/s", "200 B/s"]
+        );
     }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use millrace_model::batch::BATCH_HEADER_LEN;
+
 use crate::options::{Load, SizeRange};
 
 /// Maximum shapes per cycle, enough for sizes from a range to look random.
@@ -14,6 +16,40 @@ const MIN_CYCLE: usize = 4;
 /// Budget of value bytes for the prebuilt batches of all producers. Each producer still gets at
 /// least [`MIN_CYCLE`] shapes.
 const PREPARED_BYTES: u64 = 64 << 20;
+
+/// The largest encoded batch that a broker accepts by default, rounded down.
+const DEFAULT_MAX_BATCH: usize = 1 << 20;
+
+/// The size of a batch before compression, or a limit on it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchSize {
+    pub(crate) values: usize,
+    /// An upper bound on the size with all keys and headers.
+    pub(crate) encoded: usize,
+}
+
+impl BatchSize {
+    pub(crate) const EMPTY: Self = Self {
+        values: 0,
+        encoded: BATCH_HEADER_LEN,
+    };
+
+    /// Returns the size with one more record.
+    pub(crate) fn with(self, key: Option<&[u8]>, value_len: usize) -> Self {
+        // The attributes, the header count, and deltas of the timestamp and offset up to a million.
+        const FIXED_LEN: usize = 1 + 1 + 3 + 3;
+        let prefixed = |len: usize| len + (2 * len + 1).ilog2() as usize / 7 + 1;
+        let body = FIXED_LEN + prefixed(key.map_or(0, <[u8]>::len)) + prefixed(value_len);
+        Self {
+            values: self.values + value_len,
+            encoded: self.encoded + prefixed(body),
+        }
+    }
+
+    pub(crate) fn exceeds(self, limit: Self) -> bool {
+        self.values > limit.values || self.encoded > limit.encoded
+    }
+}
 
 /// The shape of one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,10 +72,14 @@ impl Shapes {
     /// Generates a producer's cycle from `seed`.
     #[must_use]
     pub fn new(load: &Load, seed: u64) -> Self {
+        let values = load.batch_bytes.map_or(usize::MAX, |bytes| bytes as usize);
         let limits = Limits {
             sizes: load.record_size,
             records: load.batch_records(),
-            bytes: load.batch_bytes.unwrap_or(u64::MAX),
+            bytes: BatchSize {
+                values,
+                encoded: values.max(DEFAULT_MAX_BATCH),
+            },
             lingering: lingering(load),
         };
         let mut random = fastrand::Rng::with_seed(seed);
@@ -92,25 +132,29 @@ pub(crate) fn apart(rate: u32, producers: usize) -> Duration {
 struct Limits {
     sizes: SizeRange,
     records: u32,
-    bytes: u64,
+    bytes: BatchSize,
     lingering: u32,
 }
 
 impl Limits {
     fn draw(&self, random: &mut fastrand::Rng) -> Shape {
-        let (mut sizes, mut bytes) = (Vec::new(), 0);
+        let (mut sizes, mut bytes) = (Vec::new(), BatchSize::EMPTY);
         let most = self.records.min(self.lingering) as usize;
         let mut full = self.records <= self.lingering;
         while sizes.len() < most {
             let size = random.usize(self.sizes.from..=self.sizes.to);
-            if !sizes.is_empty() && bytes + size as u64 > self.bytes {
+            if !sizes.is_empty() && bytes.with(None, size).exceeds(self.bytes) {
                 full = true;
                 break;
             }
             sizes.push(size);
-            bytes += size as u64;
+            bytes = bytes.with(None, size);
         }
-        Shape { sizes, bytes, full }
+        Shape {
+            sizes,
+            bytes: bytes.values as u64,
+            full,
+        }
     }
 }
 

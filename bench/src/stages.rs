@@ -18,9 +18,6 @@ const ODDS: f64 = 1.1;
 /// Timeout for reading the histograms, in case the broker has died.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The name of the row for the whole write. Earlier releases of the broker do not have it.
-const TOTAL: &str = "total";
-
 /// The histograms of each broker, or `None` for one that did not respond.
 type Readings = BTreeMap<i64, Option<Document>>;
 
@@ -189,20 +186,29 @@ impl Breakdown {
         }
     }
 
-    /// Returns the part of the client's median that is spent outside the broker: in the network and
-    /// the client.
-    #[must_use]
-    pub fn outside_us(&self, client_median_us: f64) -> Option<f64> {
-        self.produce_medians_us
-            .map(|broker| client_median_us - broker)
+    /// Returns the latency of a stage that batches passed through.
+    pub(crate) fn stage(&self, name: &str) -> Option<&Summary> {
+        Some(&self.stages.iter().find(|row| row.stage == name)?.latency)
     }
 
-    /// Writes the stage table of the text report. `client_median_us` is the median acknowledgement
+    /// Returns the mean time of a write in the broker. Unlike medians, means can be added.
+    pub(crate) fn write_mean_us(&self) -> Option<f64> {
+        let mean = |stage: &Stage| Some(self.stage(stage.name())?.mean_us);
+        // Earlier releases of the broker have no total.
+        mean(&Stage::Total).or_else(|| {
+            Stage::PRODUCE
+                .iter()
+                .filter_map(mean)
+                .reduce(|sum, mean| sum + mean)
+        })
+    }
+
+    /// Writes the stage table of the text report. `client_mean_us` is the mean acknowledgement
     /// latency.
     pub(crate) fn write(
         &self,
         f: &mut fmt::Formatter<'_>,
-        client_median_us: Option<f64>,
+        client_mean_us: Option<f64>,
     ) -> fmt::Result {
         writeln!(f, "  inside {}:", self.coverage())?;
         for StageReport { stage, latency, .. } in &self.stages {
@@ -217,18 +223,15 @@ impl Breakdown {
                 latency.count
             )?;
         }
-        let (what, median) = match self.stages.iter().find(|row| row.stage == TOTAL) {
-            Some(total) => ("the broker's median", Some(total.latency.p50_us)),
-            None => ("sum of the broker's medians", self.produce_medians_us),
-        };
-        let (Some(sum), Some(client)) = (median, client_median_us) else {
-            return Ok(());
-        };
-        writeln!(
-            f,
-            "  {what} {sum:.1} us, the client's median {client:.1} us: {:.1} us in the network and the client",
-            client - sum
-        )
+        match self.write_mean_us().zip(client_mean_us) {
+            // Other clients' slower writes can raise the broker's mean above the client's.
+            Some((broker, client)) if broker <= client => writeln!(
+                f,
+                "  mean ack: {broker:.0} us in the broker, {:.0} us in the network and the client",
+                client - broker
+            ),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -283,8 +286,8 @@ pub(crate) mod tests {
         let breakdown = Breakdown::from(&document());
         let names: Vec<&str> = breakdown.stages.iter().map(|s| s.stage.as_str()).collect();
         assert_eq!(names, ["append", "device", "ack"]);
-        let outside = breakdown.outside_us(100.0).expect("there were batches");
-        assert!((outside - 18.0).abs() < 0.2, "{outside}");
+        let mean = breakdown.write_mean_us().expect("there were batches");
+        assert!((mean - 82.0).abs() < 0.2, "{mean}");
         let device = &breakdown.stages[1];
         assert!(
             device

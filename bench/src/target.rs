@@ -8,7 +8,8 @@ use millrace_client::{Acks, Client, ErrorCode, OffsetSpec};
 use millrace_model::{LogId, Offset, PartitionId, TopicId};
 
 use crate::BenchError;
-use crate::embedded::Embedded;
+use crate::broker_settings::{self, BrokerSettings};
+use crate::embedded::{DIRECTORY_SETTINGS, Embedded};
 use crate::endpoint::{Address, Endpoint};
 use crate::follow::{self, FollowingFrames};
 use crate::kafka::Cluster;
@@ -18,7 +19,7 @@ use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
 
-/// Timeout for deleting a topic, in case the broker has died.
+/// Timeout for a request after the run, in case the broker has died.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A broker and its clients.
@@ -270,6 +271,21 @@ impl Target {
                     .collect()
             }
         })
+    }
+
+    /// Returns the brokers' settings, if they report them in time.
+    pub(crate) async fn settings(&self) -> Option<BrokerSettings> {
+        let reading = async {
+            match &self.broker {
+                BrokerClients::Quic(clients) => broker_settings::over_quic(&clients[0]).await,
+                BrokerClients::Kafka(cluster) => broker_settings::over_kafka(cluster).await,
+            }
+        };
+        let mut settings = tokio::time::timeout(CLOSE_TIMEOUT, reading).await.ok()??;
+        if self.embedded.is_some() {
+            settings.retain(|name, _| !DIRECTORY_SETTINGS.contains(&name.as_str()));
+        }
+        Some(settings)
     }
 
     /// Deletes a group, if it exists.

@@ -140,10 +140,10 @@ impl Meter {
     }
 
     fn read(&self) -> io::Result<Reading> {
-        let this = Process::read("self")?;
+        let this = Process::read(std::process::id())?;
         let broker = match &self.process {
             BrokerProcess::Pids(pids) => {
-                let each = pids.iter().map(|pid| Process::read(&pid.to_string()));
+                let each = pids.iter().map(|pid| Process::read(*pid));
                 Some(each.sum::<io::Result<Process>>()?)
             }
             BrokerProcess::This => Some(this),
@@ -167,7 +167,7 @@ impl Reading {
         Ok(Self {
             at: Instant::now(),
             broker: self.broker,
-            this: Process::read("self")?,
+            this: Process::read(std::process::id())?,
             machine: Machine::read()?,
         })
     }
@@ -282,7 +282,7 @@ struct Process {
 }
 
 impl Process {
-    fn read(pid: &str) -> io::Result<Self> {
+    fn read(pid: u32) -> io::Result<Self> {
         let file = |name: &str| {
             let path = format!("/proc/{pid}/{name}");
             fs::read_to_string(&path)
@@ -291,7 +291,7 @@ impl Process {
         let status = file("status")?;
         Ok(Self {
             embedded: false,
-            cpu: process_cpu(&file("stat")?).ok_or_else(|| unreadable("stat"))?,
+            cpu: process_cpu(pid).ok_or_else(gone)?,
             // A zombie process has no memory fields.
             resident_bytes: kilobytes(&status, "VmRSS:").ok_or_else(gone)?,
             peak_resident_bytes: kilobytes(&status, "VmHWM:").ok_or_else(gone)?,
@@ -323,12 +323,21 @@ impl Machine {
     }
 }
 
-/// Returns `utime` plus `stime`. The process name, in parentheses, may contain any character.
-fn process_cpu(stat: &str) -> Option<Duration> {
-    let after_name = &stat[stat.rfind(')')? + 1..];
-    let mut fields = after_name.split_ascii_whitespace().skip(11);
-    let mut ticks = || fields.next()?.parse::<u32>().ok();
-    Some(TICK * (ticks()? + ticks()?))
+/// Reads a process's CPU clock. The ticks in `/proc` are too coarse to compare short or light runs.
+fn process_cpu(pid: u32) -> Option<Duration> {
+    let (mut clock, mut time) = (
+        0,
+        libc::timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        },
+    );
+    // SAFETY: each call writes only to the local variable that it receives.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
 /// Parses the line for all CPUs: user, nice, system, idle, iowait, irq, softirq, steal.
@@ -430,10 +439,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_process_does_not_shift_its_fields() {
-        let stat = "17 (a) b (c)) S 1 17 17 0 -1 4194560 9 0 0 0 250 50 7 8 20 0 1 0 99";
-        assert_eq!(process_cpu(stat), Some(Duration::from_secs(3)));
-        assert_eq!(process_cpu("17 (cut"), None);
+    fn only_an_existing_process_has_cpu_time() {
+        assert!(process_cpu(std::process::id()).is_some());
+        assert_eq!(process_cpu(1 << 23), None);
     }
 
     #[test]

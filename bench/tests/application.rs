@@ -255,3 +255,40 @@ fn workers_need_the_secret_add_up_and_are_reported_when_they_die() {
         "{partial}"
     );
 }
+
+#[test]
+fn a_driver_file_fills_batches_of_one_mebibyte() {
+    let cluster = Cluster::start();
+    let mut driver = NamedTempFile::new().unwrap();
+    let address = cluster.broker.kafka().unwrap();
+    writeln!(
+        driver,
+        "driverClass: KafkaBenchmarkDriver\ncommonConfig: bootstrap.servers={address}"
+    )
+    .unwrap();
+    writeln!(
+        driver,
+        "producerConfig: |\n  batch.size=1048576\n  retries=3"
+    )
+    .unwrap();
+    let report = complete(&format!(
+        "run workloads/keyed.yaml --driver {} --topics 1 --partitions 1 --producers 1 --groups 1 --consumers 1 \
+         --size 1KiB --rate 1000000 --count 1500 --linger 1h --warm-up 0s",
+        driver.path().display()
+    ));
+    assert_eq!(counts(&report), [1_500, 1_500]);
+    assert_eq!(report.application.unwrap().events.batches, 2);
+    assert_eq!(report.send_delay.unwrap().count, 1_500);
+    assert!(report.notes[0].ends_with("retries"));
+    assert!(report.broker_settings.unwrap()["group.initial.rebalance.delay.ms"].contains("0"));
+}
+
+#[test]
+fn request_counts_exclude_the_warm_up() {
+    let cluster = Cluster::start();
+    let report = complete(&format!(
+        "produce {} --application --batch 1 --rate 100 --warm-up 200ms --count 10",
+        cluster.kafka()
+    ));
+    assert_eq!(report.application.unwrap().events.requests, 10);
+}

@@ -62,7 +62,7 @@ fn a_run_that_is_not_to_be_held_against_anything_is_not() {
 }
 
 #[test]
-fn a_broker_elsewhere_needs_a_directory_and_kafka_has_no_limits() {
+fn a_broker_elsewhere_needs_a_directory() {
     let done = bench("produce --broker 127.0.0.1:1 --limits");
     let why = String::from_utf8_lossy(&done.stderr);
     assert!(
@@ -71,5 +71,8 @@ fn a_broker_elsewhere_needs_a_directory_and_kafka_has_no_limits() {
     );
     let done = bench("produce --kafka 127.0.0.1:1 --limits");
     let why = String::from_utf8_lossy(&done.stderr);
-    assert!(!done.status.success() && why.contains("--kafka"), "{why}");
+    assert!(
+        !done.status.success() && why.contains("--limits-dir"),
+        "{why}"
+    );
 }

@@ -17,7 +17,7 @@ pub struct Activity {
     pub workers: Vec<WorkerReport>,
 }
 
-/// Event counts. All except `assignments` include the warm-up.
+/// Event counts, without the warm-up.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Events {
     /// Produce requests, over the Kafka protocol.

@@ -59,7 +59,7 @@ impl Fleet {
     }
 
     pub(super) async fn start(&mut self) -> Result<Clock, BenchError> {
-        if let Some(node) = &self.local {
+        if let Some(node) = &mut self.local {
             let clock = Clock::start();
             node.start(clock);
             return Ok(clock);

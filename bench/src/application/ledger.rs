@@ -141,6 +141,11 @@ impl Ledger {
         self.clock.get().map_or(Duration::ZERO, Clock::now)
     }
 
+    /// Returns whether the warm-up is over.
+    pub(super) fn is_measuring(&self) -> bool {
+        self.now() > self.plan.window.from
+    }
+
     /// Returns the end of the schedule, which is far away while it is unknown.
     pub(super) fn end(&self) -> Duration {
         Duration::from_nanos(self.end_nanos.load(Relaxed))
@@ -216,6 +221,7 @@ pub(super) struct Pending {
 }
 
 struct DueTogether {
+    send_delay: Duration,
     due: Duration,
     records: u64,
     bytes: u64,
@@ -235,6 +241,7 @@ impl Pending {
         match self.runs.last_mut().filter(|run| run.due == due) {
             Some(run) => (run.records, run.bytes) = (run.records + 1, run.bytes + bytes),
             None => self.runs.push(DueTogether {
+                send_delay: record.send_delay,
                 due,
                 records: 1,
                 bytes,
@@ -242,11 +249,19 @@ impl Pending {
         }
     }
 
+    /// Returns whether any of the records was scheduled after the warm-up.
+    pub(super) fn is_measured(&self) -> bool {
+        self.runs
+            .last()
+            .is_some_and(|run| run.due >= self.ledger.plan.window.from)
+    }
+
     pub(super) fn acknowledge(mut self, now: Duration) {
         let (plan, from) = (&self.ledger.plan, self.ledger.plan.window.from);
         let is_in_window = (from..self.ledger.end()).contains(&now);
         let Account { tally, status, .. } = &mut *self.ledger.account(self.producer);
         for DueTogether {
+            send_delay,
             due,
             records,
             bytes,
@@ -256,6 +271,9 @@ impl Pending {
             status.all_acked += records;
             if let Some(time) = due.checked_sub(from) {
                 let latency = (plan.acks != AcksOption::None).then(|| now.saturating_sub(due));
+                if plan.rate.is_some() {
+                    tally.send_delay.record_n(send_delay, records);
+                }
                 tally.acked.count_each(time, records, bytes, latency);
                 tally.acked.until = tally.acked.until.max(now.saturating_sub(from));
                 status.slowest = status.slowest.max(latency.unwrap_or_default());
@@ -320,8 +338,7 @@ impl Member {
         };
         let mut account = self.account();
         account.status.membership.add(&share);
-        account.events.assignments +=
-            u64::from(partitions > 0 && self.ledger.now() > self.ledger.plan.window.from);
+        account.events.assignments += u64::from(partitions > 0 && self.ledger.is_measuring());
         Assignment {
             member: self.clone(),
             share,
@@ -352,7 +369,7 @@ impl Member {
             let is_own = value.get(STAMP_LEN..MARK_LEN) == Some(&plan.id.to_le_bytes()[..]);
             let due = stamp_of(value).filter(|_| is_own);
             if offset < seen {
-                events.redelivered += 1;
+                events.redelivered += u64::from(due.unwrap_or(now) >= plan.window.from);
             } else if is_own || plan.producers == 0 {
                 status.all_delivered += 1;
                 if let Some(time) = due.unwrap_or(now).checked_sub(plan.window.from) {

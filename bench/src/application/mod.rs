@@ -208,6 +208,7 @@ impl Run<'_> {
             stages,
             start: clock.wall_time(window.from),
             activity: Some(activity),
+            broker_settings: None,
         })
     }
 

@@ -126,7 +126,7 @@ impl Producer {
                         );
                     }
                     transaction.commit().await.map_err(ClientError::from)?;
-                    ledger.account(index).events.transactions += 1;
+                    ledger.account(index).events.transactions += u64::from(ledger.is_measuring());
                 }
             }
         }

@@ -12,6 +12,7 @@ use super::{Events, Plan, kafka, native};
 use crate::BenchError;
 use crate::endpoint::Endpoint;
 use crate::measure::Tally;
+use crate::pauses::PauseDetector;
 use crate::window::Clock;
 
 /// Timeout for the members to commit and leave their groups.
@@ -122,6 +123,7 @@ fn merge_positions(highest: &mut Vec<Vec<u64>>, other: &[Vec<u64>]) {
 /// The clients of one process. Dropping the node aborts them.
 pub(crate) struct Node {
     ledger: Arc<Ledger>,
+    pauses: Option<PauseDetector>,
     producers: JoinSet<Result<(), BenchError>>,
     members: JoinSet<Result<(), BenchError>>,
 }
@@ -162,12 +164,14 @@ impl Node {
         }
         Ok(Self {
             ledger,
+            pauses: None,
             producers,
             members,
         })
     }
 
-    pub(crate) fn start(&self, clock: Clock) {
+    pub(crate) fn start(&mut self, clock: Clock) {
+        self.pauses = Some(PauseDetector::start(clock.at(self.ledger.plan.window.from)));
         self.ledger.start(clock);
     }
 
@@ -185,6 +189,10 @@ impl Node {
     }
 
     pub(crate) async fn finish(mut self) -> Outcome {
+        if let Some(pauses) = self.pauses.take() {
+            let longest = pauses.end().await;
+            self.ledger.account(0).tally.generator_pause = longest;
+        }
         let is_complete = self.producers.is_empty() && self.ledger.status().failure.is_none();
         if !self.producers.is_empty() {
             self.ledger

@@ -12,13 +12,14 @@ use super::node::Membership;
 use crate::BenchError;
 use crate::options::{AcksOption, CompressionOption, Keys, Kind, Load, SizeRange, StartFrom};
 use crate::payload::Pool;
+use crate::shape::BatchSize;
 use crate::target::{BenchTopics, Target};
 use crate::window::Window;
 
 /// The default linger time, as in the OpenMessaging Benchmark's Kafka drivers.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// The default value bytes per batch.
+/// The default bytes per batch.
 const BATCH_BYTES: u64 = 64 << 10;
 
 /// Kafka's `auto.commit.interval.ms`.
@@ -51,6 +52,8 @@ pub(crate) struct Plan {
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
     pub(super) pool: Bytes,
     pub(super) batch_bytes: usize,
+    /// The limit with keys and headers. `--batch` alone sets none.
+    encoded_batch_bytes: Option<u64>,
     pub(super) linger: Duration,
     pub(super) in_flight: usize,
     pub(super) acks: AcksOption,
@@ -119,6 +122,9 @@ impl Plan {
             size: load.record_size,
             pool: Pool::new(load)?.into_bytes(),
             batch_bytes: batch_bytes.unwrap_or(BATCH_BYTES) as usize,
+            encoded_batch_bytes: load
+                .batch_bytes
+                .or(load.batch.is_none().then_some(BATCH_BYTES)),
             linger: load.linger.unwrap_or(LINGER),
             in_flight: load.in_flight(),
             acks: load.acks,
@@ -129,6 +135,15 @@ impl Plan {
             commit_interval: options.commit_interval.unwrap_or(COMMIT_INTERVAL),
             rebalance_every: options.rebalance_every,
         })
+    }
+
+    pub(super) fn batch_limit(&self) -> BatchSize {
+        BatchSize {
+            values: self.batch_bytes,
+            encoded: self
+                .encoded_batch_bytes
+                .map_or(usize::MAX, |bytes| bytes as usize),
+        }
     }
 
     /// Returns the name of every group, with the index of its topic.

@@ -8,6 +8,7 @@ use millrace_model::partition_of_key;
 use super::Plan;
 use super::ledger::Ledger;
 use crate::options::{Keys, STAMP_LEN};
+use crate::shape::BatchSize;
 use crate::window::DRAIN;
 
 /// The length of the scheduled time and the run's id at the start of a value.
@@ -29,6 +30,8 @@ const UNSENT_GROUPS: u64 = 1_000;
 /// A record to send.
 pub(super) struct Record<'a> {
     pub(super) due: Duration,
+    /// How long after `due` the producer took it.
+    pub(super) send_delay: Duration,
     pub(super) partition: usize,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: &'a [u8],
@@ -45,8 +48,8 @@ pub(super) struct Source {
     random: fastrand::Rng,
     /// The position in the round robin of keys, or of partitions without keys.
     turn: u64,
-    /// The value bytes that the current partition has received, without keys.
-    sticky_bytes: usize,
+    /// The bytes that the current partition has received, without keys.
+    sticky_bytes: BatchSize,
     pool_position: usize,
     key: [u8; 20],
     value: Vec<u8>,
@@ -66,7 +69,7 @@ impl Source {
                 .count
                 .map(|count| count / producers + u64::from(number < count % producers)),
             turn: random.u32(..).into(),
-            sticky_bytes: 0,
+            sticky_bytes: BatchSize::EMPTY,
             pool_position: random.usize(..plan.pool.len() / plan.size.to) * plan.size.to,
             random,
             key: [0; 20],
@@ -117,15 +120,17 @@ impl Source {
             Some(key) => partition_of_key(key, self.partitions) as usize,
             None => {
                 // Each partition receives one batch's worth of bytes in turn (KIP-794).
-                self.sticky_bytes += size;
-                if self.sticky_bytes > plan.batch_bytes {
-                    (self.turn, self.sticky_bytes) = (self.turn + 1, size);
+                self.sticky_bytes = self.sticky_bytes.with(None, size);
+                if self.sticky_bytes.exceeds(plan.batch_limit()) {
+                    (self.turn, self.sticky_bytes) =
+                        (self.turn + 1, BatchSize::EMPTY.with(None, size));
                 }
                 (self.turn % u64::from(self.partitions)) as usize
             }
         };
         Some(Record {
             due,
+            send_delay: now - due,
             partition,
             key,
             value,

@@ -34,8 +34,12 @@ impl Binding {
         let in_time = load.is_open_loop();
         let one_by_one = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
         let answered = load.acks != AcksOption::None || kind == Kind::E2e;
+        let [up, down, round_trip] = match load.kafka {
+            Some(_) => [Probe::TcpStream, Probe::TcpStream, Probe::TcpRoundTrip],
+            None => [Probe::StreamUp, Probe::StreamDown, Probe::RoundTrip],
+        };
         if kind == Kind::Consume {
-            let mut probes = vec![Probe::StreamDown];
+            let mut probes = vec![down];
             if load.cold && load.start(kind) == StartFrom::Beginning {
                 probes.push(Probe::Read);
             }
@@ -45,7 +49,7 @@ impl Binding {
             };
         }
         if answered && (in_time || one_by_one) {
-            let mut probes = vec![Probe::RoundTrip];
+            let mut probes = vec![round_trip];
             if durable && load.acks != AcksOption::None {
                 let size = AppendSize::holding(batch).map_or(LARGEST, |size| size.min(LARGEST));
                 probes.push(Probe::Append(size, Ground::Zeroed));
@@ -57,10 +61,7 @@ impl Binding {
         }
         Self {
             measure: Measure::Throughput,
-            probes: vec![
-                Probe::StreamUp,
-                Probe::Append(mean_write(load, batch), Ground::Zeroed),
-            ],
+            probes: vec![up, Probe::Append(mean_write(load, batch), Ground::Zeroed)],
         }
     }
 
@@ -207,6 +208,7 @@ mod tests {
                 "mixed --batch 2000",
                 "quic.stream.up disk.append.256KiB",
             ),
+            (Kind::Consume, "consume --kafka broker:9092", "tcp.stream"),
             (Kind::Consume, "consume", "quic.stream.down"),
             (Kind::Consume, "consume --from tail", "quic.stream.down"),
             (

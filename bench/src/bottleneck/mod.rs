@@ -74,8 +74,8 @@ fn directory(load: &Load, binding: &Binding) -> Result<PathBuf, BenchError> {
     if let Some(directory) = limits_dir.as_ref().or(load.data_dir.as_ref()) {
         return Ok(directory.clone());
     }
-    match load.running_broker() {
-        Some(_) if binding.probes.iter().any(|probe| probe.is_of_the_device()) => {
+    match load.own_directory() {
+        None if binding.probes.iter().any(|probe| probe.is_of_the_device()) => {
             Err(BenchError::Options(
                 "--limits measures the device that the broker writes to: set --limits-dir to a \
                  local directory on that device"

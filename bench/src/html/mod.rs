@@ -12,7 +12,7 @@ use millrace_latency::words::{escape, grouped, micros, percentile, short};
 
 use crate::measure::Step;
 use crate::options::Kind;
-use crate::report::{Point, Report, Summary};
+use crate::report::{Point, Report, Summary, byte_rate};
 use crate::sweep::SweepPoint;
 use crate::usage::Stretch;
 pub(crate) use rows::{Row, figure_rows};
@@ -21,6 +21,11 @@ use rows::{limit_rows, load_rows, place_rows, ramp_rows};
 /// Renders the page for the reports, which are identified by their labels.
 #[must_use]
 pub fn page(reports: &[Report]) -> String {
+    page_with(reports, "")
+}
+
+/// Renders the page with a preformatted text above the charts.
+pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
     let mut out = String::new();
     let title = match reports {
         [one] => one.label.clone(),
@@ -33,6 +38,13 @@ pub fn page(reports: &[Report]) -> String {
          <title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n",
         title = escape(&title)
     );
+    if !preface.is_empty() {
+        let _ = writeln!(
+            out,
+            "<div class=\"table\"><pre>{}</pre></div>",
+            escape(preface)
+        );
+    }
     if let [one] = reports {
         for caveat in one.caveats() {
             let _ = writeln!(out, "<p class=\"bad\">{}</p>", escape(&caveat));
@@ -55,7 +67,7 @@ pub fn page(reports: &[Report]) -> String {
             let _ = writeln!(out, "<h2>{heading}</h2>\n{chart}");
         }
     }
-    out.push_str(&stages::medians(reports));
+    out.push_str(&stages::means(reports));
     section(&mut out, "Figures", reports, &figure_rows(reports));
     let limits = limit_rows(reports);
     if !limits.is_empty() {
@@ -99,7 +111,7 @@ fn section(out: &mut String, heading: &str, reports: &[Report], rows: &[Row]) {
 fn figures(report: &Report) -> String {
     let mut shown = vec![
         (
-            format!("{:.1} MB/s", report.megabytes_per_second),
+            byte_rate(report.megabytes_per_second),
             "value bytes over wall time",
         ),
         (grouped(report.records_per_second), "records/s"),
@@ -390,7 +402,7 @@ mod tests {
         assert!(page.contains("<title>a &lt;run&gt;</title>"));
         assert_eq!(page.matches("<div class=\"chart\">").count(), 6);
         for part in [
-            "median latency by stage",
+            "mean latency by stage",
             "in the network and the client",
             "device: 75",
             "p99.99",

@@ -24,7 +24,7 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
     };
     let mut rows = vec![
         row("records/s", &|r| Some(grouped(r.records_per_second))),
-        row("MB/s", &|r| Some(format!("{:.1}", r.megabytes_per_second))),
+        row("MB/s", &|r| Some(megabytes(r.megabytes_per_second))),
         row("records", &|r| Some(grouped(r.records as f64))),
         row("seconds", &|r| Some(format!("{:.2}", r.seconds))),
         row("produced MB/s", &|r| both_ways(r).map(|(of, _)| of)),
@@ -58,6 +58,7 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             (|r| r.ack_latency.as_ref()) as fn(&Report) -> Option<&Summary>,
         ),
         ("end to end", |r| r.end_to_end_latency.as_ref()),
+        ("send delay", |r| r.send_delay.as_ref()),
     ] {
         let quantiles: [(&str, Figure); 7] = [
             ("min", |s| s.min_us),
@@ -87,10 +88,10 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             ));
         }
     }
-    rows.push(row("sum of the broker's medians", &|r| {
-        r.broker.as_ref()?.produce_medians_us.map(micros)
-    }));
     rows.extend([
+        row("longest pause of the generator", &|r| {
+            r.generator_pause_us.map(micros)
+        }),
         row("broker CPU-s per GB", &|r| {
             let with = with_load(r);
             r.broker_cpu_seconds_per_gb
@@ -131,9 +132,14 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
     rows
 }
 
+fn megabytes(value: f64) -> String {
+    let digits = if value < 1.0 { 4 } else { 1 };
+    format!("{value:.digits$}")
+}
+
 /// Returns the produce and consume throughput of a run that has both.
 fn both_ways(report: &Report) -> Option<(String, String)> {
-    let megabytes = |of: Throughput| format!("{:.1}", of.megabytes_per_second);
+    let megabytes = |of: Throughput| megabytes(of.megabytes_per_second);
     let both = report.produced.zip(report.consumed);
     both.map(|(into, out)| (megabytes(into), megabytes(out)))
 }

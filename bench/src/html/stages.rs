@@ -1,5 +1,5 @@
 //! Charts of the time spent inside the broker: the latency distribution of each stage, and each
-//! stage's share of the client's median.
+//! stage's share of the client's mean.
 
 use std::fmt::Write;
 
@@ -49,11 +49,13 @@ struct Part {
     name: String,
     us: f64,
     class: String,
+    /// Distinguishes stages that share a colour.
+    opacity: f64,
 }
 
-/// Renders one stacked bar per run: the medians of the produce stages, then the remainder of the
-/// client's median. Returns an empty string if no run has both.
-pub(super) fn medians(reports: &[Report]) -> String {
+/// Renders one stacked bar per run: the means of the produce stages, then the remainder of the
+/// client's mean. Returns an empty string if no run has both.
+pub(super) fn means(reports: &[Report]) -> String {
     let bars: Vec<(&Report, Vec<Part>)> = reports
         .iter()
         .filter_map(|report| Some((report, parts(report)?)))
@@ -64,11 +66,11 @@ pub(super) fn medians(reports: &[Report]) -> String {
         return String::new();
     }
     let height = bars.len() as f64 * (BAR + GAP);
-    let mut out = String::from("<h2>Median latency by stage</h2>\n<div class=\"chart\">");
+    let mut out = String::from("<h2>Mean latency by stage</h2>\n<div class=\"chart\">");
     legend(&bars, &mut out);
     let _ = write!(
         out,
-        "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"median latency by stage\">"
+        "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"mean latency by stage\">"
     );
     for (number, (report, parts)) in bars.iter().enumerate() {
         let top = number as f64 * (BAR + GAP) + GAP;
@@ -84,9 +86,10 @@ pub(super) fn medians(reports: &[Report]) -> String {
             let width = part.us / longest * WIDTH;
             let _ = write!(
                 out,
-                "<rect class=\"{}\" x=\"{left:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{BAR}\">\
+                "<rect class=\"{}\" opacity=\"{}\" x=\"{left:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{BAR}\">\
                  <title>{}: {}</title></rect>",
                 part.class,
+                part.opacity,
                 escape(&part.name),
                 escape(&micros(part.us))
             );
@@ -107,8 +110,9 @@ fn legend(bars: &[(&Report, Vec<Part>)], out: &mut String) {
         shown.push(&part.name);
         let _ = write!(
             out,
-            "<span><svg viewBox=\"0 0 28 10\"><rect class=\"{}\" width=\"28\" height=\"10\"/></svg>{}</span>",
+            "<span><svg viewBox=\"0 0 28 10\"><rect class=\"{}\" opacity=\"{}\" width=\"28\" height=\"10\"/></svg>{}</span>",
             part.class,
+            part.opacity,
             escape(&part.name)
         );
     }
@@ -117,7 +121,6 @@ fn legend(bars: &[(&Report, Vec<Part>)], out: &mut String) {
 
 fn parts(report: &Report) -> Option<Vec<Part>> {
     let (broker, client) = (report.broker.as_ref()?, report.ack_latency.as_ref()?);
-    let outside = broker.outside_us(client.p50_us)?;
     let produce = millrace_latency::Stage::PRODUCE;
     let mut parts = Vec::new();
     for (colour, stage) in produce.iter().enumerate() {
@@ -125,15 +128,21 @@ fn parts(report: &Report) -> Option<Vec<Part>> {
         if let Some(known) = known.find(|known| known.stage == stage.name()) {
             parts.push(Part {
                 name: known.stage.clone(),
-                us: known.latency.p50_us,
+                us: known.latency.mean_us,
                 class: format!("f{}", colour % COLOURS),
+                opacity: if colour < COLOURS { 1.0 } else { 0.5 },
             });
         }
     }
+    let inside = parts
+        .iter()
+        .map(|part| part.us)
+        .reduce(|sum, us| sum + us)?;
     parts.push(Part {
         name: "in the network and the client".to_owned(),
-        us: outside.max(0.0),
+        us: (client.mean_us - inside).max(0.0),
         class: "rest".to_owned(),
+        opacity: 1.0,
     });
     Some(parts)
 }

@@ -296,7 +296,10 @@ impl Cluster {
         self.connect(leader.ok_or(KafkaError::NoLeader)?).await
     }
 
-    async fn metadata(&self, topic: Option<&str>) -> Result<MetadataResponse, KafkaError> {
+    pub(crate) async fn metadata(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<MetadataResponse, KafkaError> {
         let mut connection = self.any().await?;
         let topic = topic.map(|name| MetadataRequestTopic {
             name: Some(name.to_owned()),

@@ -74,6 +74,7 @@ calls! {
     CreateTopics: CreateTopicsRequest -> CreateTopicsResponse;
     DeleteGroups: DeleteGroupsRequest -> DeleteGroupsResponse;
     DeleteTopics: DeleteTopicsRequest -> DeleteTopicsResponse;
+    DescribeConfigs: DescribeConfigsRequest -> DescribeConfigsResponse;
     EndTxn: EndTxnRequest -> EndTxnResponse;
     Fetch: FetchRequest -> FetchResponse;
     FindCoordinator: FindCoordinatorRequest -> FindCoordinatorResponse;

@@ -30,10 +30,9 @@ pub(super) struct Security {
 impl Security {
     /// Reads the files that the options name.
     pub(super) fn new(access: &Access) -> Result<Self, String> {
-        let encrypts = access.tls || access.ca.is_some() || access.client_cert.is_some();
         let logs_in = access.credentials.is_some() || access.sasl_mechanism.is_some();
         Ok(Self {
-            tls: encrypts.then(|| connector(access)).transpose()?,
+            tls: access.uses_tls().then(|| connector(access)).transpose()?,
             login: logs_in.then(|| Login::new(access)).transpose()?,
         })
     }

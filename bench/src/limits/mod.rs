@@ -4,6 +4,7 @@
 //! - [`disk`]: durable appends, writes and reads on a dedicated ring, bypassing the page cache.
 //! - [`quic`]: stream throughput and round trips between a shard's endpoint and a client's, with
 //!   the settings and runtimes of the broker and the load generator but no protocol.
+//! - [`tcp`]: the same over TCP, between two threads.
 //! - [`processor`]: checksum and copy.
 //! - [`mesh`]: a round trip to another executor.
 
@@ -13,6 +14,7 @@ mod probe;
 mod processor;
 mod quic;
 mod table;
+mod tcp;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -202,6 +204,8 @@ impl Gauge {
             Probe::StreamUp | Probe::StreamDown | Probe::RoundTrip | Probe::RestedRoundTrip => {
                 quic::measure(probe, time).await
             }
+            Probe::TcpStream => blocking(move || Ok(tcp::stream(time)?)).await,
+            Probe::TcpRoundTrip => blocking(move || Ok(tcp::round_trips(time)?)).await,
             Probe::Crc | Probe::Copy => blocking(move || Ok(processor::measure(probe, time))).await,
             Probe::MeshAwake | Probe::MeshAsleep => {
                 blocking(move || mesh::measure(probe, time)).await

@@ -22,6 +22,10 @@ pub enum Probe {
     RoundTrip,
     /// The same round trip, with a pause of [`REST`] after each.
     RestedRoundTrip,
+    /// Throughput of one TCP connection between two threads.
+    TcpStream,
+    /// A 1 KiB round trip on that connection.
+    TcpRoundTrip,
     /// CRC-32C of uncached memory.
     Crc,
     /// Copying of uncached memory.
@@ -110,6 +114,8 @@ impl Probe {
             Self::StreamDown,
             Self::RoundTrip,
             Self::RestedRoundTrip,
+            Self::TcpStream,
+            Self::TcpRoundTrip,
             Self::Crc,
             Self::Copy,
             Self::MeshAwake,
@@ -145,6 +151,8 @@ impl Probe {
             Self::StreamDown => "quic.stream.down",
             Self::RoundTrip => "quic.round_trip.1KiB",
             Self::RestedRoundTrip => "quic.round_trip.1KiB.rested",
+            Self::TcpStream => "tcp.stream",
+            Self::TcpRoundTrip => "tcp.round_trip.1KiB",
             Self::Crc => "crc32c",
             Self::Copy => "copy",
             Self::MeshAwake => "mesh.round_trip",

@@ -173,6 +173,11 @@ pub struct Access {
 }
 
 impl Access {
+    /// Returns whether Kafka connections are encrypted.
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.tls || self.ca.is_some() || self.client_cert.is_some()
+    }
+
     /// Returns whether an option is set that only the Kafka protocol has.
     pub(crate) fn needs_kafka(&self) -> bool {
         self.tls || self.client_cert.is_some() || self.sasl_mechanism.is_some()

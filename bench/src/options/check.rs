@@ -19,6 +19,9 @@ impl TransactionsOptions {
         if load.application.is_used() || load.hlog.is_some() || !load.sweep.is_empty() {
             return Err("transactions has no application clients, --sweep or --hlog: use produce --transaction".to_owned());
         }
+        if load.repeat.is_some() {
+            return Err("transactions has no --repeat: use --pairs".to_owned());
+        }
         let shaped = load.is_open_loop() || load.count.is_some();
         let reported = load.hgrm.is_some() || load.html.is_some() || load.limits.limits;
         let is_one = load.producers.get() == 1 && load.topics.get() == 1 && load.batch.is_none();
@@ -46,6 +49,7 @@ impl QueueLoad {
                 load.kafka.is_some() || load.access.needs_kafka(),
                 "the Kafka protocol",
             ),
+            (load.repeat.is_some(), "--repeat"),
             (load.application.is_used(), "application clients"),
             (
                 load.ramp.is_some() || !load.sweep.is_empty(),
@@ -451,6 +455,7 @@ mod tests {
             "produce --size 100..2KiB --batch-bytes 64KiB --linger 5ms --rate 5000",
             "produce --count 1000 --warm-up 0s --acks 0",
             "produce --ramp p99=10ms --duration 2s --topic-config write.caching=true",
+            "e2e --backlog 1MB --size 1KB --acks -1 --rate 50kB",
             "consume --fill 1GiB --cold --consumers 2",
             "consume --count 1000 --kafka 127.0.0.1:9092 --fetch 4MiB",
             "consume --from tail --rate 1000 --duration 3s",

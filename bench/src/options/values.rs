@@ -214,6 +214,24 @@ impl FromStr for Stall {
     }
 }
 
+/// A percentage. The sign is required, because `0.1` could mean a tenth.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Percent(pub f64);
+
+impl FromStr for Percent {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = text
+            .strip_suffix('%')
+            .and_then(|number| number.trim().parse().ok());
+        number
+            .filter(|number| (0.0..f64::INFINITY).contains(number))
+            .map(Self)
+            .ok_or_else(|| "expected a percentage, for example 10%".to_owned())
+    }
+}
+
 /// The rate of an open loop, per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rate {
@@ -248,14 +266,7 @@ impl FromStr for Rate {
         let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let unit: u32 = match &text[digits.len()..] {
             "" => return digits.parse().map(Self::Records).map_err(|_| invalid()),
-            "B" => 1,
-            "kB" | "KB" => 1_000,
-            "MB" => 1_000_000,
-            "GB" => 1_000_000_000,
-            "KiB" => 1 << 10,
-            "MiB" => 1 << 20,
-            "GiB" => 1 << 30,
-            _ => return Err(invalid()),
+            unit => unit_bytes(unit).ok_or_else(invalid)?,
         };
         let number: f64 = digits.trim().parse().map_err(|_| invalid())?;
         Ok(Self::Bytes((number * f64::from(unit)) as u64))
@@ -305,22 +316,31 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
 }
 
-/// Parses a size such as `4096`, `64KiB`, `256MiB` or `10GiB`.
+/// Parses a size such as `4096`, `64KiB`, `256MB` or `10GiB`.
 pub(super) fn bytes(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits
         .parse()
         .map_err(|_| format!("{text:?} is not a size"))?;
-    let shift = match &text[digits.len()..] {
-        "" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        unit => return Err(format!("{unit:?} is not KiB, MiB or GiB")),
-    };
+    let unit = &text[digits.len()..];
+    let unit = unit_bytes(unit)
+        .ok_or_else(|| format!("{unit:?} is not B, kB, MB, GB, KiB, MiB or GiB"))?;
     number
-        .checked_mul(1 << shift)
+        .checked_mul(unit.into())
         .ok_or_else(|| format!("{text:?} is too large"))
+}
+
+fn unit_bytes(unit: &str) -> Option<u32> {
+    Some(match unit {
+        "" | "B" => 1,
+        "kB" | "KB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
@@ -337,7 +357,8 @@ mod tests {
         assert!(duration("-1s").is_err());
         assert_eq!(bytes("4096"), Ok(4096));
         assert_eq!(bytes("2GiB"), Ok(2 << 30));
-        assert!(bytes("2GB").is_err());
+        assert_eq!(bytes("2GB"), Ok(2_000_000_000));
+        assert!(bytes("2Gb").is_err());
         assert!(bytes("99999999999GiB").is_err());
     }
 

@@ -16,6 +16,7 @@ use millrace_model::{
 use crate::application::ledger::{Ledger, Pending};
 use crate::application::source::Record;
 use crate::kafka::BACKOFF;
+use crate::shape::BatchSize;
 
 /// A request takes no further batch beyond this size: Kafka's `max.request.size`.
 const REQUEST_BYTES: usize = 1 << 20;
@@ -32,10 +33,16 @@ pub(super) struct Batch {
     contents: Contents,
 }
 
+impl Batch {
+    pub(super) fn is_measured(&self) -> bool {
+        self.contents.pending.is_measured()
+    }
+}
+
 struct Contents {
     pending: Pending,
     first_due: Duration,
-    value_bytes: usize,
+    size: BatchSize,
     memory: usize,
 }
 
@@ -139,18 +146,18 @@ impl Accumulator {
         if partition
             .open
             .as_ref()
-            .is_some_and(|open| open.value_bytes + len > plan.batch_bytes)
+            .is_some_and(|open| open.size.with(record.key, len).exceeds(plan.batch_limit()))
         {
             partition.seal(record.partition, self.spec)?;
         }
         let open = partition.open.get_or_insert_with(|| Contents {
             pending: Pending::new(&self.ledger, self.producer),
             first_due: record.due,
-            value_bytes: 0,
+            size: BatchSize::EMPTY,
             memory: 0,
         });
         open.pending.add(record);
-        open.value_bytes += len;
+        open.size = open.size.with(record.key, len);
         open.memory += len + RECORD_OVERHEAD;
         self.memory += len + RECORD_OVERHEAD;
         partition.builder.append(
@@ -159,7 +166,11 @@ impl Accumulator {
             std::iter::empty::<Header<'_>>(),
             timestamp,
         )?;
-        if open.value_bytes + plan.size.from > plan.batch_bytes {
+        if open
+            .size
+            .with(None, plan.size.from)
+            .exceeds(plan.batch_limit())
+        {
             partition.seal(record.partition, self.spec)?;
         }
         Ok(())
@@ -271,6 +282,7 @@ mod tests {
             batches.set_leader(partition, Some(0));
             let record = Record {
                 due: START,
+                send_delay: Duration::ZERO,
                 partition,
                 key: None,
                 value: &[0; 1024],
@@ -319,5 +331,12 @@ mod tests {
             batches.acknowledge(batch, BACKOFF);
         }
         assert!(batches.is_empty());
+    }
+
+    #[test]
+    fn the_byte_limit_applies_to_the_encoded_batch() {
+        let mut batches = filled("--batch-bytes 1MiB", &[0; 1024]);
+        let len = batches.drain(0, START).unwrap()[0].bytes.len();
+        assert!((1_040_000..=1 << 20).contains(&len), "{len}");
     }
 }

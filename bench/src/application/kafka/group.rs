@@ -259,7 +259,7 @@ impl Session<'_> {
                 .unwrap_or(0)
         });
         committed.await?;
-        self.member.account().events.commits += 1;
+        self.member.account().events.commits += u64::from(self.member.ledger.is_measuring());
         Ok(())
     }
 

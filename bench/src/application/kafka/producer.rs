@@ -114,7 +114,8 @@ impl Producer {
                     Some(transactions) => transactions.commit().await?,
                     None => return Ok(()),
                 }
-                self.ledger.account(self.index).events.transactions += 1;
+                self.ledger.account(self.index).events.transactions +=
+                    u64::from(self.ledger.is_measuring());
                 continue;
             }
             if !is_closing {
@@ -156,11 +157,13 @@ impl Producer {
     }
 
     async fn fill(&mut self, source: &mut Source, now: Duration) -> Result<(), BenchError> {
-        let (timestamp, mut taken) = (payload::now(), 0);
+        let (timestamp, slack, mut taken) = (payload::now(), self.slack(), 0);
         while taken < RECORDS_PER_TURN
             && self.batches.has_room()
-            && let Some(record) = source.take(now)
+            && let Some(mut record) = source.take(now)
         {
+            // The slack is part of the linger time.
+            record.send_delay = record.send_delay.saturating_sub(slack);
             self.batches.append(&record, timestamp)?;
             taken += 1;
         }
@@ -208,8 +211,9 @@ impl Producer {
         // If the connection has failed, its event is queued and retries these batches too.
         let _ = self.connection(broker).send(request);
         let events = &mut self.ledger.account(self.index).events;
-        events.requests += 1;
-        events.batches += batches.len() as u64;
+        let measured = batches.iter().filter(|batch| batch.is_measured()).count() as u64;
+        events.requests += measured.min(1);
+        events.batches += measured;
         self.brokers[broker].in_flight.push_back(batches);
     }
 
@@ -336,7 +340,7 @@ impl Producer {
     }
 
     fn retry(&mut self, batch: Batch) {
-        self.ledger.account(self.index).events.retries += 1;
+        self.ledger.account(self.index).events.retries += u64::from(batch.is_measured());
         self.batches.retry(batch, self.ledger.now());
         self.refresh();
     }

@@ -17,6 +17,7 @@
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
 //! | `/storage` | `topic` | data directories, stores and backlogs, or the directories of a topic's replicas |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
+//! | `/settings` | | the settings that are not defaults; served by the native server, with DescribeConfigs |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
 //! The first three also take `brokers`, and are rendered by

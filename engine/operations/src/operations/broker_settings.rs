@@ -1,5 +1,7 @@
 //! Lists a broker's effective settings, without their secrets.
 
+use std::collections::BTreeMap;
+
 use millrace_config::catalogue::{self, Kind};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -51,6 +53,19 @@ pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSe
         });
     }
     Ok(settings)
+}
+
+/// Returns the values that do not come from a default, as a JSON object, for load test reports.
+///
+/// # Errors
+/// The caller lacks the DescribeConfigs permission on the cluster.
+pub async fn overrides_json(shard: &Shard, caller: &Caller<'_>) -> Result<String, Refusal> {
+    let settings = describe(shard, caller).await?.into_iter();
+    let overrides: BTreeMap<_, _> = settings
+        .filter(|setting| setting.source != ConfigSource::Default)
+        .filter_map(|setting| Some((setting.name, setting.value?)))
+        .collect();
+    Ok(serde_json::to_string(&overrides).expect("all map keys are strings"))
 }
 
 /// Removes the user, password and query from a value that is an HTTP URL.

@@ -13,7 +13,7 @@ use millrace_operations::operations::readers::Isolation;
 use millrace_operations::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
-use millrace_operations::operations::{Caller, Intent};
+use millrace_operations::operations::{Caller, Intent, broker_settings};
 use millrace_operations::queues::append_dead_letters;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
@@ -333,6 +333,10 @@ async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Ref
 }
 
 async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<Response, Refusal> {
+    if path == "/settings" {
+        let overrides = Box::pin(broker_settings::overrides_json(shard, caller));
+        return overrides.await.map(Response::Text);
+    }
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     let shown = ClusterQueries::new(shard).page(path, &may_describe).await;
     shown

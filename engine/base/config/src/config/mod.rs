@@ -43,7 +43,7 @@ mod live;
 mod log_level;
 mod manual;
 mod older_kafka;
-mod properties;
+pub mod properties;
 mod quorum;
 mod security;
 mod stated;

@@ -2,7 +2,8 @@
 
 /// Returns the entries in file order. A duplicate name is returned twice, and the last entry takes
 /// effect.
-pub(super) fn parse(text: &str) -> Vec<(String, String)> {
+#[must_use]
+pub fn parse(text: &str) -> Vec<(String, String)> {
     let mut entries = Vec::new();
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
