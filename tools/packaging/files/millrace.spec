@@ -17,6 +17,20 @@ Requires: systemd
 Topics, partitions, consumer groups and replicated clusters: Kafka's clients and tools work unmodified.
 The package has the broker, its command line millctl and a systemd unit.
 
+%package bench
+Summary: Load generator for Millrace and other Kafka brokers
+
+%description bench
+Millrace is a streaming broker for Kafka's clients.
+
+%package symbols
+Summary: Function names for profiles and backtraces of Millrace
+Requires: millrace = %{version}-%{release}
+AutoReqProv: no
+
+%description symbols
+Millrace is a streaming broker for Kafka's clients.
+
 %install
 cp -a %{stage}/. %{buildroot}
 
@@ -27,3 +41,11 @@ cp -a %{stage}/. %{buildroot}
 %files -f %{listed}
 %dir /etc/millrace
 %config(noreplace) /etc/millrace/millrace.toml
+
+%files bench
+/usr/bin/millrace-bench
+/usr/share/millrace-bench
+/usr/share/licenses/millrace-bench
+
+%files symbols
+/usr/lib/debug/usr/bin/millrace.debug

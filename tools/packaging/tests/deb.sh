@@ -13,6 +13,7 @@ fi
 debian "$work/deb"
 mkdir "$work/deb/packages" "$work/deb/stored"
 cp "$work"/packages-[12]/*.deb "$work/deb/packages"
+cp -r "$work/packages-1/extras" "$work/deb/packages"
 # Data written by the first release while running as root.
 zstd -dc engine/broker/tests/stored/format-1/clean.tar.zst | tar -x --no-same-owner -C "$work/deb/stored"
 boot "$work/deb" "$here/tests/deb-life"

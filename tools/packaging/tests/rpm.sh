@@ -9,4 +9,5 @@ HOME=$work build 2 rpm
 debian "$work/rpm"
 mkdir "$work/rpm/packages"
 cp "$work"/packages-[12]/*.rpm "$work/rpm/packages"
+cp -r "$work/packages-1/extras" "$work/rpm/packages"
 boot "$work/rpm" "$here/tests/rpm-life"

@@ -45,6 +45,8 @@ class Cluster:
         self.millctl("produce orders", "record\n" * 20)
         self.millctl("consume orders --group billing --count 5")
         self.millctl("produce keyed", "no key", check=False)
+        load = f"produce --kafka {self.brokers[0]['kafka']} --topic orders --payload text --count 5 --warm-up 0s"
+        subprocess.run([self.root / "bin/millrace-bench", *load.split()], stdout=subprocess.DEVNULL, check=True)
 
     def close(self) -> None:
         self.millctl("cluster down --dir cluster")
