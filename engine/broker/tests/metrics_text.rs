@@ -150,7 +150,7 @@ fn what_the_manual_watches_is_told() {
     let families = parse(&example());
     let samples = families.values().flat_map(|family| &family.samples);
     let samples: BTreeSet<&str> = samples.map(|(name, ..)| name.as_str()).collect();
-    for file in ["alerts.yml", "dashboard.json"] {
+    for file in ["alerts.yml", "dashboard.json", "jmx.md"] {
         let path = format!("{}/../../docs/{file}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).unwrap();
         let words = text.split(|character: char| character != '_' && !character.is_alphanumeric());
@@ -158,7 +158,9 @@ fn what_the_manual_watches_is_told() {
         let names: BTreeSet<&str> = names.collect();
         assert!(names.len() > 10, "{file}");
         for name in names {
-            assert!(samples.contains(name), "{name} in {file}");
+            // The table names a histogram without the suffix of a sample.
+            let is_histogram = file == "jmx.md" && samples.contains(&*format!("{name}_bucket"));
+            assert!(samples.contains(name) || is_histogram, "{name} in {file}");
         }
     }
 }
