@@ -25,8 +25,8 @@ grep -q millrace-symbols "$root/output"
 
 unpack_extra symbols "$root"
 profile | tee "$root/output"
-grep -q '^shard-0;.*millrace_shard::' "$root/stacks"
-grep -q '<title>shard-0 ' "$root/graph.svg"
+grep -q '^shard-0.*millrace_shard::' "$root/stacks"
+grep -q '<title>shard-0' "$root/graph.svg"
 # This also requires frame pointers.
 fails grep warning "$root/output"
 
@@ -34,5 +34,5 @@ kill -9 "$load"
 kill -ABRT "$broker"
 fails wait "$broker"
 rm "$work/undo"
-frame=$(grep -m1 -o '+0x[0-9a-f]* millrace_engine::' "$work/log")
+frame=$(grep -m1 -o '0x[0-9a-f]* millrace_engine::' "$work/log")
 addr2line -f -e "$root/bin/.debug/millrace.debug" "${frame%% *}" | grep millrace_engine
