@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 
 const BENCH: &str = env!("CARGO_BIN_EXE_millrace-bench");
 
@@ -95,12 +94,14 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
     let mut sink = SinkProcess::start("--delay 20ms");
     let address = &sink.address;
     let line = format!(
-        "produce --kafka {address} --rate 200 --in-flight 2 --duration 30s --warm-up 100ms"
+        "produce --kafka {address} --rate 200 --in-flight 2 --duration 30s --warm-up 100ms --progress 100ms"
     );
     let mut load = bench(&line);
     let load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let load = load.unwrap();
-    std::thread::sleep(Duration::from_millis(1_000));
+    let mut load = load.unwrap();
+    let progress = BufReader::new(load.stderr.as_mut().unwrap()).lines();
+    let has_acks = |line: String| line.contains("produced") && !line.contains(" 0 records/s");
+    assert!(progress.map_while(Result::ok).any(has_acks));
     sink.child.kill().unwrap();
     let (code, report, complaint) = said(&load.wait_with_output().unwrap());
     assert_eq!(code, Some(1), "{report}{complaint}");
@@ -161,4 +162,18 @@ fn a_ramp_reports_each_step_and_fails_where_none_keeps_the_bound() {
     let steps = report["ramp"]["steps"].as_array().unwrap();
     assert!(steps.len() > 1 && steps[0]["kept"] == true, "{steps:?}");
     assert_eq!(report["target_rate"], report["ramp"]["highest"]);
+}
+
+#[test]
+fn a_linger_time_without_a_unit_has_a_warning() {
+    for (linger, warns) in [("5", true), ("5s", false), ("0", false)] {
+        let (code, _, errors) = run(&format!(
+            "run workloads/keyed.yaml --dry-run --linger {linger}"
+        ));
+        assert_eq!(
+            (code, errors.contains(" seconds; write ")),
+            (Some(0), warns),
+            "{errors}"
+        );
+    }
 }

@@ -12,6 +12,9 @@ use crate::report::Report;
 /// The least time of a stage, in microseconds, because a ratio needs positive values.
 const MIN_STAGE_US: f64 = 0.1;
 
+/// An interval whose bounds are further apart than this factor can hide a change of 20 %.
+const WIDE_INTERVAL: f64 = 1.2 * 1.2;
+
 type Reader = fn(&Report) -> Option<f64>;
 
 /// The figures that decide the verdict.
@@ -126,8 +129,9 @@ impl Comparison {
         for runs in both {
             comparison.check_runs(runs, threshold);
         }
-        if let Some(threshold) = threshold {
-            comparison.check_figures(threshold);
+        match threshold {
+            Some(threshold) => comparison.check_figures(threshold),
+            None => comparison.check_precision(),
         }
         if baseline
             .reports
@@ -166,6 +170,27 @@ impl Comparison {
             .extend(count("were delayed in the load generator", |run| {
                 run.delay_caveat().is_some()
             }));
+    }
+
+    fn check_precision(&mut self) {
+        let is_wide = |figure: &Figure| {
+            figure
+                .estimate
+                .interval
+                .is_some_and(|interval| interval.high / interval.low > WIDE_INTERVAL)
+        };
+        let names: Vec<&str> = self
+            .figures
+            .iter()
+            .filter(|figure| figure.verdict == Verdict::Noise && is_wide(figure))
+            .map(|figure| figure.name.as_str())
+            .collect();
+        if !names.is_empty() {
+            self.warnings.push(format!(
+                "noise could hide a change of 20 % in {}: use more or longer runs",
+                names.join(", ")
+            ));
+        }
     }
 
     fn check_figures(&mut self, Percent(threshold): Percent) {
@@ -309,5 +334,13 @@ mod tests {
             failures[0].contains("1 of 5 runs") && failures[1].contains("throughput is 20.0 %"),
             "{failures:?}"
         );
+    }
+
+    #[test]
+    fn a_wide_interval_has_a_warning() {
+        let mut candidate = runs(1.0);
+        candidate.reports[0].records_per_second *= 3.0;
+        let warnings = Comparison::new(&runs(1.0), &candidate, None).warnings;
+        assert!(warnings[0].contains("20 % in throughput:"), "{warnings:?}");
     }
 }
