@@ -96,6 +96,7 @@ fn example() -> String {
 
 fn example_in(format: Exposition) -> String {
     let metrics = [ShardMetrics::new(ShardId(0)), ShardMetrics::new(ShardId(1))];
+    metrics[0].kafka_request("Produce", std::time::Duration::from_millis(1));
     metrics[0].add(Counter::BytesIn, 123);
     metrics[1].add(Counter::BytesIn, 7);
     metrics[1].set(Gauge::OpenFiles, 9);
