@@ -9,6 +9,8 @@ use millrace_replication::cluster::{
     Cluster, ClusterRequest, Command, FeatureRange, LARGE_METADATA, Registration,
 };
 
+use crate::balancer::world::World;
+
 const TOPIC: TopicId = TopicId([9; 16]);
 
 /// The replicas of each partition.
@@ -140,29 +142,21 @@ fn round_robin(leaders: u32) -> Assignment {
 }
 
 #[test]
-fn a_topic_that_was_placed_round_robin_is_rebalanced_in_steps() {
+fn a_topic_that_was_placed_round_robin_is_rebalanced() {
     let cores = [6; 3];
-    let mut state = cluster(&cores);
+    let mut world = World::new(1, &cores);
     assert_eq!(excess(&cores, &round_robin(3), 1), 8.0);
-    create(&mut state, round_robin(3));
-    let (mut next, mut moved) = (Some(TopicId::default()), 0);
-    while let Some(from) = next {
-        let found = state.reorderings(from, 10);
-        (next, moved) = (found.next, moved + found.targets.len());
-        for (partition, target) in found.targets {
-            let target = Some(target);
-            apply(&mut state, &Command::Reassign { partition, target });
-        }
-        assert_eq!(state.moving(), 0, "no data is copied");
-    }
-    let logs = state.topic(TOPIC).unwrap().logs();
+    create(&mut world.cluster, round_robin(3));
+    let moved = world.run(60);
+    assert!(world.started.iter().all(|it| !it.copies()));
+    let logs = world.logs();
     let placed = logs.map(|(_, it)| it.replicas.clone()).collect();
     assert_eq!((excess(&cores, &placed, 1), moved), (0.0, 48));
 }
 
 #[test]
 fn a_broker_that_an_operator_keeps_from_leading_gets_no_leaders() {
-    let mut state = cluster(&[6; 3]);
-    create(&mut state, round_robin(2));
-    assert_eq!(state.reorderings(TopicId::default(), 10).targets, []);
+    let mut world = World::new(1, &[6; 3]);
+    create(&mut world.cluster, round_robin(2));
+    assert_eq!(world.run(60), 0);
 }

@@ -24,6 +24,7 @@ use super::core::Core;
 use super::inquiries::reported;
 use super::projection::Projection;
 use super::state::asks::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
+use super::state::balancing::LoadRequest;
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
 use super::state::replies::{Outcome, PeerReply};
@@ -102,6 +103,7 @@ impl Core {
                 let answer = PeerAnswer::Condition(self.peer_condition(from));
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
             }
+            Ok(PeerRequest::Load) => self.balancing.load_request = Some(LoadRequest::Peer(reply)),
             Ok(PeerRequest::Introduce) => {
                 let answer = PeerAnswer::Introduction(self.introduction());
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
@@ -152,6 +154,8 @@ impl Core {
             }
         } else if let Some(reply) = self.inquiries.remove(&id) {
             let _ = reply.try_send(reported(result));
+        } else if let Some(broker) = self.load_callee(id) {
+            self.load_received(broker, result);
         } else if !self.met(now, id, &result)
             && !self.compared(now, id, &result)
             && !self.condition_answered(now, id, &result)
@@ -333,6 +337,12 @@ impl Core {
     pub(super) fn has_own_proposals(&self) -> bool {
         let mut proposed = self.asks.proposed.values();
         proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
+    }
+
+    /// Returns whether a reassignment has been requested but not applied yet.
+    pub(super) fn has_pending_reassignment(&self) -> bool {
+        let mut pending = self.asks.waiting.iter().chain(self.asks.proposed.values());
+        pending.any(|it| matches!(it.ask, Ask::Command(Command::Reassign { .. })))
     }
 
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {

@@ -1,8 +1,11 @@
 //! The handle through which shards send requests to the controller.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::balancer::Plan;
 use millrace_replication::cluster::{
     Ask, ClusterRequest, Command, CommandResult, FoundingClaim, MetadataSummary, VoterChange,
 };
@@ -41,6 +44,8 @@ pub(super) enum Submission {
     Inquire(ReportReply),
     /// A request for the metadata summaries of all brokers.
     Survey(CopiesReply),
+    /// A request for the balancer's latest plan.
+    BalancePlan(flume::Sender<Option<Arc<Plan>>>),
     /// New settings.
     Configure(ControllerSettings),
     /// A disk probe has started or finished.
@@ -171,6 +176,14 @@ impl ControllerClient {
         &self,
     ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Refusal> {
         self.submit(Submission::Survey).await?
+    }
+
+    /// Returns the balancer's latest plan, if this broker leads the quorum and has made one.
+    ///
+    /// # Errors
+    /// `REQUEST_TIMED_OUT` if the broker is stopping.
+    pub async fn balance_plan(&self) -> Result<Option<Arc<Plan>>, Refusal> {
+        self.submit(Submission::BalancePlan).await
     }
 
     /// Applies new settings.

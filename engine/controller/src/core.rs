@@ -20,6 +20,7 @@ use millrace_replication::quorum::{
 
 use super::snapshots::{self, Backlog};
 use super::state::asks::PendingChanges;
+use super::state::balancing::Balancing;
 use super::state::condition::Monitor;
 use super::state::foundings::Foundings;
 use super::state::leader::Leading;
@@ -65,6 +66,7 @@ pub(super) struct Core {
     applied: Index,
     pub(super) leading: Option<Leading>,
     pub(super) asks: PendingChanges,
+    pub(super) balancing: Balancing,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
     pub(super) monitor: Monitor,
@@ -106,6 +108,7 @@ impl Core {
             applied,
             leading: None,
             asks: PendingChanges::default(),
+            balancing: Balancing::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
             monitor: Monitor::new(now),
@@ -496,6 +499,7 @@ impl Core {
             None => tracing::info!(%term, "this broker knows no leader of the metadata quorum"),
         }
         if self.leading.take().is_some() {
+            self.balancing = Balancing::default();
             self.feed_leases(now, LeaseInput::Resign);
         }
         self.recall_asks(leader);

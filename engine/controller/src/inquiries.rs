@@ -65,6 +65,7 @@ pub(super) fn reported(result: Result<PeerAnswer, Refusal>) -> Result<QuorumRepo
         PeerAnswer::Outcome { outcome: Ok(_), .. }
         | PeerAnswer::Heartbeat { .. }
         | PeerAnswer::Introduction(_)
+        | PeerAnswer::Load(_)
         | PeerAnswer::Condition(_)
         | PeerAnswer::Compared(_) => {
             let message = "the leader of the metadata quorum sent an unexpected response";

@@ -1,7 +1,7 @@
 //! Duties of the quorum leader: founding the cluster, handling heartbeats, fencing brokers, and
-//! balancing leaders and replicas.
+//! electing preferred leaders.
 
-use millrace_model::{BrokerId, ErrorCode, LogId, Timestamp, TopicId};
+use millrace_model::{BrokerId, ErrorCode, LogId, Timestamp};
 use millrace_replication::cluster::{
     Ask, Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING,
     Heartbeat, LeaseEffect, LeaseInput, PeerAnswer,
@@ -15,20 +15,11 @@ use super::voters::VOTERS_INTERVAL_MS;
 
 /// Interval between leader balance checks. The first check runs one interval after an election, so
 /// that the cluster can settle.
-const BALANCE_INTERVAL_MS: u64 = 5_000;
-
-/// Pause before each search of all topics for shards that lead too many partitions.
-const REORDER_INTERVAL_MS: u64 = 120_000;
-
-/// Interval between checks while replicas are moving. Further moves start as others finish.
-const MOVING_INTERVAL_MS: u64 = 500;
+pub(super) const BALANCE_INTERVAL_MS: u64 = 5_000;
 
 /// Maximum number of leaders moved at once. Each move costs the partition's clients a metadata
 /// refresh.
-const MOVES_AT_A_TIME: usize = 50;
-
-/// Maximum number of concurrent reassignments. Each copies a whole partition.
-const COPIES_AT_A_TIME: usize = 4;
+pub(super) const MOVES_AT_A_TIME: usize = 50;
 
 /// Interval between searches for leaders on brokers with a disk fault. Each search scans all
 /// partitions.
@@ -60,7 +51,6 @@ impl Core {
         leading.ready = true;
         leading.balance_at = later(now, BALANCE_INTERVAL_MS);
         leading.move_at = leading.balance_at;
-        leading.reorder_at = later(now, REORDER_INTERVAL_MS);
         leading.voters_at = later(now, VOTERS_INTERVAL_MS);
         leading.looked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
@@ -74,6 +64,9 @@ impl Core {
         let are_others = self.identity().topic_defaults != settings.topic_defaults;
         if let Some(leading) = self.leading.as_mut().filter(|_| are_others) {
             leading.defaults_told = false;
+        }
+        if self.identity().rebalance != settings.rebalance {
+            self.abandon_round();
         }
         self.apply_settings(settings);
     }
@@ -113,9 +106,6 @@ impl Core {
         }
         if now >= leading.balance_at {
             self.balance_leaders(now);
-            if now >= leading.reorder_at {
-                self.balance_shards(now, leading.reorder_from);
-            }
         }
         if now >= leading.move_at {
             self.balance_replicas(now);
@@ -277,65 +267,11 @@ impl Core {
         }
     }
 
-    /// Gives a few partitions another preferred leader, so that all shards lead their share.
-    fn balance_shards(&mut self, now: Timestamp, from: TopicId) {
-        let rebalance = &self.identity().rebalance;
-        // An uncommitted reassignment would be overwritten.
-        if !rebalance.leaders || !rebalance.replicas || self.has_proposals() {
-            return;
-        }
-        let found = self.cluster().reorderings(from, MOVES_AT_A_TIME);
-        if let Some(leading) = self.leading.as_mut() {
-            leading.reorder_from = found.next.unwrap_or_default();
-            if found.next.is_none() {
-                leading.reorder_at = later(now, REORDER_INTERVAL_MS);
-            }
-        }
-        if found.targets.is_empty() {
-            return;
-        }
-        let partitions: Vec<LogId> = found.targets.iter().map(|(log, _)| *log).collect();
-        tracing::info!(
-            count = partitions.len(),
-            "changing preferred leaders to balance the shards"
-        );
-        for (partition, target) in found.targets {
-            let target = Some(target);
-            self.ask_myself(now, Ask::Command(Command::Reassign { partition, target }));
-        }
-        self.elect_preferred(now, partitions);
-    }
-
-    fn elect_preferred(&mut self, now: Timestamp, partitions: Vec<LogId>) {
+    pub(super) fn elect_preferred(&mut self, now: Timestamp, partitions: Vec<LogId>) {
         let kind = ElectionKind::Preferred;
         self.ask_myself(
             now,
             Ask::Command(Command::ElectLeaders { kind, partitions }),
         );
-    }
-
-    /// Starts a few reassignments. In order of priority, they drain cordoned brokers, add replicas
-    /// to internal topics, or move replicas to underloaded brokers.
-    fn balance_replicas(&mut self, now: Timestamp) {
-        let mut moves = self.cluster().drains(COPIES_AT_A_TIME);
-        if moves.is_empty() {
-            let wanted = self.identity().own_replicas;
-            moves = self.cluster().widenings(wanted, COPIES_AT_A_TIME);
-        }
-        if moves.is_empty() && self.identity().rebalance.replicas {
-            moves = self.cluster().spreads(COPIES_AT_A_TIME);
-        }
-        let interval = match moves.is_empty() && self.cluster().moving() == 0 {
-            true => BALANCE_INTERVAL_MS,
-            false => MOVING_INTERVAL_MS,
-        };
-        if let Some(leading) = self.leading.as_mut() {
-            leading.move_at = later(now, interval);
-        }
-        for (partition, target) in moves {
-            tracing::info!(%partition, ?target, "reassigning a partition to balance the cluster");
-            let target = Some(target);
-            self.ask_myself(now, Ask::Command(Command::Reassign { partition, target }));
-        }
     }
 }

@@ -15,7 +15,8 @@
 //! | `snapshots` | decides when a snapshot is due |
 //! | `inquiries` | quorum status requests |
 //! | `lifecycle` | this broker's registration, heartbeats and shutdown |
-//! | `leader` | the leader's duties: founding, leases, balancing |
+//! | `leader` | the leader's duties: founding, leases, preferred leaders |
+//! | `balancing` | load reports, and the moves of the balancer |
 //! | `condition` | this broker's disk faults, and whether its metadata is outdated |
 //! | `port_probes` | detects exited brokers before their lease expires |
 //! | `foundings` | detects brokers of another cluster with the same ID |
@@ -38,6 +39,7 @@
 
 mod access_guard;
 mod asks;
+mod balancing;
 mod client;
 mod condition;
 mod core;
@@ -74,6 +76,7 @@ pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER, endpoint_name, kafka_endpoint
 pub use metadata_log::{
     DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
 };
+pub use millrace_replication::cluster::balancer::Rebalance;
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
@@ -91,24 +94,6 @@ pub struct Published {
     pub changes: Vec<Changed>,
     /// The broker epoch, once this broker is registered. Until then it serves no partitions.
     pub broker_epoch: Option<BrokerEpoch>,
-}
-
-/// Selects what the controller rebalances automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rebalance {
-    /// Whether to move leadership back to the preferred replicas.
-    pub leaders: bool,
-    /// Whether to move replicas to brokers that hold much less than their share.
-    pub replicas: bool,
-}
-
-impl Default for Rebalance {
-    fn default() -> Self {
-        Self {
-            leaders: true,
-            replicas: true,
-        }
-    }
 }
 
 /// This broker's identity and controller configuration.

@@ -14,15 +14,18 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::balancer::LoadReport;
 use millrace_replication::quorum::{Index, Input, Write, WriteId};
 use millrace_runtime::across;
 
 use super::Published;
+use super::balancing::Round;
 use super::client::{ControllerClient, InboundMessage, Inbox, Submission};
 use super::core::{Call, Core};
 use super::metadata_log::{MetadataLog, MetadataLogError};
 use super::outside::{PeerTransport, Time};
 use super::state::asks::ChangeOrigin;
+use super::state::balancing::LoadRequest;
 use super::state::condition::Condition;
 
 /// Retry interval while the disk is full.
@@ -42,6 +45,8 @@ enum Event {
     Failed(MetadataLogError),
     Published(Index),
     Encoded(Index, Bytes),
+    Measured(LoadRequest, Result<LoadReport, Refusal>),
+    Planned(Box<Round>),
     Called(u64, Result<Bytes, Refusal>),
     Probed(BrokerId, bool),
     TimePassed,
@@ -83,8 +88,13 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
     }
 
     /// Runs until every [`ControllerClient`] is dropped. `publish` must return only after
-    /// every shard has installed the image.
-    pub async fn run(self, out: impl PeerTransport, publish: impl AsyncFn(Published)) {
+    /// every shard has installed the image. `measure` returns this broker's load.
+    pub async fn run(
+        self,
+        out: impl PeerTransport,
+        publish: impl AsyncFn(Published),
+        measure: impl AsyncFn() -> Result<LoadReport, Refusal>,
+    ) {
         let Self {
             mut core,
             metadata_log,
@@ -99,6 +109,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             disk: Disk::Idle(metadata_log),
             publishing: None,
             encoding: None,
+            measuring: None,
+            planning: None,
             calls: Vec::new(),
             port_probes: Vec::new(),
         };
@@ -142,6 +154,17 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
                 work.encoding = Some(Box::pin(async move { (index, data.await) }));
             }
             let now = time.now();
+            if work.measuring.is_none()
+                && let Some(request) = core.balancing.load_request.take()
+            {
+                let report = measure();
+                work.measuring = Some(Box::pin(async { Event::Measured(request, report.await) }));
+            }
+            if work.planning.is_none()
+                && let Some(plan) = core.take_planning(now)
+            {
+                work.planning = Some(Box::pin(async { Event::Planned(T::compute(plan).await) }));
+            }
             let due = core.deadline(now).map(|due| due.max(now));
             let timer = wait_until(&time, due);
             let working = poll_fn(|cx| work.poll(cx, &time));
@@ -162,6 +185,8 @@ struct Work<'a, J> {
     disk: Disk<J>,
     publishing: Option<Local<'a, Index>>,
     encoding: Option<Local<'static, (Index, Bytes)>>,
+    measuring: Option<Local<'a, Event>>,
+    planning: Option<Local<'a, Event>>,
     calls: Vec<Local<'static, (u64, Result<Bytes, Refusal>)>>,
     port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
@@ -183,6 +208,12 @@ impl<J: MetadataLog> Work<'_, J> {
         {
             self.encoding = None;
             return Poll::Ready(Event::Encoded(index, data));
+        }
+        for slot in [&mut self.measuring, &mut self.planning] {
+            if let Some(Poll::Ready(event)) = slot.as_mut().map(|it| it.as_mut().poll(cx)) {
+                *slot = None;
+                return Poll::Ready(event);
+            }
         }
         if let Some((id, result)) = first_done(&mut self.calls, cx) {
             return Poll::Ready(Event::Called(id, result));
@@ -344,6 +375,8 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
         Event::Failed(error) => core.fail(error.to_string()),
         Event::Published(at) => core.published(at),
         Event::Encoded(index, data) => core.feed(now, Input::SnapshotTaken { index, data }),
+        Event::Measured(request, report) => core.load_measured(request, report),
+        Event::Planned(round) => core.planned(now, *round),
         Event::Called(id, result) => core.called(now, id, result),
         Event::Probed(broker, is_gone) => core.port_probed(now, broker, is_gone),
         Event::TimePassed | Event::Gone => {}
@@ -357,6 +390,7 @@ fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
         Submission::Status(reply) => drop(reply.try_send(core.status())),
         Submission::Inquire(reply) => core.inquire(now, reply),
         Submission::Survey(reply) => core.survey(now, reply),
+        Submission::BalancePlan(reply) => drop(reply.try_send(core.balancing.plan.clone())),
         Submission::Configure(settings) => core.configure(settings),
         Submission::Probed(probe) => core.monitor.probed(probe),
         Submission::PrepareToStop(reply) => core.prepare_to_stop(now, reply),

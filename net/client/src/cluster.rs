@@ -1,6 +1,6 @@
 //! Admin requests for the cluster.
 
-use millrace_model::{BrokerId, LogId};
+use millrace_model::{BrokerId, LogId, TopicId};
 use millrace_wire::{
     ClusterAsk, ClusterDescription, ClusterTold, MetadataCopy, QuorumStanding, Request, Response,
 };
@@ -127,6 +127,16 @@ impl Client {
         let directory = directory.to_owned();
         let request = Request::Cluster(ClusterAsk::MoveReplica { log, directory });
         self.request_at(broker, &request).await.map(drop)
+    }
+
+    /// Pins a topic, so that the balancer leaves it in place, or unpins it.
+    ///
+    /// # Errors
+    /// `UNKNOWN_TOPIC_ID`, or `INVALID_REQUEST` if the cluster does not support pins.
+    pub async fn pin_topic(&self, topic: TopicId, pinned: bool) -> Result<(), ClientError> {
+        self.ask_cluster(ClusterAsk::Pin { topic, pinned })
+            .await
+            .map(drop)
     }
 
     /// Elects the preferred leaders of these partitions.

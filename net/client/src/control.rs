@@ -144,6 +144,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | ClusterAsk::Voters
             | ClusterAsk::Cordon { .. }
             | ClusterAsk::MoveReplica { .. }
+            | ClusterAsk::Pin { .. }
             | ClusterAsk::Reassign { .. }
             | ClusterAsk::ElectPreferred { .. },
         ) => true,

@@ -1,6 +1,6 @@
 //! Admin messages for the cluster.
 
-use millrace_model::{BrokerEpoch, BrokerId, LogId, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, LogId, PartitionId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::BrokerInfo;
@@ -58,6 +58,13 @@ pub enum ClusterAsk {
         log: LogId,
         /// The absolute path of the target.
         directory: String,
+    },
+    /// Pins a topic, so that the balancer leaves it in place, or unpins it.
+    Pin {
+        /// The topic.
+        topic: TopicId,
+        /// True to pin, false to unpin.
+        pinned: bool,
     },
 }
 

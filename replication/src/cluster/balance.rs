@@ -1,25 +1,20 @@
-//! Plans automatic rebalancing: moves leaders back to their preferred replicas, drains cordoned
-//! brokers, adds replicas to internal topics once there are enough brokers, and moves replicas to
-//! new brokers. Each call plans a few moves; the caller decides how often.
-
-use std::collections::BTreeSet;
+//! The moves that follow from the metadata alone: leaders return to their preferred replicas,
+//! cordoned brokers are drained, and internal topics gain replicas once there are enough brokers.
+//!
+//! The [balancer](super::balancer) supplies `reserve`, which claims disk space for a new replica.
 
 use millrace_model::{
     BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LogId, TRANSACTION_STATE_TOPIC, is_internal_topic,
 };
 
 use super::partition::without;
-use super::place::{Load, SCALE, leads_less, replacement};
+use super::place::{pass_leadership, replacement};
 use super::{Cluster, Partition, refuse};
 use crate::metadata::Refusal;
 
 /// Percentage of its preferred partitions that a broker may not be leading before leaders move.
 /// This is Kafka's default for `leader.imbalance.per.broker.percentage`.
 const TOLERATED_PERCENT: u64 = 10;
-
-/// Percentage by which a broker may fall short of its share, weighted by cores, before replicas
-/// move to it.
-const TOLERATED_LACK_PERCENT: u64 = 20;
 
 /// A leader that should move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +50,11 @@ impl Cluster {
     /// limit `most` includes reassignments in progress. A reassignment towards a cordoned broker is
     /// redirected immediately.
     #[must_use]
-    pub fn drains(&self, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
+    pub fn drains(
+        &self,
+        most: usize,
+        mut reserve: impl FnMut(LogId, BrokerId) -> bool,
+    ) -> Vec<(LogId, Vec<BrokerId>)> {
         let cordoned: Vec<BrokerId> = self
             .brokers()
             .filter(|broker| broker.cordoned)
@@ -73,7 +72,7 @@ impl Cluster {
             let mut held = target.iter().copied();
             let leaving = held.find(|broker| cordoned.contains(broker))?;
             let staying = without(&target, &[leaving]);
-            let Some(instead) = replacement(&mut loads, log, &staying) else {
+            let Some(instead) = replacement(&mut loads, &staying, |it| reserve(log, it)) else {
                 // Internal topics shrink to the number of remaining brokers, including offline
                 // ones, but only once the remaining replicas are all in sync.
                 let are_all = self
@@ -118,7 +117,12 @@ impl Cluster {
     /// one replica added. The limit `most` includes reassignments in progress. These topics were
     /// created with fewer brokers, so a new broker also becomes the preferred leader of its share.
     #[must_use]
-    pub fn widenings(&self, wanted: usize, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
+    pub fn widenings(
+        &self,
+        wanted: usize,
+        most: usize,
+        mut reserve: impl FnMut(LogId, BrokerId) -> bool,
+    ) -> Vec<(LogId, Vec<BrokerId>)> {
         let own = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
         let own = own.filter_map(|name| self.topic_named(name));
         let mut loads = self.loads();
@@ -126,107 +130,14 @@ impl Cluster {
             if partition.replicas.len() >= wanted || partition.is_reassigning() {
                 return None;
             }
-            let another = replacement(&mut loads, log, &partition.replicas)?;
+            let another = replacement(&mut loads, &partition.replicas, |it| reserve(log, it))?;
             let mut replicas = partition.replicas.clone();
-            let leads = leads_less(&loads, another, *replicas.first()?);
+            let leads = pass_leadership(&mut loads, *replicas.first()?, another);
             replicas.insert(if leads { 0 } else { replicas.len() }, another);
             Some((log, replicas))
         };
         let partitions = own.flat_map(|topic| topic.logs()).filter_map(widen);
         partitions.take(self.room_to_move(most)).collect()
-    }
-
-    /// Returns the partitions that should move a replica to a broker far below its share, each with
-    /// its target replicas. The limit `most` includes reassignments in progress. Each move narrows
-    /// the gap between two brokers and never reduces a partition's racks, so the process
-    /// terminates.
-    #[must_use]
-    pub fn spreads(&self, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
-        // An operator is reassigning partitions with a throttle; do not undo that meanwhile.
-        if self.throttled_topics().next().is_some() {
-            return Vec::new();
-        }
-        let mut loads = self.loads();
-        loads.retain(|load| load.is_active);
-        let mut moves: Vec<(LogId, Vec<BrokerId>)> = Vec::new();
-        while moves.len() < self.room_to_move(most) {
-            let is_taken = |log: LogId| moves.iter().any(|(moved, _)| *moved == log);
-            let Some(next) = self.next_spread(&mut loads, is_taken) else {
-                break;
-            };
-            moves.push(next);
-        }
-        moves
-    }
-
-    fn next_spread(
-        &self,
-        loads: &mut [Load],
-        is_taken: impl Fn(LogId) -> bool,
-    ) -> Option<(LogId, Vec<BrokerId>)> {
-        let all: u64 = loads.iter().map(|load| load.replicas).sum();
-        let shards: u64 = loads.iter().map(|load| load.shards).sum();
-        let fullness = |load: &Load| load.replicas * SCALE / load.shards;
-        loads.sort_by_key(fullness);
-        let (to, others) = loads.split_first_mut()?;
-        let holds_all = to.replicas == u64::from(self.partitions);
-        if holds_all
-            || to.replicas * shards * 100 >= all * to.shards * (100 - TOLERATED_LACK_PERCENT)
-        {
-            return None;
-        }
-        // Try the fullest broker first, unless the move would leave it emptier than the target.
-        for from in others.iter_mut().rev() {
-            if from.replicas * to.shards < (to.replicas + 1) * from.shards + to.shards {
-                return None;
-            }
-            let leads_more = from.leaders * to.shards > (to.leaders + 1) * from.shards;
-            let found = self.movable(from.broker, to.broker, leads_more, &is_taken);
-            if let Some((log, replicas)) = found {
-                let led = u64::from(replicas.first() == Some(&to.broker));
-                (from.replicas, to.replicas) = (from.replicas - 1, to.replicas + 1);
-                (from.leaders, to.leaders) = (from.leaders - led, to.leaders + led);
-                return Some((log, replicas));
-            }
-        }
-        None
-    }
-
-    /// Finds a partition whose replica can move from `from` to `to`. If possible, it picks one
-    /// whose preferred leader is `from` when `led` is set, and another one otherwise.
-    fn movable(
-        &self,
-        from: BrokerId,
-        to: BrokerId,
-        led: bool,
-        is_taken: impl Fn(LogId) -> bool,
-    ) -> Option<(LogId, Vec<BrokerId>)> {
-        let racks = |replicas: &[BrokerId]| {
-            let rack = |id: &BrokerId| self.broker(*id).and_then(|broker| broker.rack.clone());
-            replicas
-                .iter()
-                .filter_map(rack)
-                .collect::<BTreeSet<_>>()
-                .len()
-        };
-        let can = |(log, partition): &(LogId, &Partition)| {
-            let replicas = &partition.replicas;
-            let holds = replicas.contains(&from) && !replicas.contains(&to);
-            holds && !partition.is_reassigning() && !is_taken(*log)
-        };
-        let partitions = self.topics().flat_map(|topic| topic.logs());
-        let moves = partitions.filter(can).filter_map(|(log, partition)| {
-            let replicas = with(&partition.replicas, from, to);
-            (racks(&replicas) >= racks(&partition.replicas)).then_some((log, replicas))
-        });
-        let mut other = None;
-        for (log, replicas) in moves {
-            if (replicas.first() == Some(&to)) == led {
-                return Some((log, replicas));
-            }
-            other = other.or(Some((log, replicas)));
-        }
-        other
     }
 
     /// Checks that the other brokers can take over a broker's replicas. Internal topics are exempt,

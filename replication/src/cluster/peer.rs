@@ -8,6 +8,7 @@
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, ProducerId};
 use rkyv::rancor;
 
+use super::balancer::LoadReport;
 use super::{
     Acl, ClusterRequest, Command, CommandResult, DiskReport, Heartbeat, MetadataSummary, Partition,
     PartitionOutcome, VoterChange,
@@ -87,6 +88,8 @@ pub enum PeerRequest {
     Compare(MetadataSummary),
     /// Requests a [`PeerCondition`]. Older versions reject it as damaged.
     Condition,
+    /// Requests a [`LoadReport`]. Older versions reject it as damaged.
+    Load,
 }
 
 /// A controller's response.
@@ -116,6 +119,8 @@ pub enum PeerAnswer {
     Compared(MetadataSummary),
     /// The response to [`PeerRequest::Condition`].
     Condition(PeerCondition),
+    /// The response to [`PeerRequest::Load`].
+    Load(LoadReport),
 }
 
 /// An error from decoding a request or response.
@@ -149,6 +154,7 @@ enum RequestBody {
     /// Boxed so that the earlier variants keep their layout.
     Compare(Box<MetadataSummary>),
     Condition,
+    Load,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -191,6 +197,7 @@ enum AnswerBody {
         acls: Vec<Vec<Acl>>,
     },
     Condition(Box<PeerCondition>),
+    Load(Box<LoadReport>),
 }
 
 impl PeerRequest {
@@ -214,6 +221,7 @@ impl PeerRequest {
             Self::Introduce => RequestBody::Introduce,
             Self::Compare(summary) => RequestBody::Compare(Box::new(summary)),
             Self::Condition => RequestBody::Condition,
+            Self::Load => RequestBody::Load,
         };
         let body = rkyv::to_bytes::<rancor::Error>(&body).expect("memory is the only limit");
         encode(REQUEST_MAGIC, VERSION, &body)
@@ -243,6 +251,7 @@ impl PeerRequest {
             RequestBody::Introduce => Self::Introduce,
             RequestBody::Compare(summary) => Self::Compare(*summary),
             RequestBody::Condition => Self::Condition,
+            RequestBody::Load => Self::Load,
         })
     }
 }
@@ -268,6 +277,7 @@ impl PeerAnswer {
             }
             Self::Compared(summary) => AnswerBody::Compared(Box::new(summary)),
             Self::Condition(condition) => AnswerBody::Condition(Box::new(condition)),
+            Self::Load(report) => AnswerBody::Load(Box::new(report)),
         };
         let body = rkyv::to_bytes::<rancor::Error>(&body).expect("memory is the only limit");
         encode(ANSWER_MAGIC, VERSION, &body)
@@ -318,6 +328,7 @@ impl PeerAnswer {
             }
             AnswerBody::Compared(summary) => return Ok(Self::Compared(*summary)),
             AnswerBody::Condition(condition) => return Ok(Self::Condition(*condition)),
+            AnswerBody::Load(report) => return Ok(Self::Load(*report)),
             AnswerBody::AclsRemoved { at, acls } => (at, Ok(CommandResult::AclsRemoved(acls))),
         };
         let at = Index(at);
@@ -406,6 +417,7 @@ mod tests {
             PeerRequest::Introduce,
             PeerRequest::Compare(summary()),
             PeerRequest::Condition,
+            PeerRequest::Load,
         ]
     }
 

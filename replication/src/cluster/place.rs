@@ -15,7 +15,7 @@
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
 
-use super::shard_balance::ShardCounts;
+use super::shard_counts::ShardCounts;
 use super::{Cluster, MAX_REPLICAS, refuse};
 use crate::metadata::Refusal;
 
@@ -170,35 +170,41 @@ fn count_present(loads: &mut [Load], log: LogId, replicas: &[BrokerId]) {
     }
 }
 
-/// Chooses an active broker to hold a replica in addition to `staying`, and counts that replica in
-/// `loads`.
+/// Chooses an active broker on which `reserve` succeeds to hold a replica in addition to `staying`,
+/// and counts that replica in `loads`.
 pub(super) fn replacement(
     loads: &mut [Load],
-    log: LogId,
     staying: &[BrokerId],
+    mut reserve: impl FnMut(BrokerId) -> bool,
 ) -> Option<BrokerId> {
-    let is_free = |load: &Load| load.is_active && !staying.contains(&load.broker);
-    if !loads.iter().any(is_free) {
-        return None;
-    }
-    for load in loads.iter_mut() {
-        // This partition is placed on its own, not as part of a new topic.
-        load.own_leaders.clear();
-        load.own_replicas.clear();
-    }
-    place_one(loads, log, staying.len() + 1, staying)
-        .last()
-        .copied()
+    let (held, mut free): (Vec<_>, Vec<_>) = loads
+        .iter_mut()
+        .partition(|it| staying.contains(&it.broker));
+    free.sort_by_cached_key(|load| {
+        let shared = held
+            .iter()
+            .filter(|it| it.rack.is_some() && it.rack == load.rack);
+        (shared.count(), load.replicas * SCALE / load.shards)
+    });
+    let chosen = free
+        .into_iter()
+        .find(|it| it.is_active && reserve(it.broker))?;
+    chosen.replicas += 1;
+    Some(chosen.broker)
 }
 
-/// Returns whether `one`, given one more partition, would still be the preferred leader of fewer
-/// partitions per core than `other`.
-pub(super) fn leads_less(loads: &[Load], one: BrokerId, other: BrokerId) -> bool {
-    let find = |broker| loads.iter().find(|load| load.broker == broker);
-    let (Some(one), Some(other)) = (find(one), find(other)) else {
+/// Counts a preferred leadership of `from` for `to` instead, if `to` then still has fewer per core
+/// than `from` had. Returns whether it did.
+pub(super) fn pass_leadership(loads: &mut [Load], from: BrokerId, to: BrokerId) -> bool {
+    let find = |broker| loads.iter().position(|load| load.broker == broker);
+    let (Some(from), Some(to)) = (find(from), find(to)) else {
         return false;
     };
-    (one.leaders + 1) * other.shards < other.leaders * one.shards
+    let passes =
+        (loads[to].leaders + 1) * loads[from].shards < loads[from].leaders * loads[to].shards;
+    loads[from].leaders -= u64::from(passes);
+    loads[to].leaders += u64::from(passes);
+    passes
 }
 
 /// Extends `present` to `replication` replicas for one partition.

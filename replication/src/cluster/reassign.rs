@@ -57,7 +57,8 @@ impl Cluster {
     }
 
     /// Returns a partition's display name.
-    pub(super) fn title(&self, log: LogId) -> String {
+    #[must_use]
+    pub fn title(&self, log: LogId) -> String {
         match self.topic(log.topic) {
             Some(topic) => format!("{}-{}", topic.name, log.partition),
             None => log.to_string(),

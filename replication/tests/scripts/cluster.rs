@@ -7,7 +7,7 @@
 //! [by=BROKER] [leader-epoch=N] [epoch=N] [life=BROKER:EPOCH] [recovering]`, `reassign
 //! NAME-PARTITION 4,5,6`, `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER
 //! [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
-//! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `spreads MOST`, `widenings MOST`
+//! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `widenings MOST`
 //! (to three replicas), `empty BROKER`, `healthy|degraded|offline|removed|lost NAME-PARTITION BROKER`.
 //!
 //! Omitted arguments default to the current state. Every command and snapshot is round-tripped
@@ -45,12 +45,11 @@ impl Scripted for Machine {
                 };
                 return moves.iter().map(line).collect();
             }
-            [what @ ("drains" | "spreads" | "widenings"), most] => {
+            [what @ ("drains" | "widenings"), most] => {
                 let most = most.parse().unwrap();
                 let drains = match what {
-                    "drains" => self.state.drains(most),
-                    "spreads" => self.state.spreads(most),
-                    _ => self.state.widenings(3, most),
+                    "drains" => self.state.drains(most, |_, _| true),
+                    _ => self.state.widenings(3, most, |_, _| true),
                 };
                 let line = |(log, target): &(LogId, Vec<BrokerId>)| {
                     format!("{} to {}", self.name(*log), list(target))

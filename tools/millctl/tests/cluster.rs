@@ -5,6 +5,7 @@
 mod support;
 
 mod cluster {
+    mod balancing;
     mod console;
     mod faults;
     mod kafka;

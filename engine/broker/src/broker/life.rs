@@ -192,13 +192,25 @@ async fn start(
     if let Some(controller) = controller {
         let publisher = Rc::clone(&shard);
         let publish = async move |published: Published| publisher.publish(published).await;
+        let reporter = Rc::clone(&shard);
+        let measure = async move || {
+            reporter
+                .spawn_catch_up(Rc::clone(&reporter).load_report())
+                .await
+        };
         match shard.peers().cloned() {
-            None => shard.spawn(named(Work::Controller, controller.run(NoPeers, publish))),
+            None => shard.spawn(named(
+                Work::Controller,
+                controller.run(NoPeers, publish, measure),
+            )),
             Some(peers) => {
                 let asks = Rc::clone(&shard);
                 let doubt = move |broker, is_doubted| asks.doubt(broker, is_doubted);
                 let out = ControllerPeers::new(peers, doubt);
-                shard.spawn(named(Work::Controller, controller.run(out, publish)));
+                shard.spawn(named(
+                    Work::Controller,
+                    controller.run(out, publish, measure),
+                ));
                 let watching = condition::watch(Rc::clone(&shard), disk);
                 shard.spawn(named(Work::Controller, watching));
             }

@@ -369,6 +369,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                     log,
                     directory: "/data".to_owned(),
                 },
+                ClusterAsk::Pin {
+                    topic: log.topic,
+                    pinned: false,
+                },
                 ClusterAsk::ElectPreferred { logs: vec![log] },
                 ClusterAsk::AddVoter { broker: other },
                 ClusterAsk::RemoveVoter { broker: other },

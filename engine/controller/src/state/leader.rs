@@ -1,6 +1,6 @@
 //! The timers and flags of the quorum leader.
 
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::Timestamp;
 use millrace_replication::quorum::{Index, Term};
 
 /// The leader's state for one term.
@@ -12,9 +12,6 @@ pub(crate) struct Leading {
     pub(crate) balance_at: Timestamp,
     /// Time of the next replica balance check.
     pub(crate) move_at: Timestamp,
-    /// Time of the next search for shards that lead too many partitions, and its first topic.
-    pub(crate) reorder_at: Timestamp,
-    pub(crate) reorder_from: TopicId,
     /// Time of the next check of the voters.
     pub(crate) voters_at: Timestamp,
     /// Time of the last lease check.
@@ -35,8 +32,6 @@ impl Leading {
             ready: false,
             balance_at: Timestamp(i64::MAX),
             move_at: Timestamp(i64::MAX),
-            reorder_at: Timestamp(i64::MAX),
-            reorder_from: TopicId::default(),
             voters_at: Timestamp(i64::MAX),
             looked_at: Timestamp(i64::MAX),
             handover_at: Timestamp(i64::MIN),

@@ -6,6 +6,7 @@
 //! **Invariant:** nothing here imports the core or the modules that extend it.
 
 pub(crate) mod asks;
+pub(crate) mod balancing;
 pub(crate) mod condition;
 pub(crate) mod foundings;
 pub(crate) mod leader;

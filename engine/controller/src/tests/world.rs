@@ -13,6 +13,7 @@ use bytes::Bytes;
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LeaderEpoch, Timestamp, TopicId,
 };
+use millrace_replication::cluster::balancer::LoadReport;
 use millrace_replication::cluster::{
     ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerAddress, PeerRequest, VoterSettings,
 };
@@ -94,6 +95,8 @@ struct Network {
     strangers: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
     /// Whether hosts report closed ports.
     tells: Cell<bool>,
+    /// The broker whose load reports arrive after their round.
+    slow_reporter: Cell<Option<BrokerId>>,
 }
 
 impl Network {
@@ -142,7 +145,7 @@ impl PeerTransport for Line {
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
         let compares = matches!(
             PeerRequest::from_bytes(&request),
-            Ok(PeerRequest::Compare(_))
+            Ok(PeerRequest::Compare(_) | PeerRequest::Load)
         );
         if compares && is_earlier(to) {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "damaged"));
@@ -289,6 +292,10 @@ impl World {
         opened.ok()
     }
 
+    pub(super) fn delay_reports(&self, id: Option<BrokerId>) {
+        self.network.slow_reporter.set(id);
+    }
+
     pub(super) fn start(&mut self, id: BrokerId) {
         let controller = self.open(id).unwrap().unwrap();
         self.run(id, controller);
@@ -305,14 +312,25 @@ impl World {
             time: self.time.clone(),
             tasks: self.wire.clone(),
         };
+        let (network, clock) = (Rc::clone(&self.network), self.time.clone());
+        let measure = async move || {
+            if network.slow_reporter.get() == Some(id) {
+                clock.sleep(Duration::from_secs(9)).await;
+            }
+            Ok(LoadReport::default())
+        };
         let (told, time) = (Rc::clone(&images), self.time.clone());
         tasks.spawn(async move {
             controller
-                .run(line, async |published: Published| {
-                    // Shards apply an image with a delay, during which the controller continues.
-                    time.sleep(Duration::from_millis(1)).await;
-                    told.borrow_mut().push(published);
-                })
+                .run(
+                    line,
+                    async |published: Published| {
+                        // Shards apply an image with a delay, during which the controller continues.
+                        time.sleep(Duration::from_millis(1)).await;
+                        told.borrow_mut().push(published);
+                    },
+                    measure,
+                )
                 .await;
         });
         self.network.running.borrow_mut().insert(id, client.clone());

@@ -15,6 +15,7 @@
 //! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
 //! | `/replicas` | `topic`, `partition` | a page of the replicas of all partitions, starting at the given one |
 //! | `/single-replicas` | | a summary of the partitions that have one replica in a cluster of several brokers |
+//! | `/balance` | | the balancer's plan; not served over HTTP |
 //! | `/storage` | `topic` | data directories, stores and backlogs, or the directories of a topic's replicas |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
@@ -27,6 +28,7 @@
 //! A topic's latencies are recorded separately from the first query for it until ten minutes after
 //! the last.
 
+mod balance;
 mod broker;
 mod clients;
 mod connections;
@@ -127,6 +129,7 @@ pub(crate) async fn answer_for(
             replicas::answer(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
         }
         "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
+        "/balance" => Box::pin(balance::answer(shard, may_describe)).await,
         "/storage" => {
             storage::answer(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
         }

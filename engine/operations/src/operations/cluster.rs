@@ -11,7 +11,7 @@ use millrace_replication::quorum::QuorumReport;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
-use super::Caller;
+use super::{Caller, Protocol, pins};
 use crate::coordinator::transactions::TRANSACTION_VERSION;
 
 /// Maximum partitions per command, because its result holds a few hundred bytes of state for each.
@@ -43,6 +43,15 @@ pub async fn reassign(
         shard.metadata().name(log.topic),
         log.partition
     );
+    // `millctl cluster replicate` changes only the number of replicas, and chooses them itself.
+    let count = shard
+        .metadata()
+        .cluster()
+        .partition(log)
+        .map(|it| it.target().len());
+    let is_manual = target
+        .as_ref()
+        .is_some_and(|it| !matches!(caller.protocol, Protocol::Native) || Some(it.len()) == count);
     let command = Command::Reassign {
         partition: log,
         target,
@@ -54,6 +63,9 @@ pub async fn reassign(
         "partition",
         told,
     );
+    if is_manual {
+        pins::keep_assignment(shard, log.topic).await;
+    }
     Ok(())
 }
 

@@ -14,8 +14,8 @@ use millrace_shard::partition::{Directory, partition_name};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::moves::MoveStatus;
 
-use super::Caller;
 use super::owners::ask_owners;
+use super::{Caller, pins};
 
 /// The storage of one replica, including its companions.
 pub struct ReplicaUse {
@@ -96,6 +96,7 @@ pub async fn move_replica(
         let message = format!("broker {} has no replica of {name}", shard.broker());
         return Err(Refusal::new(ErrorCode::ReplicaNotAvailable, message));
     }
+    pins::keep_assignment(shard, log.topic).await;
     let start = async move |owner: Rc<Shard>| owner.start_move(log, index);
     shard.on(shard.owner(log), start).await?;
     caller.audit_change(

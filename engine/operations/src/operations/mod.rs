@@ -62,6 +62,7 @@ pub mod logins;
 pub mod names;
 pub mod open_transactions;
 pub mod owners;
+pub mod pins;
 pub mod produce;
 pub mod producers;
 pub mod progress;

@@ -9,7 +9,7 @@ use millrace_shard::shard::dynamic::check_deletion;
 use millrace_shard::shard::{Shard, default_replication};
 
 use super::names::{self, KAFKAS_METADATA, TopicRef};
-use super::{Caller, Intent, change, tiering_settings};
+use super::{Caller, Intent, change, pins, tiering_settings};
 
 /// A topic to create.
 #[derive(Clone, Debug)]
@@ -90,6 +90,7 @@ pub async fn create(
         .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
     let (name, mut overrides) = (topic.name.clone(), topic.settings);
     overrides.extend(activation.clone());
+    let is_manual = matches!(topic.placement, Placement::Chosen(_)) && shard.peers().is_some();
     let (partitions, replication, request) = match topic.placement {
         Placement::Chosen(assignments) => (
             u32::try_from(assignments.len()).unwrap_or(u32::MAX),
@@ -132,6 +133,9 @@ pub async fn create(
     change(shard, request, intent).await?;
     if intent == Intent::Make {
         caller.audit_change("topic created", Operation::Create, "topic", &topic.name);
+        if is_manual {
+            pins::keep_assignment(shard, id).await;
+        }
     }
     Ok(CreatedTopic {
         id,
@@ -187,6 +191,7 @@ pub async fn grow(
     intent: Intent,
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::topic(name))?;
+    let is_manual = assignments.is_some() && shard.peers().is_some();
     let request = ClusterRequest::CreatePartitions {
         name: name.to_owned(),
         total,
@@ -200,6 +205,10 @@ pub async fn grow(
             "topic",
             format_args!("{name}: {total}"),
         );
+        let id = shard.metadata().cluster().topic_named(name).map(|it| it.id);
+        if let Some(id) = id.filter(|_| is_manual) {
+            pins::keep_assignment(shard, id).await;
+        }
     }
     Ok(())
 }

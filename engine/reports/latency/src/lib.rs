@@ -25,6 +25,7 @@
 //!
 //! The crate is pure: it has no clock, socket or executor.
 
+pub mod balance;
 mod breakdown;
 pub mod chart;
 mod clients;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_operations::observe::{ClusterSummary, count_partition, glance};
-use millrace_operations::operations::{Caller, cluster, directories};
+use millrace_operations::operations::{Caller, cluster, directories, pins};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     BrokerState, Cluster, ClusterTopic, ElectionKind, MetadataSummary, Partition, VOTER_ALIVE_MS,
@@ -66,6 +66,7 @@ async fn change(shard: &Rc<Shard>, caller: &Caller<'_>, ask: ClusterAsk) -> Resu
         ClusterAsk::MoveReplica { log, directory } => {
             directories::move_replica(shard, caller, Ok(log), &directory).await
         }
+        ClusterAsk::Pin { topic, pinned } => pins::set(shard, caller, topic, pinned).await,
         ClusterAsk::ElectPreferred { logs } => {
             let elected = cluster::elect(shard, caller, ElectionKind::Preferred, &logs).await;
             let is_needless = |refusal: &Refusal| refusal.code == ErrorCode::ElectionNotNeeded;

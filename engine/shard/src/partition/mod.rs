@@ -288,6 +288,11 @@ impl Partition {
         self.stats.consumed(run, self.follows());
     }
 
+    /// Returns the bytes sent to consumers since the partition was opened.
+    pub fn consumed_bytes(&self) -> u64 {
+        self.stats.consumed_bytes()
+    }
+
     /// Returns the totals produced since the partition was opened.
     pub fn taken(&self) -> ProducedTotals {
         self.stats.produced()

@@ -17,6 +17,7 @@ pub(super) struct PartitionStats {
     topic: TopicId,
     metrics: ShardMetrics,
     produced: Cell<ProducedTotals>,
+    consumed_bytes: Cell<u64>,
     /// The totals of the topic on this shard, from the partition's first traffic.
     topic_totals: OnceCell<Rc<Cell<Traffic>>>,
     /// The last observed readable end, and the time at which it was first seen.
@@ -36,6 +37,7 @@ impl PartitionStats {
             topic,
             metrics,
             produced: Cell::default(),
+            consumed_bytes: Cell::new(0),
             topic_totals: OnceCell::new(),
             readable: Cell::new((readable_end, millrace_runtime::now())),
         }
@@ -78,6 +80,7 @@ impl PartitionStats {
             batches += 1;
             records += u64::from(records_in(&bytes[batch]));
         }
+        self.consumed_bytes.update(|it| it + bytes.len() as u64);
         self.metrics.add(Counter::BytesOut, bytes.len() as u64);
         self.metrics.add(Counter::BatchesOut, batches);
         self.metrics.add(Counter::RecordsOut, records);
@@ -121,6 +124,10 @@ impl PartitionStats {
     /// Returns the totals produced since the partition was opened.
     pub(super) fn produced(&self) -> ProducedTotals {
         self.produced.get()
+    }
+
+    pub(super) fn consumed_bytes(&self) -> u64 {
+        self.consumed_bytes.get()
     }
 
     /// Returns the time at which the readable end last changed.

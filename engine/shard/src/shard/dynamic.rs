@@ -134,6 +134,7 @@ pub fn controller_settings(config: &Config) -> ControllerSettings {
         rebalance: Rebalance {
             leaders: config.auto_leader_rebalance,
             replicas: config.auto_replica_rebalance,
+            window_ms: config.auto_rebalance_window.as_millis(),
         },
         access_guard: super::access::guard(config),
         isolation_timeout_ms: match config.broker_isolation_timeout {

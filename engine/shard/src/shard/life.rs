@@ -182,6 +182,7 @@ impl Shard {
             maintenance: MaintenanceSchedule::default(),
             uploads: OnceCell::new(),
             moves: super::moves::Moves::default(),
+            closed_sizes: super::load::ClosedSizes::default(),
             is_reporting_cordons: false.into(),
             deleted_logs: DeletedLogs::new(parts.recorded_replicas),
             candidates: Candidates::default(),

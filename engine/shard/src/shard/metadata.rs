@@ -69,7 +69,9 @@ impl MetadataImage {
                     }
                 }
                 Changed::BrokerConfigs(_) => are_defaults_others = true,
-                Changed::NamedConfigs(owner) if owner.kind == NamedKind::Broker => {
+                Changed::NamedConfigs(owner)
+                    if owner.kind == NamedKind::Broker && !owner.holds_pins() =>
+                {
                     are_defaults_others = true;
                 }
                 _ => {}

@@ -24,6 +24,7 @@ mod info;
 pub mod journal;
 mod leadership;
 mod life;
+mod load;
 pub mod mailbox;
 mod maintenance;
 mod membership;
@@ -98,6 +99,7 @@ use shutdown::ShutdownState;
 use stores::Stores;
 use tiering::ownership::Ownership;
 
+pub use directories::DirectoryPlan;
 pub use dynamic::{bound, controller_settings};
 pub use life::{ShardParts, storage};
 pub use metadata::{
@@ -147,6 +149,7 @@ pub struct Shard {
     scrubber: recovery::scrubber::Scrubber,
     is_releasing_spares: Cell<bool>,
     moves: moves::Moves,
+    closed_sizes: load::ClosedSizes,
     is_reporting_cordons: Cell<bool>,
     task_watch: Arc<TaskWatch>,
 }

@@ -337,6 +337,9 @@ mod tests {
             "reassign t --partition 0 --replicas 1,2",
             "replicate --all --replication-factor 3 --max-wait 60",
             "elect-preferred t",
+            "balance",
+            "pin t",
+            "unpin t",
             "health",
         ] {
             let line = format!("millctl --broker [::1]:9000 cluster {command}");

@@ -533,9 +533,12 @@ settings! {
     /// Whether leadership automatically returns to the preferred replica, which keeps brokers
     /// balanced.
     auto_leader_rebalance: bool = "auto.leader.rebalance.enable", "true", Live;
-    /// Whether replicas are automatically moved to brokers that hold much less than their share,
-    /// such as newly added brokers.
+    /// Whether replicas and preferred leaders are automatically moved to balance racks, disk space,
+    /// topics and traffic.
     auto_replica_rebalance: bool = "auto.replica.rebalance.enable", "true", Live;
+    /// Minimum time for which traffic must be uneven before it is balanced, and the interval at
+    /// which a broker compares its data directories.
+    auto_rebalance_window: Period = "auto.rebalance.window.ms", "30s", Live;
 
     /// Replication factor with which the consumer offsets topic is created, capped at the number of
     /// brokers.

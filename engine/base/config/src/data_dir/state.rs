@@ -164,6 +164,11 @@ impl DirectoryState {
         self.status().is_cordoned
     }
 
+    /// Returns whether the directory is healthy and open to new replicas.
+    pub fn takes_replicas(&self) -> bool {
+        self.holds_logs && self.failure().is_none() && self.fault().is_none() && !self.is_cordoned()
+    }
+
     /// Returns the count of the directory's files that are out of space.
     pub fn full_files(&self) -> &FullFiles {
         &self.full_files

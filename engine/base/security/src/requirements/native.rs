@@ -215,6 +215,7 @@ impl NativeApi {
             ClusterAsk::Cordon { .. }
             | ClusterAsk::Unregister { .. }
             | ClusterAsk::MoveReplica { .. }
+            | ClusterAsk::Pin { .. }
             | ClusterAsk::Reassign { .. }
             | ClusterAsk::ElectPreferred { .. }
             | ClusterAsk::AddVoter { .. }

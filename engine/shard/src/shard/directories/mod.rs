@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** a broker with one directory runs none of these tasks.
 
+mod balance;
 mod isolation;
 mod probes;
 mod reports;
@@ -34,6 +35,7 @@ use crate::budget::MemoryBudget;
 use crate::notice::Notice;
 use crate::partition::{Directory, DirectoryParts};
 use crate::tasks;
+pub use balance::DirectoryPlan;
 
 /// The interval at which a shard checks its directories.
 const TICK: Duration = Duration::from_millis(250);
@@ -220,6 +222,15 @@ impl Shard {
         self.spawn(isolation::watch(Rc::clone(self)));
         self.spawn(reports::run(Rc::clone(self)));
         tasks::background(remove_obsolete_entries(Rc::clone(self)));
+        if is_first
+            && self
+                .directories()
+                .iter()
+                .any(|it| it.state().id().is_some())
+        {
+            // Simulated directories have no ID and no space to compare.
+            tasks::background(balance::run(Rc::clone(self)));
+        }
         for directory in self.online_directories().filter(|_| is_first) {
             self.spawn(probes::run(Rc::clone(self), Rc::clone(directory)));
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::super::connect::failure;
 use super::super::exit::{Exit, Failure};
-use super::super::output::Output;
+use super::super::output::{Output, note};
 use super::super::topic::{find, log_of};
 
 /// Polling interval while replicas are moving.
@@ -143,6 +143,12 @@ pub(super) async fn reassign(
     let wanted = (!options.cancel).then_some(replicas);
     let begun = client.reassign(log, wanted).await;
     begun.map_err(|error| failure(&error))?;
+    // The broker pins the topic by itself only if the number of replicas stays the same.
+    if !options.cancel
+        && let Err(error) = client.pin_topic(log.topic, true).await
+    {
+        note(&format!("warning: the topic may not be pinned: {error}"));
+    }
     let reassigned = Reassigned {
         topic: options.topic,
         partition: options.partition,

@@ -1,6 +1,7 @@
 //! `millctl cluster`: inspects a cluster, manages its brokers and replicas, and runs local
 //! clusters.
 
+mod balance;
 mod change;
 mod copies;
 mod describe;
@@ -68,7 +69,19 @@ pub(super) enum ClusterCommand {
         #[arg(value_name = "BROKER")]
         id: u32,
     },
-    /// Move a partition to other brokers.
+    /// Show the load of the brokers and the moves that the balancer plans, with reasons and bytes.
+    Balance,
+    /// Keep the balancer from moving a topic. A manual assignment also does this.
+    Pin {
+        /// The topic.
+        topic: String,
+    },
+    /// Let the balancer move a topic again.
+    Unpin {
+        /// The topic.
+        topic: String,
+    },
+    /// Move a partition to other brokers, and pin its topic.
     Reassign(change::Reassign),
     /// Raise or set the replication factor of some or all topics, and wait for the new replicas.
     ///
@@ -122,6 +135,9 @@ pub(super) async fn run(
         ClusterCommand::Voters => voters::list(client, output).await,
         ClusterCommand::AddVoter { id } => voters::add(client, BrokerId(id), output).await,
         ClusterCommand::RemoveVoter { id } => voters::remove(client, BrokerId(id), output).await,
+        ClusterCommand::Balance => balance::preview(client, output).await,
+        ClusterCommand::Pin { topic } => balance::pin(client, topic, true, output).await,
+        ClusterCommand::Unpin { topic } => balance::pin(client, topic, false, output).await,
         ClusterCommand::Reassign(reassign) => change::reassign(client, reassign, output).await,
         ClusterCommand::Replicate(options) => replicate::run(client, &options, output).await,
         ClusterCommand::ElectPreferred { topic } => {

@@ -1,0 +1,148 @@
+//! Measures the broker's disks and replicas for the balancer, without opening any log.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use millrace_model::{Companion, ErrorCode, LogId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::balancer::{DirectoryLoad, LoadReport, ReplicaLoad};
+
+use super::Shard;
+use crate::join;
+
+/// A closed log is measured again after this long, because retention may have shrunk it.
+const CLOSED_SIZE_AGE: Duration = Duration::from_secs(600);
+
+/// Maximum closed logs that a shard measures again for one report.
+const REFRESHES_PER_REPORT: usize = 100;
+
+/// The sizes of a shard's closed logs, each with the time of its measurement.
+#[derive(Default)]
+pub(super) struct ClosedSizes(RefCell<BTreeMap<LogId, (u64, Instant)>>);
+
+struct ShardLoad {
+    replicas: Vec<ReplicaLoad>,
+    /// For each directory, the size of the files that are kept for reuse and freed on demand.
+    spare_bytes: Vec<u64>,
+}
+
+impl Shard {
+    /// Measures the whole broker.
+    ///
+    /// # Errors
+    /// A shard has stopped, or the size of a log cannot be read.
+    pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Refusal> {
+        let cluster = self.metadata.cluster().clone();
+        let (mut held, mut pace) = (
+            vec![Vec::new(); usize::from(self.shards().get())],
+            self.pace(),
+        );
+        for (log, partition) in cluster.topics().flat_map(|it| it.logs()) {
+            if partition.replicas.contains(&self.broker()) {
+                held[usize::from(self.owner(log).0)].push(log);
+            }
+            pace.step().await;
+        }
+        let shards = self
+            .all_shards()
+            .zip(held)
+            .map(|(id, logs)| self.on(id, move |owner| measure(owner, logs)));
+        let loads = join::all(shards, usize::from(self.shards().get()))
+            .await
+            .into_iter();
+        let loads = loads.map(Result::flatten).collect::<Result<Vec<_>, _>>()?;
+        // The space is read last, so that it includes all the bytes that the replicas report.
+        let mut directories = self.directory_loads();
+        for directory in &mut directories {
+            let spare = loads
+                .iter()
+                .map(|it| it.spare_bytes[usize::from(directory.index)])
+                .sum();
+            directory.used = directory.used.saturating_sub(spare);
+        }
+        if directories.is_empty()
+            && !self
+                .directories()
+                .iter()
+                .any(|it| it.state().takes_replicas())
+        {
+            // Without an entry, the space would count as unlimited.
+            directories.push(DirectoryLoad::CLOSED);
+        }
+        Ok(LoadReport::new(
+            directories,
+            loads.into_iter().flat_map(|it| it.replicas).collect(),
+        ))
+    }
+
+    pub(super) fn directory_loads(&self) -> Vec<DirectoryLoad> {
+        let states = self.directories().iter().map(|it| it.state());
+        let loads = states.filter(|it| it.takes_replicas()).filter_map(|state| {
+            let space = state.space().filter(|it| it.total > 0)?;
+            Some(DirectoryLoad {
+                index: state.index().0,
+                capacity: space.used.saturating_add(space.usable),
+                used: space.used,
+            })
+        });
+        loads.collect()
+    }
+}
+
+async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Refusal> {
+    let (known, mut closed) = (shard.closed_sizes.0.take(), BTreeMap::new());
+    let (mut replicas, mut pace, mut refreshes) =
+        (Vec::new(), shard.pace(), 0..REFRESHES_PER_REPORT);
+    let now = millrace_runtime::now();
+    for log in logs {
+        pace.step().await;
+        let Some(directory) = shard.directory_of(log) else {
+            continue;
+        };
+        let is_closed = shard.partitions.open(log).is_none();
+        let size = match known.get(&log) {
+            Some(size)
+                if is_closed && (now - size.1 < CLOSED_SIZE_AGE || refreshes.next().is_none()) =>
+            {
+                *size
+            }
+            _ if is_closed && directory.is_online() && directory.is_stalled.get() => {
+                return Err(unreadable("its disk is stalled"));
+            }
+            _ => (shard.disk_bytes(log).await.map_err(unreadable)?, now),
+        };
+        let mut replica = ReplicaLoad {
+            log,
+            directory: directory.index().0,
+            bytes: size.0,
+            ..ReplicaLoad::default()
+        };
+        if let Some(partition) = shard.partitions.open(log) {
+            let waiting = shard.partitions.open(log.companion(Companion::Waiting));
+            replica.produced = waiting.as_ref().unwrap_or(&partition).taken().bytes;
+            replica.consumed = partition.consumed_bytes();
+        } else {
+            closed.insert(log, size);
+        }
+        replicas.push(replica);
+    }
+    shard.closed_sizes.0.replace(closed);
+    let spare_bytes = shard
+        .directories()
+        .iter()
+        .map(|it| it.storage().stats().recycled_bytes)
+        .collect();
+    Ok(ShardLoad {
+        replicas,
+        spare_bytes,
+    })
+}
+
+fn unreadable(cause: impl std::fmt::Display) -> Refusal {
+    Refusal::new(
+        ErrorCode::KafkaStorageError,
+        format!("cannot measure a log: {cause}"),
+    )
+}
