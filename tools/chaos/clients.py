@@ -24,10 +24,12 @@ STOPPED_WITHIN = 30.0
 class Producer(threading.Thread):
     """Sends numbered lines through `millctl produce` until it is told to stop, and knows then whether all of them were stored."""
 
-    def __init__(self, cluster, topic, number):
+    def __init__(self, cluster, topic, number, is_skewed: bool = False):
         super().__init__(daemon=True)
         broker = VOTERS[number % len(VOTERS)]
         command = [str(cluster.binaries / "millctl"), "--broker", cluster.listen[broker]["quic"], "produce", topic]
+        if is_skewed:
+            command += ["--partition", str(number)]
         self.name, self.sent, self.stopping, self.error = str(number), 0, threading.Event(), None
         self.child = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=cluster.as_user("native-producer")
@@ -114,10 +116,11 @@ def rules(topic):
 class Clients:
     """All of them."""
 
-    def __init__(self, cluster, topic, producers, python, protocol):
+    def __init__(self, cluster, topic, producers, python, protocol, *, is_skewed: bool = False):
+        self.is_skewed = is_skewed
         ledgers = cluster.directory / "ledgers"
         ledgers.mkdir()
-        self.producers = [Producer(cluster, topic, number) for number in range(producers)]
+        self.producers = [Producer(cluster, topic, number, is_skewed) for number in range(producers)]
         for producer in self.producers:
             producer.start()
         follow = [
