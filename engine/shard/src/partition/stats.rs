@@ -127,6 +127,10 @@ impl PartitionStats {
         self.produced.get()
     }
 
+    pub(super) fn consumed_bytes(&self) -> u64 {
+        self.consumed_bytes.get()
+    }
+
     /// Returns the time at which the readable end last changed.
     pub(super) fn readable_since(&self) -> Instant {
         self.readable.get().1
