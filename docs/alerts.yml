@@ -56,6 +56,11 @@ groups:
         expr: sum by (instance) (millrace_damaged_partitions + millrace_latched_partitions + millrace_offline_partitions) > 0
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.instance }} are damaged, read-only or offline. Its /troubles names them."
+      - alert: MillracePartitionsBlocked
+        expr: sum by (instance) (millrace_blocked_partitions) > 0
+        for: 2m
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.instance }} have a leader but do not serve all clients: millctl cluster health."
       - alert: MillraceLateTransaction
         expr: sum by (instance) (millrace_late_transaction_partitions) > 0
         annotations:

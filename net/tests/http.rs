@@ -273,16 +273,22 @@ fn a_client_that_does_not_read_is_cut() {
 }
 
 #[test]
-fn a_client_over_the_limit_is_turned_away() {
+fn only_probes_are_served_over_the_connection_limit() {
     let server = Server::start(HttpLimits {
         connections: 2,
+        is_probe: |path| path == "/long",
+        head_timeout: Duration::from_secs(600),
         ..HttpLimits::default()
     });
-    let held = [server.connect(), server.connect()];
-    let answer = support::until(|| {
-        let answer = read_all(&mut server.connect());
-        (!answer.is_empty()).then_some(answer)
-    });
+    let mut held: Vec<_> = (0..100).map(|_| server.connect()).collect();
+    let probe = server.ask("HEAD /long HTTP/1.1\r\nhost: a\r\n\r\n");
+    assert!(probe.starts_with("HTTP/1.1 200 "), "{probe}");
+    assert_eq!(
+        held[2].read(&mut [0]).unwrap(),
+        0,
+        "the oldest one is closed"
+    );
+    let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
     drop(held);
     support::until(|| {

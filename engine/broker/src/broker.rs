@@ -8,6 +8,7 @@ mod certificates;
 pub(crate) mod cores;
 mod directories;
 mod error;
+mod expiry;
 mod file_watch;
 mod identity;
 mod inputs;

@@ -27,10 +27,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use millrace_model::Secret;
-use millrace_runtime::{Class, readable, sleep, spawn};
+use millrace_runtime::{Class, Task, readable, sleep, spawn, yield_to_all};
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::rc::Rc;
@@ -43,8 +44,11 @@ pub use reply::{Body, Reply};
 /// Limits for HTTP clients.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpLimits {
-    /// Maximum concurrent connections. Further ones get a 503 and are closed.
+    /// Maximum concurrent connections. Further ones are closed after one request, which gets a 503
+    /// unless it is a probe.
     pub connections: usize,
+    /// Returns whether a path is a health probe.
+    pub is_probe: fn(&str) -> bool,
     /// Maximum size of a request head. A longer one gets a 431.
     pub head_bytes: usize,
     /// Maximum number of request headers. A request with more gets a 431.
@@ -72,6 +76,7 @@ impl Default for HttpLimits {
     fn default() -> Self {
         Self {
             connections: 64,
+            is_probe: |_| false,
             head_bytes: 8 << 10,
             headers: 64,
             changing: &[],
@@ -92,9 +97,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum interval between two failed TLS handshakes that are logged at the info level.
 const HANDSHAKE_LOG_PAUSE: Duration = Duration::from_secs(10);
 
-/// The response for a client over the connection limit.
-const BUSY: &[u8] =
-    b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+/// Maximum connections over the limit. A new one replaces the oldest, so idle ones block no probe.
+const MAX_OVERFLOW: usize = 64;
 
 /// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -167,9 +171,18 @@ where
         connections: Cell::new(0),
         handshake_logged: Cell::new(None),
     });
+    let mut overflow = VecDeque::new();
     loop {
         match listener.accept() {
-            Ok((stream, _)) => server.clone().admit(stream, identity()),
+            Ok((stream, _)) if server.connections.get() < limits.connections => {
+                server.clone().admit(stream, identity())
+            }
+            Ok((stream, _)) => {
+                // Dropping the oldest task closes its connection.
+                overflow.truncate(MAX_OVERFLOW - 1);
+                overflow.push_front(server.clone().admit_for_probe(stream, identity()));
+                yield_to_all().await;
+            }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 readable(listener.as_raw_fd()).await;
             }
@@ -181,9 +194,18 @@ where
     }
 }
 
+/// The requests that a connection may send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    Full,
+    /// One health probe, because the connection is over the limit.
+    Probe,
+}
+
 /// What the connection shows about its client.
 #[derive(Clone)]
 struct Peer {
+    admission: Admission,
     address: Option<IpAddr>,
     is_encrypted: bool,
     certificate: Option<Bytes>,
@@ -198,18 +220,29 @@ struct Server<H> {
 
 impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     fn admit(self: Rc<Self>, stream: TcpStream, identity: Option<TcpIdentity>) {
-        if self.connections.get() >= self.limits.connections {
-            return turn_away(stream);
-        }
         self.connections.set(self.connections.get() + 1);
         let conversation = async move {
-            self.converse(stream, identity).await;
+            self.converse(stream, identity, Admission::Full).await;
             self.connections.set(self.connections.get() - 1);
         };
         spawn(Class::Foreground, named(Work::Http, conversation)).detach();
     }
 
-    async fn converse(self: &Rc<Self>, stream: TcpStream, identity: Option<TcpIdentity>) {
+    fn admit_for_probe(
+        self: Rc<Self>,
+        stream: TcpStream,
+        identity: Option<TcpIdentity>,
+    ) -> Task<()> {
+        let conversation = async move { self.converse(stream, identity, Admission::Probe).await };
+        spawn(Class::Foreground, named(Work::Http, conversation))
+    }
+
+    async fn converse(
+        self: &Rc<Self>,
+        stream: TcpStream,
+        identity: Option<TcpIdentity>,
+        admission: Admission,
+    ) {
         let from = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
         let accepted = HyperStream::accept(stream, self.limits.idle_timeout, identity);
         let too_late = async {
@@ -224,7 +257,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             sleep(self.limits.lifetime).await;
             Ok(())
         };
-        if let Err(error) = self.connection(stream, from).or(lifetime).await {
+        if let Err(error) = self.connection(stream, from, admission).or(lifetime).await {
             tracing::debug!(%error, "an HTTP connection ended");
         }
     }
@@ -245,10 +278,12 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         self: &Rc<Self>,
         stream: HyperStream,
         from: Option<IpAddr>,
+        admission: Admission,
     ) -> impl Future<Output = hyper::Result<()>> + use<H> {
         let server = Rc::clone(self);
         let peer = Peer {
             address: from,
+            admission,
             is_encrypted: stream.is_encrypted(),
             certificate: stream.client_certificate(),
         };
@@ -258,6 +293,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         });
         http1::Builder::new()
             .timer(HyperTimer)
+            .keep_alive(admission == Admission::Full)
             .header_read_timeout(self.limits.head_timeout)
             .max_buf_size(self.limits.head_bytes)
             .max_headers(self.limits.headers)
@@ -265,6 +301,10 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     }
 
     async fn respond(&self, request: Request<Incoming>, peer: Peer) -> Response<Body> {
+        if peer.admission == Admission::Probe && !(self.limits.is_probe)(request.uri().path()) {
+            return Reply::text(StatusCode::SERVICE_UNAVAILABLE, "too many connections\n")
+                .into_response();
+        }
         if let Some(refusal) = self.not_taken(&request) {
             return refusal.into_response();
         }
@@ -353,14 +393,4 @@ fn accept(headers: &HeaderMap) -> String {
     let values = headers.get_all(ACCEPT).into_iter();
     let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
     values.join(",")
-}
-
-/// Sends the 503 response, if it fits in the socket's buffer.
-fn turn_away(mut stream: TcpStream) {
-    let told = stream
-        .set_nonblocking(true)
-        .and_then(|()| stream.write_all(BUSY));
-    if let Err(error) = told {
-        tracing::debug!(%error, "cannot send 503 to an HTTP client over the connection limit");
-    }
 }

@@ -4,9 +4,10 @@
 //! | --- | --- | --- |
 //! | has not caught up | after `replica.lag.time.max.ms` | |
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
-//! | is on a broker with a disk fault | at once | that many have a session and a healthy disk |
+//! | is on a broker with a disk fault | at once | that many have a session and no fault |
+//! | is behind a lossy link | after it has lagged for `replica.disconnect.timeout.ms` | the same |
 //!
-//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so
+//! The last three rules need evidence of a fault. A follower that is only busy keeps its session, so
 //! overload ejects no follower early.
 //!
 //! **Invariant:** only the first rule takes the set below `min.insync.replicas`.
@@ -49,8 +50,8 @@ impl Departures<'_> {
     }
 
     fn leaves_at(&self, member: &Member) -> Option<Timestamp> {
-        let is_healthy = |other: &Member| other.is_connected() && !other.has_disk_fault();
-        if member.has_disk_fault() && self.are_enough(is_healthy) {
+        let is_healthy = |other: &Member| other.is_connected() && !other.has_fault();
+        if member.has_fault() && self.are_enough(is_healthy) {
             return Some(Timestamp::NONE);
         }
         let after =

@@ -94,6 +94,8 @@ pub enum LeaderInput {
         /// The error code.
         code: ErrorCode,
     },
+    /// The connection to a follower keeps losing packets. Repeated while that lasts.
+    LossyLink(BrokerId),
     /// Proposes an expansion of a shared in-sync set. [`Leader::expansion`] must have allowed it
     /// since the last input.
     Expand(Expansion),
@@ -260,6 +262,7 @@ impl Leader {
                     send(effects, to, session, LeaderMessage::Refused(code));
                 }
             }
+            LeaderInput::LossyLink(follower) => self.lossy_link(now, follower),
             LeaderInput::Expand(expansion) => self.expand(now, &expansion, effects),
             LeaderInput::Answered { id, answer } => {
                 self.in_sync.answered(id, &answer, now, &self.settings);
@@ -407,8 +410,9 @@ impl Leader {
         let departures = self.departures();
         let leaving = departures.due().map(|(_, at)| at).min();
         let leaving = leaving.filter(|_| self.in_sync.wanted().is_none());
+        let recoveries = self.members.values().filter_map(|it| it.lossy_until);
         // A backoff takes precedence, because no follower can be removed before it ends.
-        proposals.or(leaving)
+        recoveries.chain(proposals.or(leaving)).min()
     }
 
     /// Panics if an invariant is violated.

@@ -32,6 +32,8 @@ pub(super) struct Member {
     sender: Option<Sender>,
     /// The last time at which the follower had a session.
     connected: Timestamp,
+    /// The time until which the link to the follower counts as faulty.
+    pub(super) lossy_until: Option<Timestamp>,
 }
 
 /// The sending state of a follower's session.
@@ -64,6 +66,7 @@ impl Member {
             last_report: None,
             standing,
             sender: None,
+            lossy_until: None,
             connected: Timestamp(now.0.saturating_add(grace_ms)),
         }
     }
@@ -197,8 +200,9 @@ impl Member {
         (!self.is_connected()).then_some(self.connected)
     }
 
-    pub(super) fn has_disk_fault(&self) -> bool {
-        self.standing.is_some_and(|it| it.has_disk_fault)
+    /// Returns whether the follower's disk or link has a fault.
+    pub(super) fn has_fault(&self) -> bool {
+        self.lossy_until.is_some() || self.standing.is_some_and(|it| it.has_disk_fault)
     }
 
     /// Returns the follower's durable end offset, or zero if it is unknown.

@@ -173,6 +173,7 @@ impl Machine {
                     .insert(BrokerId(broker.parse().unwrap()), standing);
                 LeaderInput::Standings(self.standings.clone())
             }
+            ["lossy", broker, ..] => LeaderInput::LossyLink(BrokerId(broker.parse().unwrap())),
             ["tick", now] => {
                 self.now = Timestamp(now.parse().unwrap());
                 LeaderInput::Tick

@@ -2,8 +2,8 @@
 //!
 //! A file can be rewritten, replaced by a rename, or redirected by replacing a symbolic link or a
 //! directory on its path, as Kubernetes does. Every step of the path is therefore watched, and the
-//! path is resolved again after each event. The thread has no timer unless a file failed to load or
-//! inotify is unavailable.
+//! path is resolved again after each event. The thread polls only if a file failed to load or inotify
+//! is unavailable.
 
 use std::ffi::{CString, OsString};
 use std::fs::{self, File};
@@ -41,7 +41,8 @@ pub(super) struct FileWatch(Option<(UnixStream, JoinHandle<()>)>);
 /// The result of checking the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    Loaded,
+    /// The check is repeated after this time.
+    Loaded(Duration),
     /// The check is repeated periodically.
     Failed,
 }
@@ -96,9 +97,12 @@ fn run(files: &[PathBuf], stop: &UnixStream, mut check: impl FnMut() -> Outcome)
             let seconds = RETRY_INTERVAL.as_secs();
             tracing::info!(%error, "cannot watch the certificate files with inotify; checking them every {seconds} s");
         }
-        let retries = check() == Outcome::Failed || failure.is_some();
+        let pause = match check() {
+            Outcome::Loaded(pause) if failure.is_none() => pause,
+            _ => RETRY_INTERVAL,
+        };
         let inotify = inotify.as_ref().ok();
-        let mut wakeup = wait(stop, inotify, retries.then_some(RETRY_INTERVAL));
+        let mut wakeup = wait(stop, inotify, Some(pause));
         for _ in 0..MAX_SETTLE_ROUNDS {
             if wakeup != Wakeup::Event {
                 break;
@@ -222,7 +226,7 @@ mod tests {
         let (send, seen) = flume::unbounded();
         let watch = FileWatch::start(vec![file.clone()], move || {
             let _ = send.send(fs::read_to_string(&file).unwrap_or_default());
-            Outcome::Loaded
+            Outcome::Loaded(Duration::from_secs(86_400))
         });
         let watch = watch.unwrap();
         move |content| {

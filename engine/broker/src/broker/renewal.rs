@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_config::config::Config;
 use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_shard::clock;
 use millrace_shard::shard::mesh::{Message, ask_blocking};
 
 use super::certificates::CertificateLoader;
+use super::expiry::ExpiryLog;
 use super::file_watch::{FileWatch, Outcome};
 
 const CERTIFICATE_CHANGED: ChangeKind = ChangeKind {
@@ -28,6 +30,7 @@ struct CertificateReloader {
     loader: CertificateLoader,
     inboxes: Vec<flume::Sender<Message>>,
     trail: Arc<Trail>,
+    expiries: ExpiryLog,
 }
 
 /// The reason for a reload.
@@ -51,6 +54,7 @@ impl Renewal {
             loader,
             inboxes,
             trail,
+            expiries: ExpiryLog::default(),
         };
         let renewal = Self {
             reloader: Arc::new(Mutex::new(reloader)),
@@ -96,8 +100,10 @@ impl CertificateReloader {
         if self.loader.is_outdated() || !self.loader.refused().is_empty() {
             self.reload(Trigger::File);
         }
+        let ends = self.loader.for_shards().ends;
+        let next = self.expiries.check(ends, clock::timestamp().0 / 1000);
         match self.loader.refused().is_empty() {
-            true => Outcome::Loaded,
+            true => Outcome::Loaded(next),
             false => Outcome::Failed,
         }
     }

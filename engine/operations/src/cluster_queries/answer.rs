@@ -24,7 +24,7 @@ use crate::operations::readers::Isolation;
 use crate::operations::shared_store;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
-    open_transactions, produce, progress, records, storage_status, stored_records, timeline,
+    open_transactions, produce, progress, records, stored_records, timeline,
 };
 
 /// Maximum bytes of a record value per response.
@@ -200,6 +200,7 @@ pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
     let listeners = shard.config().kafka_listeners();
     let protocols = listeners.iter();
     let protocols = protocols.map(|it| (it.name.to_string(), it.protocol.name().to_owned()));
+    let health = observe::broker_health(shard).await?;
     Ok(AboutBroker {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         http: shard.http().map(|http| http.to_string()),
@@ -211,7 +212,9 @@ pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
         out_records: traffic.out_records,
         acknowledged: traffic.acknowledged,
         troubles: observe::troubles(shard).await?,
-        storage: storage_status::summary(shard).await?.problems(),
+        storage: health.storage.clone(),
+        health,
+        set_aside: observe::SetAside::collect(shard, &|_| true).await?,
     })
 }
 

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use millrace_latency::{Counts, TroubleEntry};
+use millrace_latency::{Counts, TroubleEntry, TroublesDocument};
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
 use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
 
+use crate::observe::{SetAside, TopicFilter};
 use crate::operations::as_text;
 use crate::operations::browse::RecordRange;
 use crate::operations::figures::Sum;
@@ -151,6 +152,23 @@ pub struct AboutBroker {
     pub troubles: Vec<TroubleEntry>,
     /// The problems of its directories, stores and uploads.
     pub storage: Vec<String>,
+    /// The part of `/troubles` that names no topic. Earlier releases do not send it.
+    pub health: TroublesDocument,
+    pub set_aside: SetAside,
+}
+
+impl AboutBroker {
+    /// Returns the broker's `/troubles`, with up to `limit` partitions that the caller may describe.
+    pub fn report(&self, may_describe: TopicFilter<'_>, limit: usize) -> TroublesDocument {
+        let visible = self.troubles.iter().filter(|it| may_describe(&it.topic));
+        TroublesDocument {
+            storage: self.storage.clone(),
+            set_aside: self.set_aside.messages(may_describe),
+            total: self.troubles.len() as u64,
+            troubles: visible.take(limit).cloned().collect(),
+            ..self.health.clone()
+        }
+    }
 }
 
 /// A topic's totals on one broker.

@@ -15,21 +15,22 @@ mod mover;
 mod output;
 mod reading;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId};
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
+use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Service, ServiceFuture};
+use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
 
 use memory::MemoryPool;
 use mover::Mover;
@@ -50,6 +51,10 @@ struct Term {
     epoch: LeaderEpoch,
     ended: Signal<()>,
     mover: RefCell<Weak<Mover>>,
+    /// The error that ended the last mover.
+    failure: RefCell<Option<Refusal>>,
+    /// When the partition was first reported as blocked.
+    blocked_since: Cell<Option<Timestamp>>,
 }
 
 impl Service for Movers {
@@ -63,6 +68,14 @@ impl Service for Movers {
         for mover in self.loaded() {
             mover.wake.notify();
         }
+    }
+
+    fn blocked(&self) -> Vec<Blocked> {
+        self.terms
+            .borrow()
+            .iter()
+            .filter_map(|(log, term)| term.blocked(*log))
+            .collect()
     }
 
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
@@ -118,6 +131,8 @@ impl Movers {
             epoch,
             ended: Signal::default(),
             mover: RefCell::default(),
+            failure: RefCell::default(),
+            blocked_since: Cell::default(),
         });
         self.terms.borrow_mut().insert(log, Rc::clone(&term));
         let task = Rc::clone(shard);
@@ -129,6 +144,25 @@ impl Movers {
 }
 
 impl Term {
+    fn blocked(&self, log: LogId) -> Option<Blocked> {
+        let since = self.blocked_since.take();
+        let message = match &*self.failure.borrow() {
+            Some(refusal) => format!("delayed delivery fails: {refusal}"),
+            None if self.mover.borrow().upgrade()?.is_full() => {
+                "it rejects records because the delayed ones have reached delivery.delay.max.bytes; raise that setting".to_owned()
+            }
+            None => return None,
+        };
+        let since = since.unwrap_or_else(clock::timestamp);
+        self.blocked_since.set(Some(since));
+        Some(Blocked {
+            log,
+            clients: BlockedClients::Queues,
+            since,
+            message,
+        })
+    }
+
     /// Runs a mover, and loads it again after each failure. Never returns.
     async fn serve(&self, shard: &Rc<Shard>, log: LogId) {
         shard.joined().wait().await;
@@ -140,6 +174,7 @@ impl Term {
                 let name = partition_name(&shard.metadata().name(log.topic), log);
                 millrace_log::error!(partition = %name, %refusal, "delayed delivery has failed and will be retried");
                 shard.metrics().count(Counter::DelayedFailures);
+                self.failure.replace(Some(refusal));
             }
             if millrace_runtime::elapsed(began) > LONGEST_RELOAD_PAUSE {
                 pause = RELOAD_PAUSE;
@@ -156,6 +191,7 @@ impl Term {
             .join(shard.budget().limit());
         let (mover, checkpoints) = Mover::load(shard, log, self.epoch, memory).await?;
         let mover = Rc::new(mover);
+        self.failure.take();
         self.mover.replace(Rc::downgrade(&mover));
         or(
             mover.run(shard),

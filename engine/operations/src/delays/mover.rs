@@ -204,8 +204,12 @@ impl Mover {
             bytes: self.waiting.backlog_bytes(),
             late_ms: u64::try_from(late_ms).unwrap_or(0),
             next_due_ms,
-            is_full: self.waiting.is_backlog_full(),
+            is_full: self.is_full(),
         }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.waiting.is_backlog_full()
     }
 
     fn report(&self) {

@@ -10,12 +10,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_latency::{TroubleEntry, TroublesDocument, VERSION};
+use millrace_latency::{CertificateExpiry, RepairCounts, TroubleEntry, TroublesDocument, VERSION};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
+use millrace_shard::clock;
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::services::{Blocked, BlockedClients};
 use millrace_shard::shard::{Shard, recovery};
+use serde::{Deserialize, Serialize};
 
 use super::{Page, PageError, Query, TopicFilter, json, text};
 use crate::operations::storage_status;
@@ -30,6 +34,9 @@ enum Form {
     /// Only the message of each problem.
     Message,
 }
+
+/// The kind of problem that stops only share groups or delayed records.
+const BLOCKED: &str = "blocked";
 
 /// Maximum number of partitions listed by `/readyz`, whose response should stay short.
 const NAMED: usize = 10;
@@ -82,7 +89,7 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument 
         Ok(Vec::new())
     };
     let troubles = or(troubles(shard), too_long).await;
-    document(shard, troubles.unwrap_or_default(), limit)
+    with_partitions(condition(shard), troubles.unwrap_or_default(), limit)
 }
 
 /// Returns a message if this broker has replicas that must catch up before the next broker may be
@@ -123,47 +130,81 @@ pub(super) async fn answer(
         topic.is_none_or(|topic| topic == trouble.topic)
             && partition.is_none_or(|partition| partition.parse() == Ok(trouble.partition))
     });
-    let document = TroublesDocument {
-        storage: match form {
-            Form::Text | Form::Json => storage_status::summary(shard).await?.problems(),
-            Form::Message => Vec::new(),
+    let broker = match form {
+        Form::Text | Form::Json => TroublesDocument {
+            set_aside: SetAside::collect(shard, may_describe)
+                .await?
+                .messages(may_describe),
+            ..broker_health(shard).await?
         },
-        set_aside: match form {
-            Form::Text | Form::Json => set_aside(shard, may_describe).await?,
-            Form::Message => Vec::new(),
-        },
-        delegation_key: shard
-            .config()
-            .delegation_key
-            .as_ref()
-            .map(|key| key.fingerprint()),
-        ..document(shard, troubles, limit)
+        Form::Message => condition(shard),
     };
+    let document = with_partitions(broker, troubles, limit);
     Ok(match form {
         Form::Text => text(document.to_string()),
         Form::Json => json(&document),
         Form::Message => {
-            let messages = document.troubles.iter();
+            // Clients show these as the cause of a storage error.
+            let messages = document.troubles.iter().filter(|it| it.trouble != BLOCKED);
             text(messages.map(|it| it.message.clone() + "\n").collect())
         }
     })
 }
 
-fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> TroublesDocument {
+fn with_partitions(
+    broker: TroublesDocument,
+    mut troubles: Vec<TroubleEntry>,
+    limit: usize,
+) -> TroublesDocument {
     troubles.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let total = troubles.len() as u64;
     troubles.truncate(limit);
+    TroublesDocument {
+        total,
+        troubles,
+        ..broker
+    }
+}
+
+/// Returns what this shard knows without the others.
+fn condition(shard: &Shard) -> TroublesDocument {
     TroublesDocument {
         version: VERSION,
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         certificates: shard.certificates().refused(),
-        storage: Vec::new(),
-        set_aside: Vec::new(),
-        delegation_key: None,
-        total,
-        troubles,
+        ..TroublesDocument::default()
     }
+}
+
+/// Returns the part of `/troubles` that names no topic.
+pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<TroublesDocument, Refusal> {
+    let storage = storage_status::summary(shard).await?;
+    let counts = async |shard: Rc<Shard>| {
+        [Counter::ScrubFindings, Counter::LogRepairs].map(|it| shard.metrics().counter(it))
+    };
+    let mut repairs = RepairCounts::default();
+    for of_one in shard.on_all(counts).await {
+        let [found, repaired] = of_one?;
+        repairs.scrub_findings += found;
+        repairs.log_repairs += repaired;
+    }
+    let (ends, now) = (shard.certificates().ends(), clock::timestamp().0 / 1000);
+    let expiring = ends
+        .into_iter()
+        .filter_map(|(name, end)| CertificateExpiry::new(name, end - now));
+    Ok(TroublesDocument {
+        storage: storage.problems(),
+        filling: storage.filling_directories(),
+        expiring: expiring.collect(),
+        repairs: (repairs != RepairCounts::default()).then_some(repairs),
+        delegation_key: shard
+            .config()
+            .delegation_key
+            .as_ref()
+            .map(|key| key.fingerprint()),
+        ..condition(shard)
+    })
 }
 
 /// Collects the partitions of all shards that are damaged, offline or out of space.
@@ -176,25 +217,42 @@ pub async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
     Ok(all)
 }
 
-/// Describes the first records that are set aside, and counts the rest.
-async fn set_aside(
-    shard: &Rc<Shard>,
-    may_describe: TopicFilter<'_>,
-) -> Result<Vec<String>, Refusal> {
-    let mut all = Vec::new();
-    for of_one in shard
-        .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
-        .await
-    {
-        let visible = of_one?
-            .into_iter()
-            .filter(|(log, _)| may_describe(&shard.metadata().name(log.topic)));
-        all.extend(visible.map(|(_, message)| message));
+/// The records that a broker keeps without serving them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SetAside {
+    /// The topics and descriptions of the first logs or ranges.
+    named: Vec<(String, String)>,
+    total: usize,
+}
+
+impl SetAside {
+    pub(crate) async fn collect(
+        shard: &Rc<Shard>,
+        may_describe: TopicFilter<'_>,
+    ) -> Result<Self, Refusal> {
+        let mut named = Vec::new();
+        for of_one in shard
+            .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
+            .await
+        {
+            let all = of_one?
+                .into_iter()
+                .map(|(log, message)| (shard.metadata().name(log.topic).to_string(), message));
+            named.extend(all.filter(|(topic, _)| may_describe(topic)));
+        }
+        let total = named.len();
+        named.truncate(NAMED);
+        Ok(Self { named, total })
     }
-    let more = all.len().saturating_sub(NAMED);
-    all.truncate(NAMED);
-    all.extend((more > 0).then(|| format!("{more} more logs or ranges are not served")));
-    Ok(all)
+
+    /// Describes the first of them, and counts the rest.
+    pub(crate) fn messages(&self, may_describe: TopicFilter<'_>) -> Vec<String> {
+        let visible = self.named.iter().filter(|(topic, _)| may_describe(topic));
+        let mut all: Vec<_> = visible.map(|(_, message)| message.clone()).collect();
+        let more = self.total.saturating_sub(all.len());
+        all.extend((more > 0).then(|| format!("{more} more logs or ranges are not served")));
+        all
+    }
 }
 
 fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
@@ -206,14 +264,21 @@ fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
         message: trouble.what.to_string(),
     });
     let offline = shard.offline().into_iter();
-    let offline = offline.map(|(log, refusal, since)| (log, since, refusal.message));
-    let offline = offline.chain(recovery::waiting_leaders(shard));
-    let offline = offline.map(|(log, since, message)| TroubleEntry {
-        topic: shard.metadata().name(log.topic).to_string(),
-        partition: log.parent().partition.0,
-        trouble: "offline".to_owned(),
-        since_ms: since.0,
-        message,
+    let offline = offline.map(|(log, refusal, since)| Blocked {
+        log,
+        clients: BlockedClients::All,
+        since,
+        message: refusal.message,
     });
-    known.chain(offline).collect()
+    let blocked = offline.chain(shard.blocked()).map(|it| TroubleEntry {
+        topic: shard.metadata().name(it.log.topic).to_string(),
+        partition: it.log.parent().partition.0,
+        trouble: match it.clients {
+            BlockedClients::All => "offline".to_owned(),
+            BlockedClients::Queues => BLOCKED.to_owned(),
+        },
+        since_ms: it.since.0,
+        message: it.message,
+    });
+    known.chain(blocked).collect()
 }

@@ -59,7 +59,8 @@ pub(crate) use slow::SlowReport;
 pub use broker::metrics;
 pub use clients::gather as told_by_clients;
 pub use glance::{ClusterSummary, Move, UnhealthyTopic, glance};
-pub use health::{not_in_sync, readiness, troubles};
+pub(crate) use health::broker_health;
+pub use health::{SetAside, not_in_sync, readiness, troubles};
 pub use partitions::count_partition;
 pub use traffic::traffic;
 

@@ -65,9 +65,15 @@ pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
                 });
                 queue.follow_up(shard, group);
                 retry = Retry::default();
+                group.letter_failure.take();
             }
             Err(refusal) => {
                 shard.metrics().count(Counter::ShareDeadLetterFailures);
+                let since = group
+                    .letter_failure
+                    .get()
+                    .map_or_else(clock::timestamp, |(since, _)| since);
+                group.letter_failure.set(Some((since, refusal.code)));
                 if retry.is_first() {
                     let partition = queue.partition().name();
                     millrace_log::warn!(partition, group = ?group.name, %refusal, "dead letters cannot be written and will be retried");
@@ -76,6 +82,7 @@ pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
             }
         }
     }
+    group.letter_failure.take();
 }
 
 /// Writes one batch. Returns the offset below which `pending` is done.

@@ -36,15 +36,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, ProducerEpoch};
+use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, ProducerEpoch, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
+use millrace_shard::clock;
 use millrace_shard::metrics::Gauge;
 use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Service, ServiceFuture};
+use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
 
 pub(crate) use batch_limit::BatchLimit;
 pub use dead_letters::append_dead_letters;
@@ -85,6 +86,7 @@ pub struct Queues {
 /// One partition during one leader epoch.
 struct Slot {
     epoch: LeaderEpoch,
+    created: Timestamp,
     /// `None` during the first load.
     queue: RefCell<Option<Result<Rc<Queue>, Refusal>>>,
     /// The consumers that wait for the first load.
@@ -156,6 +158,26 @@ impl Service for Queues {
         self.all_loaded().iter().for_each(|queue| queue.review());
     }
 
+    fn blocked(&self) -> Vec<Blocked> {
+        let blocked = |(&log, slot): (&LogId, &Rc<Slot>)| {
+            let (since, message) = match slot.queue()? {
+                Ok(queue) => queue.obstacle()?,
+                Err(refusal) if refusal.code == ErrorCode::NotLeaderOrFollower => return None,
+                Err(refusal) => (
+                    slot.created,
+                    format!("its share groups cannot be loaded: {refusal}"),
+                ),
+            };
+            Some(Blocked {
+                log,
+                clients: BlockedClients::Queues,
+                since,
+                message,
+            })
+        };
+        self.slots.borrow().iter().filter_map(blocked).collect()
+    }
+
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
         Box::pin(async move {
             let all = requests::statistics_of_shard(shard).await;
@@ -191,6 +213,7 @@ impl Queues {
         }
         let slot = Rc::new(Slot {
             epoch,
+            created: clock::timestamp(),
             queue: RefCell::default(),
             early: RefCell::default(),
             changed: Notice::default(),

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_groups::share::ShareSettings;
-use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp};
-use millrace_queues::{Activity, Context, Settings, SharePartition, StateEpoch};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, Timestamp};
+use millrace_queues::{Activity, Context, MAX_RANGES, Settings, SharePartition, StateEpoch};
 use millrace_replication::Refusal;
 use millrace_runtime::Sleep;
 use millrace_shard::clock;
@@ -53,6 +53,11 @@ pub(super) struct Group {
     store_wait: Cell<Option<(Offset, Instant)>>,
     is_replaced: Cell<bool>,
     is_writing_letters: Cell<bool>,
+    /// When the writes of dead letters began to fail, and their last error.
+    pub(super) letter_failure: Cell<Option<(Timestamp, ErrorCode)>>,
+    /// When the group reached [`MAX_RANGES`], if it is still there.
+    full_since: Cell<Option<Timestamp>>,
+    has_been_full: Cell<bool>,
 }
 
 /// Schedules the next review of all groups.
@@ -127,6 +132,9 @@ impl Queue {
                 store_wait: Cell::default(),
                 is_replaced: Cell::new(false),
                 is_writing_letters: Cell::new(false),
+                letter_failure: Cell::default(),
+                full_since: Cell::default(),
+                has_been_full: Cell::new(false),
             };
             groups.insert(Arc::clone(name), Rc::new(group));
         }
@@ -201,6 +209,11 @@ impl Queue {
         let end = self.readable_end(shard, group);
         let next = self.apply(shard, group, |state, context| {
             count(shard, state.take_activity());
+            let since = group.full_since.get().unwrap_or(context.wall);
+            group.full_since.set(state.is_full().then_some(since));
+            if state.is_full() && !group.has_been_full.replace(true) {
+                millrace_log::warn!(partition = self.partition.name(), group = ?group.name, "the share group gets no new records while {MAX_RANGES} ranges of records are unfinished");
+            }
             if let Some(deadline) = state.next_lock_deadline() {
                 self.alarm.set(Duration::from_millis(
                     deadline.0.abs_diff(context.monotonic.0),
@@ -227,6 +240,20 @@ impl Queue {
             self.watch();
         }
         is_available
+    }
+
+    /// Returns since when and why a group gets no new records, or eventually will not.
+    pub(super) fn obstacle(&self) -> Option<(Timestamp, String)> {
+        self.groups.borrow().values().find_map(|group| {
+            Some(match (group.letter_failure.get(), group.full_since.get()) {
+                (Some((since, code)), _) => (since, format!(
+                    "a share group cannot write its dead letters ({code}), and gets no new records while {MAX_RANGES} are pending; create or repair the dead-letter topic of the group that the broker's log names"
+                )),
+                (None, since) => (since?, format!(
+                    "a share group gets no new records because {MAX_RANGES} ranges of records are unfinished; find it with `millctl queue list`, and check why its consumers release records"
+                )),
+            })
+        })
     }
 
     /// Parks a consumer until records are available.

@@ -108,6 +108,7 @@ export async function overview(page) {
       cluster.troubles.length > 0
         ? h('section.troubles', { 'aria-label': 'Problems' }, cluster.troubles.map(trouble))
         : h('p.well', state('fine', 'Healthy'), h('span.soft', alone ? 'One broker, no problems.' : 'All partitions have a leader and all their replicas.')),
+      cluster.notes && h('section', { 'aria-label': 'Notes' }, cluster.notes.map(note => notice('', note))),
       h('section.figures', { 'aria-label': 'Figures' },
         figure(alone ? 'broker' : 'brokers', alone ? `${brokers[0].id}` : `${answering} of ${brokers.length}`, { under: alone ? `Millrace ${cluster.version}` : 'responding' }),
         figure('topics', whole(cluster.topics), { under: many(cluster.partitions, 'partition') }),

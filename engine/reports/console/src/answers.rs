@@ -79,6 +79,8 @@ pub struct Cluster {
     pub rates: Option<Rates>,
     pub acknowledged: Option<Acknowledged>,
     pub troubles: Vec<Trouble>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     pub moving: usize,
     pub moves: Vec<Move>,
     pub console_ms: f64,

@@ -9,6 +9,7 @@
 //! | `restore` | requests and responses about restores from an object store |
 //! | `query` | the record search language |
 //! | `keys` | the likely partition of a key |
+//! | `health` | the health rules, which `millctl` shares |
 //! | `verdict` | whether a group keeps up |
 //! | `sentences` | user-facing summaries |
 //! | `time` | parsing of times |
@@ -21,6 +22,7 @@ pub mod address;
 pub mod answers;
 pub mod assets;
 pub mod commands;
+pub mod health;
 pub mod keys;
 pub mod query;
 pub mod record;

@@ -60,4 +60,4 @@ pub use packed::PackedLatency;
 pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas};
 pub use slow::{SlowDocument, SlowEntry};
 pub use stage::Stage;
-pub use troubles::{TroubleEntry, TroublesDocument};
+pub use troubles::{CertificateExpiry, RepairCounts, TroubleEntry, TroublesDocument};

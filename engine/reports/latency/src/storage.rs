@@ -194,6 +194,22 @@ impl StorageDocument {
         faulty.map(describe).collect()
     }
 
+    /// Describes the working directories that have less than a twentieth of their disk left.
+    #[must_use]
+    pub fn filling_directories(&self) -> Vec<String> {
+        let describe = |it: &DirectoryEntry| {
+            let (free, total) = (it.usable_bytes?, it.total_bytes?);
+            (it.state == "online" && free < total / 20).then(|| {
+                format!(
+                    "directory {} has {} left; add space or lower the retention",
+                    it.path,
+                    size(free as f64)
+                )
+            })
+        };
+        self.directories.iter().filter_map(describe).collect()
+    }
+
     /// Describes the failures of stores, and of reads and backups that use them.
     #[must_use]
     pub fn store_problems(&self) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::{utc, visible};
+use crate::words::{age, utc, visible};
 
 /// Maximum characters shown of a message. The broker's own messages are no longer than this.
 const SHOWN: usize = 500;
@@ -23,6 +23,15 @@ pub struct TroublesDocument {
     /// versions do not report it.
     #[serde(default)]
     pub certificates: Vec<String>,
+    /// The certificates in use that have expired or soon will. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expiring: Vec<CertificateExpiry>,
+    /// The data directories that are almost full. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filling: Vec<String>,
+    /// The damage that was found and repaired, if any. `/readyz` omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repairs: Option<RepairCounts>,
     /// The problems of data directories, object stores and uploads. `/readyz` omits them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storage: Vec<String>,
@@ -38,6 +47,71 @@ pub struct TroublesDocument {
     pub troubles: Vec<TroubleEntry>,
 }
 
+/// A certificate or CA that has expired or soon will.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateExpiry {
+    /// Its label in the metrics, such as `server` or `authority`.
+    pub certificate: String,
+    /// The remaining validity, which is negative after the expiry.
+    pub seconds: i64,
+}
+
+impl CertificateExpiry {
+    /// A certificate is reported this long before it expires, as in the alert rule.
+    pub const NOTICE_SECONDS: i64 = 14 * 86_400;
+
+    /// Returns `None` if the certificate needs no attention yet.
+    #[must_use]
+    pub fn new(certificate: String, seconds: i64) -> Option<Self> {
+        (seconds < Self::NOTICE_SECONDS).then_some(Self {
+            certificate,
+            seconds,
+        })
+    }
+
+    /// Returns whether new connections fail already.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        self.seconds < 0
+    }
+}
+
+impl fmt::Display for CertificateExpiry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, time) = (&self.certificate, age(self.seconds.unsigned_abs() as f64));
+        match self.has_expired() {
+            true => write!(
+                f,
+                "the certificate `{name}` expired {time} ago, so new connections fail"
+            )?,
+            false => write!(f, "the certificate `{name}` expires in {time}")?,
+        }
+        f.write_str("; replace its file, which needs no restart")
+    }
+}
+
+/// The damage that a broker has found and repaired since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairCounts {
+    /// `millrace_scrub_findings_total`.
+    pub scrub_findings: u64,
+    /// `millrace_log_repairs_total`.
+    pub log_repairs: u64,
+}
+
+impl fmt::Display for RepairCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = |count| if count == 1 { "" } else { "s" };
+        let (logs, repairs) = (self.scrub_findings, self.log_repairs);
+        write!(
+            f,
+            "since the start, the scrubber has found damage in {logs} log{}, and the broker has completed {repairs} repair{}",
+            plural(logs),
+            plural(repairs)
+        )
+    }
+}
+
 /// A partition with a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -46,7 +120,7 @@ pub struct TroubleEntry {
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// `damaged`, `failed`, `disk_full` or `offline`.
+    /// `damaged`, `failed`, `disk_full`, `offline`, or `blocked` for share groups and delayed records.
     pub trouble: String,
     /// When the problem was detected, in milliseconds since the Unix epoch.
     pub since_ms: i64,
@@ -72,6 +146,15 @@ impl fmt::Display for TroublesDocument {
         }
         for why in &self.certificates {
             writeln!(f, "certificates: {}", visible(why, SHOWN))?;
+        }
+        for expiry in &self.expiring {
+            writeln!(f, "expiry: {expiry}")?;
+        }
+        for directory in &self.filling {
+            writeln!(f, "space: {}", visible(directory, SHOWN))?;
+        }
+        if let Some(repairs) = &self.repairs {
+            writeln!(f, "repairs: {repairs}")?;
         }
         for trouble in &self.troubles {
             writeln!(f, "{trouble}")?;

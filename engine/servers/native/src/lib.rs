@@ -19,6 +19,7 @@ mod frames;
 mod groups;
 mod login;
 mod metadata;
+mod packet_loss;
 mod peers;
 mod produce;
 mod queues;
@@ -217,7 +218,9 @@ async fn serve_stream(
         Opened::Replicate((open, rest)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
-                    let serving = replication::serve(shard, open, incoming.stream, send, rest);
+                    let loss = packet_loss::LossReports::default();
+                    let recv = loss.measure(incoming.stream, known.connection(), open.broker);
+                    let serving = replication::serve(shard, open, loss.deliver(recv), send, rest);
                     named(Work::Peers, Box::pin(serving)).await;
                 }
                 Err(refusal) => peers::turn_away(&mut incoming, &mut send, refusal).await,

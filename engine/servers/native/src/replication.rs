@@ -11,6 +11,7 @@ use millrace_shard::shard::Shard;
 use millrace_wire::{ChunkQueue, ReplicaOpen, ReplicaRoute, StreamKind};
 
 use super::connections::NativeConnection;
+use super::packet_loss::LossReports;
 use super::stream::{AbortReason, Incoming, Opening, OpeningError, send_message, until_drain};
 use super::{fail, forward, peers, windows};
 
@@ -46,13 +47,24 @@ pub(super) async fn serve_routed(
         match confirm(&shard, from, route, &mut incoming, &mut send, rest).await {
             Ok((open, rest)) => {
                 windows::widen_for_forwarding(&shard, known.connection());
-                let recv = incoming.stream;
+                let loss = LossReports::default();
+                let recv = loss.measure(incoming.stream, known.connection(), open.broker);
                 // A follower that avoids a hung shard may enter at the owner itself.
                 if route.shard == shard.id() {
-                    Box::pin(serve(Rc::clone(&shard), open, recv, send, rest)).await;
+                    Box::pin(serve(
+                        Rc::clone(&shard),
+                        open,
+                        loss.deliver(recv),
+                        send,
+                        rest,
+                    ))
+                    .await;
                 } else {
                     let on_owner = move |owner, recv, send| {
-                        named(Work::Peers, Box::pin(serve(owner, open, recv, send, rest)))
+                        named(
+                            Work::Peers,
+                            Box::pin(serve(owner, open, loss.deliver(recv), send, rest)),
+                        )
                     };
                     forward::replica::relay(&shard, route.shard, recv, send, on_owner).await;
                 }

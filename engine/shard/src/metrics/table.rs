@@ -156,6 +156,7 @@ table! {
         "Partitions whose log is open." OpenPartitions = "open_partitions", Count;
         "Partitions that a failed write made read-only." LatchedPartitions = "latched_partitions", Count;
         "Partitions of which this broker holds a replica that it cannot open." OfflinePartitions = "offline_partitions", Count;
+        "Led partitions that wait for a replica or the object store, or whose share groups or delayed records are blocked." BlockedPartitions = "blocked_partitions", Count;
         "Partitions with acknowledged records that are unreadable on this broker." DamagedPartitions = "damaged_partitions", Count;
         "Partitions that reject writes because the disk is full." FullPartitions = "disk_full_partitions", Count;
         "Loaded share-partitions, one for each share group and led partition." SharePartitions = "share_partitions", Count;

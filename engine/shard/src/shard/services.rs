@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ConnectionEntry};
-use millrace_model::{LeaderEpoch, LogId};
+use millrace_model::{LeaderEpoch, LogId, Timestamp};
 use millrace_replication::cluster::Changed;
 
 use super::Shard;
@@ -83,6 +83,11 @@ pub trait Service: Any {
         let _ = (shard, end_ms);
     }
 
+    /// Lists the partitions in which the service cannot serve its clients.
+    fn blocked(&self) -> Vec<Blocked> {
+        Vec::new()
+    }
+
     /// Lists the service's connections.
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         let _ = shard;
@@ -93,6 +98,24 @@ pub trait Service: Any {
     fn told_by_clients(&self) -> Vec<ClientEntry> {
         Vec::new()
     }
+}
+
+/// A partition whose leader cannot serve clients.
+#[derive(Clone, Debug)]
+pub struct Blocked {
+    pub log: LogId,
+    pub clients: BlockedClients,
+    pub since: Timestamp,
+    /// The cause and the remedy. It names no group or other topic, which need other permissions.
+    pub message: String,
+}
+
+/// The clients that a [`Blocked`] partition does not serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlockedClients {
+    All,
+    /// Share groups, or producers of delayed records.
+    Queues,
 }
 
 /// An entry of a shard's connection listing.

@@ -11,7 +11,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_storage::JournalStats;
 
-use super::Shard;
+use super::services::{Blocked, BlockedClients};
+use super::{Shard, recovery};
 use crate::clock;
 use crate::metrics::{Counter, Gauge, ShardMetrics, ShardSnapshot, thread_time};
 use crate::partition::BlockingTransaction;
@@ -104,7 +105,31 @@ impl Shard {
         let offline = self.offline().len() as u64;
         self.metrics.set(Gauge::DamagedPartitions, damaged);
         self.metrics.set(Gauge::FullPartitions, full);
+        self.metrics
+            .set(Gauge::BlockedPartitions, self.blocked().len() as u64);
         self.metrics.set(Gauge::OfflinePartitions, offline);
+    }
+
+    /// Returns the partitions that this shard leads but cannot serve, although their logs work.
+    pub fn blocked(&self) -> Vec<Blocked> {
+        let mut waiting = recovery::waiting_leaders(self);
+        if let Some(host) = self.replicas.get() {
+            for (log, (since, error)) in &*host.failed_recoveries.borrow() {
+                let message = format!(
+                    "it is unavailable until its leader has read its state from the object store: {error}; repair the store or restore the object"
+                );
+                waiting.push((*log, *since, message));
+            }
+        }
+        let waiting = waiting.into_iter().map(|(log, since, message)| Blocked {
+            log,
+            clients: BlockedClients::All,
+            since,
+            message,
+        });
+        waiting
+            .chain(self.services.iter().flat_map(|it| it.blocked()))
+            .collect()
     }
 
     /// Returns the faults of this shard's open logs, ordered by log id. Cheap if there are none.

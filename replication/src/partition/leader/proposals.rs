@@ -12,6 +12,9 @@ use crate::partition::{
     Assignment, BrokerStatus, Effect, Expansion, InSyncState, Proposal, ProposalId,
 };
 
+/// A link counts as faulty for this long after the last report of loss. It outlasts a reconnection.
+const LOSSY_LINK_MS: i64 = 15_000;
+
 impl Leader {
     pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, BrokerStatus>) {
         for (replica, member) in &mut self.members {
@@ -68,7 +71,7 @@ impl Leader {
         };
         let is_short = committed.len() < self.departures().floor();
         let joining = self.members.iter().filter(|(replica, member)| {
-            let is_welcome = is_short || !member.has_disk_fault();
+            let is_welcome = is_short || !member.has_fault();
             is_welcome && !committed.contains(replica) && member.may_join(least)
         });
         let joining = joining.map(|(replica, _)| *replica).collect();
@@ -110,7 +113,25 @@ impl Leader {
         self.shares_in_sync = true;
     }
 
+    /// Counts packet loss as a fault from when it delays producers until it has ended.
+    pub(super) fn lossy_link(&mut self, now: Timestamp, follower: BrokerId) {
+        let is_in_sync = self.in_sync.committed().contains(&follower);
+        let Some(member) = self.members.get_mut(&follower) else {
+            return;
+        };
+        let behind = member.behind_since(self.log.ends().durable);
+        let is_late = behind.is_some_and(|since| {
+            now.0.saturating_sub(since.0) > self.settings.disconnect_timeout_ms
+        });
+        if is_in_sync && is_late || member.lossy_until.is_some() {
+            member.lossy_until = Some(Timestamp(now.0.saturating_add(LOSSY_LINK_MS)));
+        }
+    }
+
     pub(super) fn propose_leaving(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        for member in self.members.values_mut() {
+            member.lossy_until.take_if(|until| *until <= now);
+        }
         if !self.in_sync.may_propose(now) {
             return;
         }

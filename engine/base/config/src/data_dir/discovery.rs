@@ -225,7 +225,7 @@ impl<'a> Discovery<'a> {
                 return mismatch(
                     path,
                     format!(
-                        "is intact, but lost.log.dirs has its ID {id}; empty the directory, or remove the ID"
+                        "is intact, but lost.log.dirs has its ID {id}; remove the ID, or move the contents away"
                     ),
                 );
             }
@@ -265,7 +265,8 @@ impl<'a> Discovery<'a> {
         {
             let remedy = match self.settings.has_peers {
                 true => format!("set lost.log.dirs={id} if it is lost"),
-                false => "empty all directories to start without data".to_owned(),
+                false => "restore it from a backup, and keep the other directories as they are"
+                    .to_owned(),
             };
             let expected = first.path.display();
             return mismatch(
@@ -286,7 +287,7 @@ impl<'a> Discovery<'a> {
         if !is_expected && directory.logs.as_ref().is_some_and(|it| !it.is_empty()) {
             return mismatch(
                 path,
-                "was removed from this broker, so its logs are outdated; empty it to use it again",
+                "was removed from this broker, so its logs are outdated; move its contents away to use it again",
             );
         }
         Ok(())

@@ -216,6 +216,11 @@ impl SharePartition {
             .then_some((start.max(from)..offsets.end, state.count))
     }
 
+    /// Returns whether no new record is delivered, because of [`MAX_RANGES`].
+    pub fn is_full(&self) -> bool {
+        self.ranges.len() >= MAX_RANGES
+    }
+
     fn free_locks(&self, settings: &Settings) -> u64 {
         u64::from(settings.max_locks).saturating_sub(self.ranges.totals().acquired)
     }

@@ -62,6 +62,7 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboa
             None => &[api::ROOT],
         },
         refusal: api::refusal,
+        is_probe: pages::is_probe,
         ..HttpLimits::default()
     };
     let serving = Rc::clone(shard);

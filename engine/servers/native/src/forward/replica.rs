@@ -10,7 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::ShardId;
-use millrace_net::transport::{RecvStream, SendStream};
+use millrace_net::transport::SendStream;
 use millrace_shard::partition::replicas::{Incoming, Outgoing, StreamClass, StreamEnded};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Address, Duplex, Port};
@@ -60,7 +60,7 @@ enum Item<T> {
 pub(crate) async fn relay<F: Future<Output = ()> + 'static>(
     shard: &Rc<Shard>,
     owner: ShardId,
-    recv: RecvStream,
+    recv: impl Incoming,
     send: SendStream,
     serve: impl FnOnce(Rc<Shard>, FromFollower, ToFollower) -> F + Send + 'static,
 ) {

@@ -1,7 +1,7 @@
 //! The shard services that partitions use.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -106,6 +106,8 @@ pub struct ReplicaContext {
     pub(crate) sharing_logs: SharingLogs,
     /// The tiered partitions whose leader recovery is running.
     pub(crate) recoveries: RefCell<BTreeSet<LogId>>,
+    /// The time of the first failure and the last error of those that fail.
+    pub(crate) failed_recoveries: RefCell<BTreeMap<LogId, (Timestamp, String)>>,
     begun: Instant,
 }
 
@@ -142,6 +144,7 @@ impl ReplicaContext {
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),
             recoveries: RefCell::default(),
+            failed_recoveries: RefCell::default(),
             begun: millrace_runtime::now(),
         })
     }

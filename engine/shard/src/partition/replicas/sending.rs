@@ -219,6 +219,15 @@ impl FollowerStream {
         self.partitions.borrow_mut().insert(partition.id(), weak);
     }
 
+    /// Returns the open partitions that the follower has subscribed to on this stream.
+    pub(super) fn partitions(&self) -> Vec<Rc<Partition>> {
+        self.partitions
+            .borrow()
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect()
+    }
+
     /// Returns whether the stream has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.said.is_closed()

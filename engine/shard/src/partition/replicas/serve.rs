@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
-use millrace_replication::partition::{LeaderMessage, SessionId};
+use millrace_replication::partition::{Input, LeaderInput, LeaderMessage, SessionId};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::{
     ChunkQueue, FollowerRecord, FollowerSaid, RecordReader, ReplicaOpen, ReplicaOpened, Response,
@@ -143,6 +143,12 @@ impl<P: FindPartition> Reader<P> {
                 Ok(Some(record)) => {
                     self.hear(record).await;
                     stint.go_on().await;
+                }
+                Ok(None) if incoming.take_loss_report() => {
+                    for partition in self.stream.partitions() {
+                        partition.hear(Input::Leader(LeaderInput::LossyLink(self.from)));
+                        stint.go_on().await;
+                    }
                 }
                 Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
                 Err(error) => {

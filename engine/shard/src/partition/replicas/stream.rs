@@ -39,6 +39,11 @@ pub struct StreamEnded;
 pub trait Incoming {
     /// Receives the next chunk. Cancel-safe: dropping the future loses no bytes.
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded>;
+
+    /// Returns whether the connection was found to be lossy since the last call.
+    fn take_loss_report(&mut self) -> bool {
+        false
+    }
 }
 
 /// The sending half of a stream.

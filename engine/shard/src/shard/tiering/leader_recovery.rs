@@ -106,13 +106,18 @@ async fn recover(shard: Rc<Shard>, log: LogId) {
         (is_marked && state.leader == Some(shard.broker())).then_some(state)
     };
     let (mut reconciled, mut backoff, mut reported) = (None, MIN_BACKOFF, String::new());
+    let (failures, since) = (&shard.replicas().failed_recoveries, clock::timestamp());
     while let Some(state) = marked().filter(|_| shard.draining().raised().is_none()) {
         // If tiered storage is switched off meanwhile, the local log is served as it is.
         if reconciled == Some(state.leader_epoch) || !shard.must_recover(log) {
+            failures.borrow_mut().remove(&log);
             let broker_epoch = shard.membership.broker_epoch().unwrap_or_default();
             shard.replicas().report_recovered(log, &state, broker_epoch);
             sleep(CLEAR_INTERVAL).await;
         } else if let Err(error) = Box::pin(reconcile(&shard, log, state.leader_epoch)).await {
+            failures
+                .borrow_mut()
+                .insert(log, (since, error.to_string()));
             if error.to_string() != reported {
                 reported = error.to_string();
                 let partition = shard.replicas().name_of(log);
@@ -124,6 +129,7 @@ async fn recover(shard: Rc<Shard>, log: LogId) {
             reconciled = Some(state.leader_epoch);
         }
     }
+    failures.borrow_mut().remove(&log);
     shard.replicas().recoveries.borrow_mut().remove(&log);
 }
 

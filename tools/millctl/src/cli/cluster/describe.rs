@@ -101,7 +101,7 @@ fn broker(standing: BrokerStanding) -> Broker {
 }
 
 /// Returns the display name of a broker's state.
-pub(super) fn mode(mode: BrokerMode) -> &'static str {
+fn mode(mode: BrokerMode) -> &'static str {
     match mode {
         BrokerMode::Fenced => "fenced",
         BrokerMode::Active => "active",

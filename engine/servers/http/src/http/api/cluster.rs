@@ -64,6 +64,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let caller = request.caller();
     let moves = glance.moves.iter();
     let moves = moves.filter(|it| caller.can(Operation::Describe, Resource::topic(&it.topic)));
+    let findings = troubles::findings(request, &status, &glance, &heard);
     let uptime = millrace_runtime::elapsed(shard.begun()).as_millis();
     Ok(json(&Cluster {
         cluster_id: shard.cluster_id().to_owned(),
@@ -75,7 +76,8 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         quic: own.and_then(|own| own.address.clone()),
         topics: cluster.topics().len(),
         partitions: cluster.partitions(),
-        troubles: troubles::all(request, &brokers, &glance, &heard).await,
+        troubles: troubles::all(request, &brokers, &glance, &findings).await,
+        notes: troubles::notes(&findings),
         moving: glance.moving,
         moves: moves.map(told_move).collect(),
         brokers,

@@ -6,14 +6,17 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_console::answers::{Broker, Severity, Trouble};
 use millrace_console::commands;
+use millrace_console::health::{
+    Coverage, Facts, Finding, Level, LongTransactions, Member, Subject,
+};
 use millrace_console::sentences::{self, PartitionProblem, counted};
-use millrace_latency::HeldBackEntry;
-use millrace_latency::words::visible;
+use millrace_controller::ControllerStatus;
 use millrace_operations::observe::{ClusterSummary, TopicFilter, UnhealthyTopic};
-use millrace_replication::cluster::Operation;
+use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::clock;
+use millrace_wire::BrokerMode;
 
 use super::{Request, transactions};
 use crate::http::console::Brokers;
@@ -24,27 +27,65 @@ const MAX_TROUBLES: usize = 50;
 /// Maximum topics, or logs of one broker, that are reported individually.
 const MAX_NAMED: usize = 3;
 
-/// A transaction is reported when it has blocked a partition for this long. It is half of the
-/// clients' default timeout.
-const LONG_TRANSACTION_MS: i64 = 30_000;
-
-/// Timeout for finding such transactions, which may read from a slow disk.
+/// Timeout for finding open transactions, which may read from a slow disk.
 const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum characters shown of a transactional ID.
-const ID_LEN: usize = 100;
+/// Applies the health rules to what the caller may see.
+pub(super) fn findings(
+    request: &Request<'_>,
+    status: &ControllerStatus,
+    glance: &ClusterSummary,
+    heard: &Brokers,
+) -> Vec<Finding> {
+    let (shard, caller) = (request.shard, request.caller());
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+    let member = |it: &cluster::Broker| Member {
+        id: it.id,
+        mode: match it.state {
+            BrokerState::Fenced => BrokerMode::Fenced,
+            BrokerState::Active => BrokerMode::Active,
+            BrokerState::ShuttingDown => BrokerMode::ShuttingDown,
+        },
+        replicas: glance.brokers.get(&it.id).map_or(0, |counts| counts.1),
+    };
+    let members = shard.metadata().cluster().brokers().map(member).collect();
+    let reports = heard
+        .now
+        .iter()
+        .map(|(id, it)| (*id, Ok(it.report(&may_describe, MAX_NAMED))));
+    let mut single_replicas = glance.single_replicas.clone();
+    if let Some(single) = &mut single_replicas {
+        single.examples.retain(|name| may_describe(name));
+    }
+    let facts = Facts {
+        responder: shard.broker(),
+        controller: status.quorum.leader,
+        voters: status.quorum.membership.voters.iter().copied().collect(),
+        members,
+        reports: reports.collect(),
+        single_replicas,
+    };
+    facts.findings()
+}
+
+/// Returns the findings that need no action.
+pub(super) fn notes(findings: &[Finding]) -> Vec<String> {
+    let notes = findings.iter().filter(|it| it.level == Level::Note);
+    notes.map(sentence).take(MAX_TROUBLES).collect()
+}
 
 /// Returns the cluster's problems, most severe first.
 pub(super) async fn all(
     request: &Request<'_>,
     brokers: &[Broker],
     glance: &ClusterSummary,
-    heard: &Brokers,
+    findings: &[Finding],
 ) -> Vec<Trouble> {
     let caller = request.caller();
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    let mut others = of_storage(heard);
-    others.extend(of_logs(heard, &may_describe));
+    let (risks, faults): (Vec<_>, Vec<_>) =
+        findings.iter().partition(|it| it.level >= Level::Warning);
+    let mut others: Vec<_> = faults.into_iter().filter_map(present).collect();
     others.extend(of_topics(&glance.ill, &may_describe));
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
@@ -52,8 +93,7 @@ pub(super) async fn all(
         vec![about_transactions(Severity::Warn, text)]
     };
     others.extend(or(of_transactions(request, brokers), timeout).await);
-    let single = glance.single_replicas.iter();
-    others.extend(single.map(|it| trouble(Severity::Warn, format!("{it}."), it.command())));
+    others.extend(risks.into_iter().filter_map(present));
     others.sort_by_key(|trouble| trouble.severity);
     let severity = others
         .first()
@@ -72,46 +112,51 @@ pub(super) async fn all(
     gone.chain(others).take(MAX_TROUBLES).collect()
 }
 
-fn of_storage(heard: &Brokers) -> Vec<Trouble> {
-    let mut all = Vec::new();
-    for (id, about) in heard.now.iter() {
-        all.extend(about.storage.iter().map(|problem| {
-            let text = format!("Broker {id}: {problem}.");
-            Trouble {
-                page: Some("disks"),
-                ..trouble(Severity::Bad, text, "millctl storage status")
-            }
-        }));
-    }
-    all.sort_by(|a, b| a.text.cmp(&b.text));
-    all
+/// Adds a link and a command to a finding. Notes and unavailable brokers are listed separately.
+fn present(finding: &Finding) -> Option<Trouble> {
+    let severity = match finding.level {
+        Level::Failure => Severity::Bad,
+        Level::Degraded | Level::Warning => Severity::Warn,
+        Level::Note => return None,
+    };
+    let with = |command: &str| trouble(severity, sentence(finding), command);
+    Some(match &finding.subject {
+        Subject::Unavailable(_) => return None,
+        Subject::Storage(_) => Trouble {
+            page: Some("disks"),
+            ..with("millctl storage status")
+        },
+        Subject::Cluster => with("millctl cluster describe"),
+        Subject::Broker(id) | Subject::OtherReplicas(id) => Trouble {
+            broker: Some(id.0),
+            ..with("millctl cluster health")
+        },
+        Subject::Replica(id, topic) => Trouble {
+            topic: Some(topic.clone()),
+            broker: Some(id.0),
+            ..with(&commands::describe_topic(topic))
+        },
+        Subject::SetAside(id) => Trouble {
+            broker: Some(id.0),
+            ..with("millctl log set-aside --help")
+        },
+        Subject::Transactions => about_transactions(severity, sentence(finding)),
+        Subject::SingleReplicas(command) => with(command),
+    })
 }
 
-fn of_logs(heard: &Brokers, may_describe: TopicFilter<'_>) -> Vec<Trouble> {
-    let mut all = Vec::new();
-    for (id, about) in heard.now.iter() {
-        let mut unnamed = about.troubles.len();
-        let visible = about.troubles.iter().filter(|it| may_describe(&it.topic));
-        for log in visible.take(MAX_NAMED) {
-            unnamed -= 1;
-            let text = format!("{}-{}: {}", log.topic, log.partition, log.message);
-            all.push(Trouble {
-                topic: Some(log.topic.clone()),
-                broker: Some(id.0),
-                ..trouble(Severity::Bad, text, commands::describe_topic(&log.topic))
-            });
-        }
-        if unnamed > 0 {
-            let more = counted(unnamed as u64, "more partition");
-            let text = format!("Broker {id} has storage problems in {more}.");
-            all.push(Trouble {
-                broker: Some(id.0),
-                ..trouble(Severity::Bad, text, "millctl cluster health")
-            });
-        }
+/// Capitalizes a finding unless it begins with the name of a partition or setting.
+fn sentence(finding: &Finding) -> String {
+    let mut text = format!("{}.", finding.text);
+    if text
+        .split(' ')
+        .next()
+        .is_some_and(|it| !it.contains(['-', '.']))
+        && let Some(first) = text.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
     }
-    all.sort_by_key(|trouble| trouble.broker);
-    all
+    text
 }
 
 fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec<Trouble> {
@@ -159,8 +204,18 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
 
 async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Trouble> {
     let found = transactions::held_back(request).await;
-    let is_partial = found.is_truncated || !found.unheard.is_empty();
-    let mut all = Vec::from_iter(of_blocked(request, found.entries, is_partial).await);
+    let coverage = match found.is_truncated || !found.unheard.is_empty() {
+        true => Coverage::Partial,
+        false => Coverage::Complete,
+    };
+    let mut all = Vec::new();
+    if let Some(long) = LongTransactions::among(found.entries, clock::timestamp().0) {
+        let producer = long.oldest().producer_id;
+        let ids = transactions::ids_of(request, vec![producer]).await;
+        all.extend(present(
+            &long.finding(ids.get(&producer).map(|it| &**it), coverage),
+        ));
+    }
     // An unavailable broker is reported already.
     let is_reported = |id| brokers.iter().any(|it| it.id == id && !it.answers);
     let mut failed = found.unheard.iter().filter(|it| !is_reported(it.broker.0));
@@ -174,34 +229,6 @@ async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Troub
         all.push(about_transactions(Severity::Warn, text));
     }
     all
-}
-
-async fn of_blocked(
-    request: &Request<'_>,
-    mut blocked: Vec<HeldBackEntry>,
-    is_partial: bool,
-) -> Option<Trouble> {
-    let bound = if is_partial { "at least " } else { "" };
-    let age = |entry: &HeldBackEntry| clock::timestamp().0.saturating_sub(entry.since_ms);
-    blocked.truncate(blocked.partition_point(|entry| age(entry) >= LONG_TRANSACTION_MS));
-    let oldest = blocked.first()?;
-    let ids = transactions::ids_of(request, vec![oldest.producer_id]).await;
-    let name = match ids.get(&oldest.producer_id) {
-        Some(id) => format!("Transaction {}", visible(id, ID_LEN)),
-        None => format!("A transaction of producer {}", oldest.producer_id),
-    };
-    let text = format!(
-        "{name} has been open in {} for {}. Consumers with read_committed cannot read {bound}{} in {bound}{}.",
-        oldest.topic,
-        sentences::time(age(oldest)),
-        counted(blocked.iter().map(HeldBackEntry::lag).sum(), "record"),
-        counted(blocked.len() as u64, "partition"),
-    );
-    let severity = match oldest.is_late {
-        true => Severity::Bad,
-        false => Severity::Warn,
-    };
-    Some(about_transactions(severity, text))
 }
 
 fn about_transactions(severity: Severity, text: String) -> Trouble {
