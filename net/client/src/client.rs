@@ -16,6 +16,7 @@ use crate::bootstrap::Bootstrap;
 use crate::directory::ShardAddress;
 use crate::link::{Link, Shared};
 use crate::links::Links;
+use crate::retry::RetryOn;
 use crate::{
     AckReceiver, ClientError, ConnectOptions, Consumer, ConsumerOptions, FrameReceiver,
     FrameSender, IsolationLevel, Producer, ProducerOptions, control, streams,
@@ -39,10 +40,12 @@ pub struct FoundOffset {
 ///
 /// The client discovers the cluster from one bootstrap broker. Partition requests go to the leader.
 /// Requests that any broker can serve fail over to another broker if the first does not respond.
+/// Calls wait for a new leader or coordinator; see [`Client::with_retry_timeout`].
 #[derive(Clone, Debug)]
 pub struct Client {
     links: Arc<Links>,
     isolation_level: IsolationLevel,
+    retry_timeout: Duration,
 }
 
 /// Maximum time that [`Client::close`] waits for connections to close. The close frame is sent in
@@ -54,16 +57,9 @@ const FAREWELL: Duration = Duration::from_millis(10);
 /// compared with a leader election.
 pub(crate) const SILENCE: Duration = Duration::from_millis(400);
 
-/// Number of attempts to find a partition's leader, [`LEADER_BACKOFF`] apart. Together they outlast
-/// a leader election.
-const LEADER_ATTEMPTS: u32 = 20;
-
 /// Number of attempts when the broker does not know the topic. A new leader learns of the topic
 /// within milliseconds, and a deleted topic should be reported promptly.
 const TOPIC_ATTEMPTS: u32 = 3;
-
-/// Kafka's `retry.backoff.ms`.
-const LEADER_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Closes all connections and waits briefly for the close frames to be sent.
@@ -103,9 +99,26 @@ impl Client {
     #[must_use]
     pub fn with_isolation_level(&self, isolation_level: IsolationLevel) -> Self {
         Self {
-            links: Arc::clone(&self.links),
             isolation_level,
+            ..self.clone()
         }
+    }
+
+    /// Returns a clone whose calls start new attempts for this long during a failover, and then
+    /// return the last error. The default is [`ConnectOptions::request_timeout`].
+    ///
+    /// A change that is not idempotent, such as the creation of a topic, is not repeated once a
+    /// broker may have applied it.
+    #[must_use]
+    pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
+        Self {
+            retry_timeout,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        self.retry_timeout
     }
 
     /// Returns the isolation level of this client's consumers.
@@ -154,6 +167,7 @@ impl Client {
     async fn begin(options: ConnectOptions, named: Vec<Bootstrap>) -> Result<Self, ClientError> {
         let links = Links::connect(Arc::new(Shared::new(options, named))).await?;
         Ok(Self {
+            retry_timeout: links.shared().options.request_timeout,
             links: Arc::new(links),
             isolation_level: IsolationLevel::default(),
         })
@@ -386,7 +400,15 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn request(&self, request: &Request) -> Result<Response, ClientError> {
-        self.links.request(request).await
+        if !control::repeatable(request) && self.has_others() {
+            // There is only one attempt, so first select a broker that responds. The request reports any error.
+            let probe = Request::Metadata {
+                topics: Some(Vec::new()),
+            };
+            let _ = self.links.request(&probe).await;
+        }
+        self.retrying(RetryOn::of(request), || self.links.request(request))
+            .await
     }
 
     /// Looks up a topic by name.
@@ -453,7 +475,7 @@ impl Client {
         if near.is_empty() {
             return None;
         }
-        let described = self.describe_topic(&name).await.ok()?;
+        let described = self.without_retries().describe_topic(&name).await.ok()?;
         let partition = usize::try_from(log.partition.0).ok()?;
         let held = described.partitions.get(partition)?;
         if held
@@ -472,9 +494,23 @@ impl Client {
         Some(self.links.at(place))
     }
 
-    /// Returns a link to each serving broker.
-    pub(crate) fn all_brokers(&self) -> Vec<Arc<Link>> {
-        self.links.candidates()
+    /// Concatenates a listing of each serving broker, and starts over if one of them fails over.
+    pub(crate) async fn list_on_all<T, F>(
+        &self,
+        list: impl Fn(Arc<Link>) -> F,
+    ) -> Result<Vec<T>, ClientError>
+    where
+        F: Future<Output = Result<Vec<T>, ClientError>>,
+    {
+        let attempt = || async {
+            self.without_retries().metadata(Some(&[])).await?;
+            let mut all = Vec::new();
+            for link in self.links.candidates() {
+                all.extend(list(link).await?);
+            }
+            Ok(all)
+        };
+        self.retrying(RetryOn::Failover, attempt).await
     }
 
     /// Returns whether more than one serving broker is known.
@@ -517,19 +553,19 @@ impl Client {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let mut attempt = 1;
+        let (retries, mut unknown) = (self.retries(RetryOn::Failover), 1);
         loop {
-            let done = work(self.link(log)).await;
-            let attempts = match &done {
-                Err(error) => attempts_after(error.code()),
-                Ok(_) => 1,
-            };
-            if attempt >= attempts {
-                return done.map_err(|error| self.named(log, error));
+            match work(self.link(log)).await {
+                Err(error)
+                    if error.code() == ErrorCode::UnknownTopicId && unknown < TOPIC_ATTEMPTS =>
+                {
+                    unknown += 1
+                }
+                Err(error) if retries.allow(&error) => {}
+                done => return done.map_err(|error| self.named(log, error)),
             }
-            attempt += 1;
             if self.request_leader(log).await != Ok(true) {
-                self.shared().runtime.sleep(LEADER_BACKOFF).await;
+                retries.pause().await;
             }
         }
     }
@@ -551,19 +587,11 @@ impl Client {
             let name = directory.name(log.topic).map(str::to_owned);
             (directory.leader(log), name)
         };
+        let client = self.without_retries();
         match &name {
-            Some(name) => self.metadata(Some(&[name])).await?,
-            None => self.metadata(None).await?,
+            Some(name) => client.metadata(Some(&[name])).await?,
+            None => client.metadata(None).await?,
         };
         Ok(self.shared().directory().leader(log) != known)
-    }
-}
-
-/// Returns the total number of attempts for a leader request that fails with `code`.
-fn attempts_after(code: ErrorCode) -> u32 {
-    match code {
-        ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable => LEADER_ATTEMPTS,
-        ErrorCode::UnknownTopicId => TOPIC_ATTEMPTS,
-        _ => 1,
     }
 }

@@ -127,6 +127,11 @@ impl Directory {
         self.brokers.values().filter(|known| known.serves).count() > 1
     }
 
+    /// Returns whether several brokers are known, even if some of them are fenced.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.brokers.len() > 1
+    }
+
     /// Returns the serving brokers and their addresses.
     pub(crate) fn serving(&self) -> Vec<(BrokerId, SocketAddr)> {
         let serving = self.brokers.iter().filter(|(_, known)| known.serves);

@@ -72,6 +72,7 @@ mod own_broker;
 mod producer;
 mod queue;
 mod reason;
+mod retry;
 mod runtime;
 mod socket;
 mod streams;

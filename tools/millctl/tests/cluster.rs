@@ -6,7 +6,9 @@ mod support;
 
 mod cluster {
     mod console;
+    mod failover;
     mod faults;
+    mod health;
     mod kafka;
     mod local;
     mod queues;

@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::OffsetReset;
 use crate::link::Link;
+use crate::retry::{Retries, RetryOn};
 use crate::runtime::{Either, race};
 use crate::streams::{FrameReceiver, open_consume};
 use crate::transport::SIGN_OF_LIFE;
@@ -34,10 +35,6 @@ const OPEN_ATTEMPTS: u32 = 3;
 /// Attempts to open the initial stream that may time out while other partitions fill their windows
 /// over a slow connection.
 const CROWDED_ATTEMPTS: u32 = 10;
-
-/// Attempts (30 seconds) to open the initial stream while the leader changes, or does not know its
-/// high watermark yet. It learns that from its followers, or when the failed followers are fenced.
-const FAILOVER_ATTEMPTS: u32 = 300;
 
 /// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
 /// sent in the meantime.
@@ -117,6 +114,7 @@ impl Fetcher {
         let mut from = from;
         let mut position = None;
         let mut attempt = 0_u32;
+        let retries = self.client.retries(RetryOn::Failover);
         let mut storage_errors = 0_u32;
         let mut is_behind_damage = false;
         loop {
@@ -157,7 +155,7 @@ impl Fetcher {
             if storage_errors > STORAGE_ATTEMPTS {
                 return self.fail(self.explained(error).await);
             }
-            match self.after(&error, position, attempt) {
+            match self.after(&error, position, attempt, &retries) {
                 After::Again => {}
                 After::Elsewhere(spec) => from = spec,
                 After::Fail => return self.fail(error),
@@ -264,7 +262,13 @@ impl Fetcher {
         Ok(true)
     }
 
-    fn after(&self, error: &ClientError, position: Option<Offset>, attempt: u32) -> After {
+    fn after(
+        &self,
+        error: &ClientError,
+        position: Option<Offset>,
+        attempt: u32,
+        retries: &Retries<'_>,
+    ) -> After {
         match (error.code(), self.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
@@ -280,11 +284,7 @@ impl Fetcher {
             _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
                 After::Again
             }
-            (ErrorCode::OffsetNotAvailable | ErrorCode::NotLeaderOrFollower, _)
-                if attempt < FAILOVER_ATTEMPTS =>
-            {
-                After::Again
-            }
+            _ if retries.allow(error) => After::Again,
             _ if attempt < CROWDED_ATTEMPTS && self.is_behind_records(error) => After::Again,
             _ => After::Fail,
         }

@@ -1,15 +1,18 @@
 //! Admin requests for consumer groups.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, Offset};
 use millrace_wire::{
     CommitOffset, CommittedOffset, DescribedGroup, GroupCommit, GroupOffset, GroupRequest,
-    GroupResponse, ListedGroup, NO_EPOCH, Request, Response, TopicPartitions, TransactionalCommit,
+    GroupResponse, ListedGroup, NO_EPOCH, QueueRequest, Request, Response, TopicPartitions,
+    TransactionalCommit,
 };
 
 use crate::link::Link;
 use crate::producer::TransactionState;
+use crate::retry::RetryOn;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, control};
 
@@ -20,12 +23,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        // Refresh the list of brokers first.
-        self.metadata(Some(&[])).await?;
-        let mut all = Vec::new();
-        for link in self.all_brokers() {
-            all.extend(groups_of(&link).await?);
-        }
+        let mut all = self.list_on_all(groups_of).await?;
         all.sort_unstable_by(|a: &ListedGroup, b| a.group.cmp(&b.group));
         Ok(all)
     }
@@ -111,14 +109,14 @@ impl Client {
 }
 
 /// Lists the groups of one broker, page by page.
-async fn groups_of(link: &Link) -> Result<Vec<ListedGroup>, ClientError> {
+async fn groups_of(link: Arc<Link>) -> Result<Vec<ListedGroup>, ClientError> {
     let mut all: Vec<ListedGroup> = Vec::new();
     loop {
         let after = all
             .last()
             .map_or_else(String::new, |last| last.group.clone());
         let request = Request::Group(Box::new(GroupRequest::ListAfter { after }));
-        match group_response(control::request(link, &request).await?)? {
+        match group_response(control::request(&link, &request).await?)? {
             GroupResponse::ListedPart { groups, is_last } => {
                 // Stop on an empty page, which would otherwise be requested forever.
                 let is_last = is_last || groups.is_empty();
@@ -198,35 +196,33 @@ pub(crate) async fn ask_coordinator(
     group: &str,
     request: &Request,
 ) -> Result<Response, ClientError> {
-    let mut attempt = 1;
+    let is_heartbeat = match request {
+        Request::Group(request) => matches!(**request, GroupRequest::Heartbeat(_)),
+        Request::Queue(request) => matches!(**request, QueueRequest::Heartbeat { .. }),
+        _ => false,
+    };
+    let client = match is_heartbeat {
+        true => &client.with_retry_timeout(HEARTBEAT_RETRY_TIMEOUT),
+        false => client,
+    };
+    let retries = client.retries(match control::repeatable(request) {
+        true => RetryOn::Failover,
+        false => RetryOn::NotCoordinator,
+    });
+    let once = client.without_retries();
     loop {
-        let answered = ask_once(client, group, request).await;
-        match answered {
-            Err(error) if has_moved(&error) && attempt < COORDINATOR_ATTEMPTS => {
-                attempt += 1;
-                // Treat a failed lookup as an unchanged coordinator.
-                let _ = client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
-                client.shared().runtime.sleep(COORDINATOR_BACKOFF).await;
-            }
+        match ask_once(&once, group, request).await {
+            Err(error) if retries.allow(&error) => {}
             answered => return answered,
         }
+        // Treat a failed lookup as an unchanged coordinator.
+        let _ = once.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
+        retries.pause().await;
     }
 }
 
-/// Number of attempts to find a group's coordinator, [`COORDINATOR_BACKOFF`] apart. Together they
-/// outlast a leader election.
-const COORDINATOR_ATTEMPTS: u32 = 30;
-
-/// Kafka's `retry.backoff.ms`.
-const COORDINATOR_BACKOFF: Duration = Duration::from_millis(100);
-
-fn has_moved(error: &ClientError) -> bool {
-    let moved = [
-        ErrorCode::NotCoordinator,
-        ErrorCode::CoordinatorNotAvailable,
-    ];
-    matches!(error, ClientError::Broker { code, .. } if moved.contains(code))
-}
+/// This outlasts a leader election. The member then checks its session and sends a new heartbeat.
+const HEARTBEAT_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends a request to the group's cached coordinator.
 async fn ask_once(

@@ -330,7 +330,7 @@ impl Pump {
                 }
                 Next::Wait(until) => return Ok(times.chain(until).min()),
                 Next::Identify => {
-                    let (id, epoch) = self.client.init_producer_id().await?;
+                    let (id, epoch) = self.client.without_retries().init_producer_id().await?;
                     self.queue.identify(id, epoch);
                 }
             }

@@ -1,5 +1,7 @@
 //! Admin requests for transactions.
 
+use std::sync::Arc;
+
 use millrace_wire::{
     ProducerIdentity, Request, Response, TransactionInfo, TransactionRequest, TransactionResponse,
 };
@@ -18,12 +20,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_transactions(&self) -> Result<Vec<TransactionInfo>, ClientError> {
-        // Refresh the list of brokers first.
-        self.metadata(Some(&[])).await?;
-        let mut all = Vec::new();
-        for link in self.all_brokers() {
-            all.extend(transactions_of(&link).await?);
-        }
+        let mut all = self.list_on_all(transactions_of).await?;
         all.sort_unstable_by(|a: &TransactionInfo, b| a.id.cmp(&b.id));
         // An id whose coordinator moved during the listing may appear twice.
         all.dedup_by(|a, b| a.id == b.id);
@@ -60,12 +57,12 @@ impl Client {
 }
 
 /// Lists the transactions that one broker coordinates, page by page.
-async fn transactions_of(link: &Link) -> Result<Vec<TransactionInfo>, ClientError> {
+async fn transactions_of(link: Arc<Link>) -> Result<Vec<TransactionInfo>, ClientError> {
     let mut all: Vec<TransactionInfo> = Vec::new();
     loop {
         let after = all.last().map_or_else(String::new, |last| last.id.clone());
         let request = Request::Transaction(Box::new(TransactionRequest::List { after }));
-        let response = match control::request(link, &request).await? {
+        let response = match control::request(&link, &request).await? {
             Response::Transaction(response) => *response,
             other => return Err(control::unexpected(other)),
         };

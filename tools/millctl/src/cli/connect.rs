@@ -67,7 +67,8 @@ pub struct BrokerOptions {
     #[arg(long, global = true, value_name = "FILE")]
     credentials: Option<PathBuf>,
 
-    /// Request timeout, in seconds or with a unit, such as 30 or 5m.
+    /// Request timeout, in seconds or with a unit, such as 30 or 5m. During a failover, requests are
+    /// repeated for this long.
     // Whole seconds, because subcommands override this with an option of the same name and type.
     #[arg(long, global = true, value_name = "SECONDS", default_value = "30")]
     #[arg(value_parser = parse_timeout)]

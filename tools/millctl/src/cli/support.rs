@@ -233,6 +233,8 @@ async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, Stri
         "SEGMENTS",
     ];
     let mut rows = vec![heading.map(String::from).to_vec()];
+    // A partition without a leader must not use up the time of the others.
+    let client = client.with_retry_timeout(std::time::Duration::ZERO);
     let mut rest = String::new();
     let begun = std::time::Instant::now();
     for topic in &metadata.topics {

@@ -98,5 +98,19 @@ fn verify_repairs_another_batch_on_each_replica() {
             1
         );
     }
+    let health = eventually("a healthy cluster", || {
+        cluster.run(1, "cluster health", "").ok()
+    });
+    let overview = cluster.api(1, "GET cluster", &Value::Null).1;
+    for report in [health.parse().unwrap(), overview] {
+        assert_eq!(
+            report["notes"]
+                .to_string()
+                .matches("completed 1 repair")
+                .count(),
+            3,
+            "{report}"
+        );
+    }
     check_records(&cluster);
 }

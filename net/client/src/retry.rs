@@ -1,0 +1,121 @@
+//! Repeats requests while a cluster fails over.
+//!
+//! **Invariant:** a request that may have taken effect is repeated only if it is idempotent.
+
+use std::time::{Duration, Instant};
+
+use millrace_model::ErrorCode;
+use millrace_wire::{Request, TransactionRequest};
+
+use crate::{Client, ClientError, control};
+
+/// Kafka's `retry.backoff.ms`.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The errors after which an operation is repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RetryOn {
+    /// Those that show that the request was not sent.
+    NotSent,
+    /// Also the rejections of a broker that is not the coordinator.
+    NotCoordinator,
+    /// All errors of a failover.
+    Failover,
+}
+
+impl RetryOn {
+    /// Classifies a request that is sent to an arbitrary broker.
+    pub(crate) fn of(request: &Request) -> Self {
+        let needs_routing = match request {
+            Request::ListOffset { .. }
+            | Request::DescribePartition { .. }
+            | Request::DeleteRecords { .. }
+            | Request::Logs(_)
+            | Request::Group(_) => true,
+            Request::Transaction(request) => {
+                !matches!(**request, TransactionRequest::Describe { .. })
+            }
+            _ => false,
+        };
+        match control::repeatable(request) && !needs_routing {
+            true => Self::Failover,
+            false => Self::NotSent,
+        }
+    }
+
+    fn includes(self, code: ErrorCode) -> bool {
+        match code {
+            ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress => self != Self::NotSent,
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::OffsetNotAvailable
+            | ErrorCode::NotController
+            | ErrorCode::RequestTimedOut => self == Self::Failover,
+            _ => false,
+        }
+    }
+}
+
+/// The retries of one operation.
+pub(crate) struct Retries<'a> {
+    client: &'a Client,
+    on: RetryOn,
+    started: Instant,
+}
+
+impl Retries<'_> {
+    /// Returns whether another attempt is safe, may succeed and is in time. A standalone broker has
+    /// no failover, so its absence is reported at once.
+    pub(crate) fn allow(&self, error: &ClientError) -> bool {
+        let shared = self.client.shared();
+        let is_cluster = shared.directory().is_cluster();
+        let is_transient = match error {
+            ClientError::Connect { .. } => is_cluster,
+            ClientError::Disconnected { .. } => is_cluster && self.on == RetryOn::Failover,
+            ClientError::Broker { code, .. } => self.on.includes(*code),
+            _ => false,
+        };
+        is_transient
+            && shared.runtime.now().duration_since(self.started) < self.client.retry_timeout()
+    }
+
+    pub(crate) async fn pause(&self) {
+        self.client.shared().runtime.sleep(BACKOFF).await;
+    }
+}
+
+impl Client {
+    pub(crate) fn retries(&self, on: RetryOn) -> Retries<'_> {
+        Retries {
+            client: self,
+            on,
+            started: self.shared().runtime.now(),
+        }
+    }
+
+    /// Returns a clone for callers that have retries and deadlines of their own.
+    pub(crate) fn without_retries(&self) -> Self {
+        self.with_retry_timeout(Duration::ZERO)
+    }
+
+    /// Repeats `attempt` for as long as [`Retries::allow`] permits.
+    pub(crate) async fn retrying<T, F>(
+        &self,
+        on: RetryOn,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let retries = self.retries(on);
+        loop {
+            match attempt().await {
+                Err(error) if retries.allow(&error) => {}
+                result => return result,
+            }
+            retries.pause().await;
+        }
+    }
+}

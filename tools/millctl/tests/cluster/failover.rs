@@ -1,0 +1,48 @@
+//! Commands that start while the metadata still names a dead leader.
+
+use super::rig::{Cluster, eventually};
+
+#[test]
+fn commands_wait_for_the_new_leader_and_coordinator() {
+    let cluster = Cluster::start();
+    let controller = eventually("a controller", || {
+        let described: serde_json::Value =
+            cluster.run(1, "cluster describe", "").ok()?.parse().ok()?;
+        cluster.run(1, "cluster health", "").ok()?;
+        usize::try_from(described["controller"].as_u64()?).ok()
+    });
+    let survivor = controller % 3 + 1;
+    cluster
+        .run(survivor, "topic create orders --partitions 3", "")
+        .unwrap();
+    cluster.run(survivor, "produce orders", "first").unwrap();
+    cluster
+        .run(
+            survivor,
+            "consume orders --group g --from earliest --count 1",
+            "",
+        )
+        .unwrap();
+    // Without the controller, no broker is fenced until another one is elected.
+    cluster.signal(controller, "-KILL");
+    std::thread::scope(|scope| {
+        for (command, expected) in [
+            ("consume orders", "first"),
+            ("offsets orders", "high_watermark"),
+            ("group list", "\"g\""),
+            ("group describe g", "orders"),
+            ("transactions list", "[]"),
+            ("cluster voters", "leader"),
+            ("topic create other --replication-factor 2", "other"),
+        ] {
+            let cluster = &cluster;
+            scope.spawn(move || {
+                let output = cluster.run(survivor, command, "");
+                assert!(
+                    output.as_ref().is_ok_and(|it| it.contains(expected)),
+                    "{command}: {output:?}"
+                );
+            });
+        }
+    });
+}
