@@ -155,6 +155,8 @@ fn there_are_so_many_rules_and_not_more() {
         name: Some("no".to_owned()),
         ..AclFilter::ALL
     };
+    let runs = Vec::from_iter(AclFilter::runs(&vec![wide.clone(); 450]).map(<[_]>::len));
+    assert_eq!(runs, [200, 200, 50]);
     let refused = cluster.rehearse(alter_acls(vec![wide; 201], Vec::new()));
     assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidRequest);
 }

@@ -76,7 +76,9 @@ pub(crate) async fn log_in(
     let pairs = signature.iter().zip(keys.client.expose());
     let proof: Vec<u8> = pairs.map(|(one, other)| one ^ other).collect();
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let answer = say(remote, connection, last).await?;
+    let answer = say(remote, connection, last)
+        .await
+        .map_err(|error| with_hint(error, credentials))?;
     let expected = functions.hmac(keys.server.expose(), messages.as_bytes());
     let expected = format!("v={}", BASE64_STANDARD.encode(expected));
     match answer.message == expected.as_bytes() {
@@ -86,6 +88,17 @@ pub(crate) async fn log_in(
             credentials.user
         ))),
     }
+}
+
+/// Points out white space around rejected credentials, which an editor does not show.
+fn with_hint(mut error: ClientError, credentials: &Credentials) -> ClientError {
+    let parts = [credentials.user.as_bytes(), credentials.password.expose()];
+    if let ClientError::Broker { message, .. } = &mut error
+        && parts.iter().any(|it| it.trim_ascii().len() < it.len())
+    {
+        message.push_str("; the name or password begins or ends with a space, which is part of it");
+    }
+    error
 }
 
 /// Returns whether an error means that no login is required. `INVALID_REQUEST` comes from brokers

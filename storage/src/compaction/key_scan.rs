@@ -2,7 +2,6 @@
 
 use super::Aborted;
 use super::keys::{KeyHash, NewestOffsets, TOGETHER};
-use millrace_model::batch::FILTER_LIMIT;
 use millrace_model::{Decompressor, Frame, Offset};
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,28 +30,28 @@ impl KeyMapBuilder {
     }
 
     /// Adds a frame's records to the key map. Returns the offset of the first record that did not
-    /// fit. An unreadable batch contributes no keys.
+    /// fit. An unreadable batch contributes only the keys before the error.
     pub(crate) fn note(&mut self, frame: &Frame<'_>) -> Option<Offset> {
         let is_control = frame.batch().header().attributes.is_control();
         if frame.next_offset() <= self.from || is_control || self.aborted.has(frame) {
             return None;
         }
-        let records = frame.batch().records(&mut self.scratch, FILTER_LIMIT);
-        let records = records.ok()?.map_while(Result::ok);
-        let mut dirty = records
-            .filter(|record| record.offset >= self.from)
-            .peekable();
-        while dirty.peek().is_some() {
-            let few = dirty.by_ref().take(TOGETHER);
-            let keyed =
-                few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
-            self.few.clear();
-            self.few.extend(keyed);
-            let full_at = self.newest.note(&self.few);
-            if full_at.is_some() {
-                return full_at;
+        let mut full_at = None;
+        let _ = frame.batch().visit_records(&mut self.scratch, |records| {
+            let records = records.map_while(Result::ok);
+            let mut dirty = records
+                .filter(|record| record.offset >= self.from)
+                .peekable();
+            while full_at.is_none() && dirty.peek().is_some() {
+                let few = dirty.by_ref().take(TOGETHER);
+                let keyed =
+                    few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
+                self.few.clear();
+                self.few.extend(keyed);
+                full_at = self.newest.note(&self.few);
             }
-        }
-        None
+            Ok(())
+        });
+        full_at
     }
 }

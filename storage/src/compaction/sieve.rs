@@ -73,7 +73,7 @@ impl FrameCleaner {
         let header = frame.header();
         let (known, mut has_deletion) = (header.delete_horizon, false);
         let filtered = self.filter.filter(frame, |records, stays| {
-            has_deletion = self.judge.judge(records, known, stays)?;
+            has_deletion |= self.judge.judge(records, known, stays)?;
             Ok(())
         });
         let delete_horizon = match has_deletion {

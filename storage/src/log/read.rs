@@ -10,10 +10,6 @@ use millrace_model::{Decompressor, EMPTY_FRAME_LEN, EmptyFrame, Frame, Offset, T
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The decompression limit for a lookup by timestamp, equal to the maximum frame size. A larger
-/// batch is matched by its header alone.
-const DECOMPRESSED_LIMIT: usize = millrace_model::MAX_FRAME_LEN;
-
 /// The read size for a lookup by timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
 
@@ -441,13 +437,18 @@ impl<D: Disk> Log<D> {
             return None;
         }
         let whole = (header.base_offset.max(from), header.max_timestamp);
-        let Ok(records) = frame.batch().records(scratch, DECOMPRESSED_LIMIT) else {
-            return Some(whole);
-        };
-        records
-            .map_while(Result::ok)
-            .find(|record| record.offset >= from && record.timestamp >= timestamp)
-            .map(|record| (record.offset, record.timestamp))
+        let mut found = None;
+        let read = frame.batch().visit_records(scratch, |records| {
+            found = found.or_else(|| {
+                let mut records = records
+                    .map_while(Result::ok)
+                    .map(|it| (it.offset, it.timestamp));
+                records.find(|it| it.0 >= from && it.1 >= timestamp)
+            });
+            Ok(())
+        });
+        // A batch that cannot be decompressed is matched by its header alone.
+        found.or(read.is_err().then_some(whole))
     }
 }
 

@@ -30,7 +30,7 @@ pub fn login(data: &[u8]) {
         steady_ms: 0,
         unix_ms: 0,
     };
-    let settings = SaslSettings::new(0).expect("an unlimited lifetime is valid");
+    let settings = SaslSettings::new(0);
     let secret = Secret::default();
     let tokens = verifier(KEYS);
     let by = Verifiers {

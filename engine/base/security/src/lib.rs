@@ -26,6 +26,7 @@
 //! This crate does not handle sockets, TLS or files.
 
 pub mod certificate;
+pub mod cluster_id;
 pub mod credentials;
 pub mod delegation;
 pub mod enforcement;

@@ -60,7 +60,7 @@ impl Broker {
         };
         let keys = KeySet::from_json(keys.as_bytes()).unwrap();
         let mut broker = Self {
-            settings: SaslSettings::new(max_reauth_ms).unwrap(),
+            settings: SaslSettings::new(max_reauth_ms),
             users: Cluster::default(),
             jaas_users: JaasUsers::default(),
             passwords: GoodPasswords::new(&Secret::from("of the process".to_owned())),

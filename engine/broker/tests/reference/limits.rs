@@ -26,6 +26,7 @@ brokers in a cluster | replication/src/metadata/limits.rs | MAX_BROKERS
 voters of | engine/base/config/src/config/cluster.rs | MAX_VOTERS
 metadata changes waiting | engine/controller/src/asks.rs | MAX_ASKS
 size of a request in which | engine/servers/kafka/src/connection/frames.rs | LONGEST_OF_A_MEMBER
+uncompressed size of a batch in | storage/model/src/batch/parts.rs | MAX_UNCOMPRESSED_LEN
 size of any other request | engine/servers/kafka/src/connection/frames.rs | LONGEST_WITHOUT_RECORDS
 size of a request before login | engine/servers/kafka/src/connection/frames.rs | LONGEST_OF_A_STRANGER
 elements of an array | net/kafka/src/reader.rs | MAX_ARRAY_LEN

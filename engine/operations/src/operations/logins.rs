@@ -58,9 +58,6 @@ const MAX_REAUTH: &str = "connections.max.reauth.ms";
 /// The setting that maps certificate subjects to user names.
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
-/// Minimum login lifetime. With less, clients would reauthenticate before every request.
-const LEAST_LIFETIME_MS: u64 = 60_000;
-
 /// The password mechanisms, most secure first.
 const MECHANISMS: [Mechanism; 3] = [
     Mechanism::Scram(ScramMechanism::Sha512),
@@ -353,14 +350,14 @@ pub fn lifetime(config: &Config) -> Option<Duration> {
 /// Returns the lifetime of a login, or 0 if it is unlimited.
 fn lifetime_ms(config: &Config, listener: Option<&KafkaListener>) -> u64 {
     let of_broker = || config.settings_of_kafka.get(MAX_REAUTH)?.parse().ok();
-    match listener.and_then(|it| it.max_reauth_ms).or_else(of_broker) {
-        None | Some(0) => 0,
-        Some(stated) => stated.max(LEAST_LIFETIME_MS),
-    }
+    listener
+        .and_then(|it| it.max_reauth_ms)
+        .or_else(of_broker)
+        .unwrap_or(0)
 }
 
 fn settings(config: &Config, listener: Option<&KafkaListener>) -> SaslSettings {
-    SaslSettings::new(lifetime_ms(config, listener)).expect("no lifetime is too short")
+    SaslSettings::new(lifetime_ms(config, listener))
 }
 
 /// Returns a listener's JAAS users. On a named listener they replace the cluster's users for PLAIN.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use millrace_groups::share::ShareSettings;
-use millrace_model::batch::{BatchSlice, FILTER_LIMIT};
+use millrace_model::batch::BatchSlice;
 use millrace_model::{
     BatchHeader, Compression, Decompressor, ErrorCode, FRAME_HEADER_LEN, Offset, RecordBatch,
     TopicSettings,
@@ -180,17 +180,19 @@ impl Portion {
 /// Returns the offsets that compaction has removed from a batch.
 fn holes_in(batch: &[u8], mut rest: Range<Offset>) -> Option<Vec<Range<Offset>>> {
     let (mut holes, mut scratch) = (Vec::new(), Decompressor::new());
-    for record in RecordBatch::check(batch)
+    let read = RecordBatch::check(batch)
         .ok()?
-        .records(&mut scratch, FILTER_LIMIT)
-        .ok()?
-    {
-        let offset = record.ok()?.offset;
-        if offset > rest.start {
-            holes.push(rest.start..offset);
-        }
-        rest.start = offset.plus(1);
-    }
+        .visit_records(&mut scratch, |records| {
+            for record in records {
+                let offset = record?.offset;
+                if offset > rest.start {
+                    holes.push(rest.start..offset);
+                }
+                rest.start = offset.plus(1);
+            }
+            Ok(())
+        });
+    read.ok()?;
     holes.push(rest);
     Some(holes)
 }

@@ -30,7 +30,7 @@ use std::cell::{Cell, RefCell};
 use bytes::Bytes;
 use millrace_model::batch::{
     BATCH_HEADER_LEN, CompressionError, Compressor, FILTER_LIMIT, RecordFault, RecordRules,
-    Unpacked,
+    RecordSummary,
 };
 use millrace_model::{
     BatchError, BatchHeader, Compression, CompressionLevels, CompressionType, Decompressor,
@@ -198,7 +198,10 @@ impl Partition {
         };
         let looking = {
             let batch = batch.clone();
-            move || requirements.look(&batch, validation, limit)
+            move || match requirements.look(&batch, validation, limit) {
+                Inspection::TooMuch => requirements.look_in_parts(&batch),
+                inspection => inspection,
+            }
         };
         let turns = TURNS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
@@ -210,8 +213,7 @@ impl Partition {
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
         if !requirements.must_unpack() {
-            // Too large for compaction or a search to read, but this topic does not need the
-            // records decompressed.
+            // This topic does not need the records decompressed.
             return Ok(None);
         }
         let message = format!("the records decompress to more than {limit} bytes");
@@ -387,7 +389,7 @@ impl TopicRequirements {
                 }
                 Err(error) => return Inspection::Refused(refusal(&error).into()),
             };
-            let latest = match self.judge(batch.header(), &records) {
+            let latest = match self.judge(batch.header(), records.survey()) {
                 Ok(latest) => latest,
                 Err(refusal) => {
                     let (_, records) = records.faults(&self.rules(), MAX_NAMED);
@@ -422,9 +424,31 @@ impl TopicRequirements {
         looked
     }
 
+    /// Inspects a batch that is too large for [`Self::look`], if the topic stores it as it is.
+    fn look_in_parts(&self, batch: &[u8]) -> Inspection {
+        let is_eligible = |it: &RecordBatch<'_>| {
+            self.must_unpack()
+                && self.max_delay_ms == 0
+                && self.reason(it.header(), ValidationLevel::Records) == Some(Reason::Look)
+        };
+        let Some(batch) = RecordBatch::check(batch).ok().filter(is_eligible) else {
+            return Inspection::TooMuch;
+        };
+        match self.judge(batch.header(), batch.survey_in_parts()) {
+            Ok(latest) => self
+                .redated(&batch, latest)
+                .map_or(Inspection::Good, |it| Inspection::Instead(it.into())),
+            Err(refusal) => Inspection::Refused(refusal.into()),
+        }
+    }
+
     /// Validates the records and returns their maximum timestamp.
-    fn judge(&self, header: &BatchHeader, records: &Unpacked<'_>) -> Result<Timestamp, Refusal> {
-        let survey = records.survey().map_err(|error| refusal(&error))?;
+    fn judge(
+        &self,
+        header: &BatchHeader,
+        survey: Result<RecordSummary, BatchError>,
+    ) -> Result<Timestamp, Refusal> {
+        let survey = survey.map_err(|error| refusal(&error))?;
         let times = self.limits.check_times(header, &survey, clock::timestamp());
         times.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
         match self.needs_key && survey.any_keyless {
@@ -452,6 +476,7 @@ fn refusal(error: &BatchError) -> Refusal {
     let code = match error {
         // The batch fit in a frame as sent, but does not in the topic's codec.
         BatchError::Length { .. } => ErrorCode::MessageTooLarge,
+        BatchError::Compression(CompressionError::TooLarge { .. }) => ErrorCode::MessageTooLarge,
         error => error.code(),
     };
     Refusal::new(code, error.to_string())

@@ -287,6 +287,15 @@ impl AclFilter {
                 .is_none_or(|permission| permission == acl.permission)
     }
 
+    /// Splits filters into runs that each fit in one command.
+    pub fn runs(filters: &[Self]) -> impl Iterator<Item = &[Self]> {
+        let mut wide = 0;
+        filters.split_inclusive(move |filter| {
+            wide = wide % super::MAX_WIDE_FILTERS + usize::from(filter.only().is_none());
+            wide == super::MAX_WIDE_FILTERS
+        })
+    }
+
     /// Returns the only ACL that the filter can match, if it specifies every field.
     pub(super) fn only(&self) -> Option<Acl> {
         let PatternFilter::Only(pattern) = self.pattern else {

@@ -282,7 +282,40 @@ impl Decompressor {
 /// zstd's message for `ZSTD_error_dstSize_tooSmall`.
 const ZSTD_NO_ROOM: &str = "Destination buffer is too small";
 
-fn malformed(compression: Compression, why: impl ToString) -> CompressionError {
+/// Compresses what `write` writes as a stream, and appends the result to `out`.
+pub(super) fn compress_stream(
+    compression: Compression,
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+) -> Result<(), BatchError> {
+    let failed = |error: std::io::Error| malformed(compression, error);
+    match compression {
+        Compression::Gzip => {
+            let mut encoder = GzEncoder::new(out, flate2::Compression::default());
+            write(&mut encoder)?;
+            encoder.finish().map_err(failed)?;
+        }
+        Compression::Lz4 => {
+            let info = FrameInfo::new()
+                .block_size(BlockSize::Max64KB)
+                .block_mode(BlockMode::Independent);
+            let mut encoder = FrameEncoder::with_frame_info(info, out);
+            write(&mut encoder)?;
+            encoder.finish().map_err(|error| failed(error.into()))?;
+        }
+        Compression::Zstd => {
+            let mut encoder = zstd::Encoder::new(out, 0).map_err(failed)?;
+            write(&mut encoder)?;
+            encoder.finish().map_err(failed)?;
+        }
+        Compression::None | Compression::Snappy => {
+            unreachable!("such a batch is never read in parts")
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn malformed(compression: Compression, why: impl ToString) -> CompressionError {
     CompressionError::Malformed {
         compression,
         why: why.to_string(),

@@ -2,12 +2,12 @@
 //! re-encoding because they are relative to the header's base offset and base timestamp, which do
 //! not change.
 
-use super::compression::Compressor;
+use super::compression::{CompressionError, Compressor, compress_stream, malformed};
 use super::{BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, Decompressor, TimestampType};
 use super::{RecordBatch, Records};
 use crate::{MAX_BATCH_LEN, Timestamp};
 
-/// The maximum uncompressed size of a batch's records. The limit ensures that the retained records
+/// The most bytes of records that are decompressed at once. The limit ensures that the retained records
 /// fit in a batch even if they cannot be compressed again.
 pub const FILTER_LIMIT: usize = MAX_BATCH_LEN - BATCH_HEADER_LEN;
 
@@ -29,6 +29,8 @@ pub struct BatchFilter {
     stays: Vec<bool>,
     /// The retained records of the most recently filtered batch.
     kept: Vec<u8>,
+    /// The codec of `kept`.
+    kept_as: Compression,
     kept_count: u32,
     max_timestamp: Timestamp,
 }
@@ -43,18 +45,25 @@ impl std::fmt::Debug for BatchFilter {
 
 impl BatchFilter {
     /// Filters a batch. `judge` pushes one flag per record, in order: `true` retains the record.
+    /// It is called for each part of a batch that exceeds [`FILTER_LIMIT`].
     ///
     /// # Errors
-    /// [`BatchError`] if the records are malformed or do not decompress within [`FILTER_LIMIT`].
+    /// [`BatchError`] if the records are malformed or too large.
     pub fn filter(
         &mut self,
         batch: RecordBatch<'_>,
-        judge: impl FnOnce(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        mut judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
         self.kept.clear();
         self.stays.clear();
         (self.kept_count, self.max_timestamp) = (0, Timestamp::NONE);
-        let mut records = batch.records(&mut self.scratch, FILTER_LIMIT)?;
+        self.kept_as = Compression::None;
+        let mut records = match batch.records(&mut self.scratch, FILTER_LIMIT) {
+            Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
+                return self.filter_parts(batch, judge);
+            }
+            records => records?,
+        };
         judge(records.clone(), &mut self.stays)?;
         let count = batch.header().record_count;
         assert!(
@@ -116,8 +125,48 @@ impl BatchFilter {
         Ok(header)
     }
 
+    /// Compresses the retained records as they are read, because they may not fit uncompressed.
+    fn filter_parts(
+        &mut self,
+        batch: RecordBatch<'_>,
+        mut judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+    ) -> Result<Filtered, BatchError> {
+        self.scratch = Decompressor::new();
+        batch.visit_parts(&mut |records| judge(records, &mut self.stays))?;
+        self.kept_count = self.stays.iter().map(|it| u32::from(*it)).sum();
+        let (kept, removed) = (
+            self.kept_count,
+            batch.header().record_count - self.kept_count,
+        );
+        if kept == 0 || removed == 0 {
+            return Ok(Filtered { kept, removed });
+        }
+        self.kept_as = batch.compression();
+        compress_stream(self.kept_as, &mut self.kept, |out| {
+            batch.visit_parts(&mut |mut records| {
+                for position in records.positions() {
+                    let ahead = records.ahead();
+                    let record = records.next().expect("the record was seen by the filter")?;
+                    if self.stays[position as usize] {
+                        self.max_timestamp = self.max_timestamp.max(record.timestamp);
+                        let written = out.write_all(&ahead[..ahead.len() - records.ahead().len()]);
+                        written.map_err(|error| malformed(batch.compression(), error))?;
+                    }
+                }
+                Ok(())
+            })
+        })?;
+        match self.kept.len() <= FILTER_LIMIT {
+            true => Ok(Filtered { kept, removed }),
+            false => Err(CompressionError::TooLarge {
+                limit: FILTER_LIMIT,
+            }
+            .into()),
+        }
+    }
+
     fn compressed(&mut self, compression: Compression) -> Result<(Compression, &[u8]), BatchError> {
-        if compression == Compression::None {
+        if compression == self.kept_as {
             return Ok((compression, &self.kept));
         }
         self.compressed.clear();
@@ -127,5 +176,67 @@ impl BatchFilter {
             true => (compression, &self.compressed),
             false => (Compression::None, &self.kept),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+    use crate::{BatchBuilder, BatchSpec, FRAME_HEADER_LEN, LogId};
+
+    #[test]
+    fn parts_give_the_same_results_as_the_whole_batch() {
+        for compression in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
+            let (mut builder, mut frame) = (BatchBuilder::new(), bytes::BytesMut::new());
+            for (time, len) in (1..).zip([5, 700_000, 2_500_000, 0, 900_000, 7]) {
+                builder
+                    .append(
+                        Some(&b"k"[..]),
+                        Some(&vec![7; len][..]),
+                        [],
+                        Timestamp(time),
+                    )
+                    .unwrap();
+            }
+            let spec = BatchSpec {
+                compression,
+                ..BatchSpec::default()
+            };
+            builder
+                .build_frame(LogId::default(), &spec, &mut frame)
+                .unwrap();
+            let bytes = &frame[FRAME_HEADER_LEN..];
+            let batch =
+                RecordBatch::check(&bytes[..BatchHeader::parse(bytes).unwrap().len]).unwrap();
+            let (mut one, mut other) = (Decompressor::new(), Decompressor::new());
+            let whole = batch.unpack(&mut one, FILTER_LIMIT).unwrap();
+            assert_eq!(batch.survey_in_parts(), Ok(whole.survey().unwrap()));
+
+            let (mut filter, mut out) = (BatchFilter::default(), Vec::new());
+            let filtered = filter.filter_parts(batch, |records, stays| {
+                stays.extend(records.map(|it| it.unwrap().timestamp.0 % 2 == 1));
+                Ok(())
+            });
+            assert_eq!(
+                filtered,
+                Ok(Filtered {
+                    kept: 3,
+                    removed: 3
+                })
+            );
+            assert_eq!(
+                filter
+                    .write(batch.header(), &mut out)
+                    .unwrap()
+                    .max_timestamp,
+                Timestamp(5)
+            );
+            let kept = RecordBatch::check(&out)
+                .unwrap()
+                .records(&mut other, FILTER_LIMIT)
+                .unwrap();
+            assert!(kept.eq(whole.records().step_by(2)), "{compression}");
+        }
     }
 }

@@ -13,6 +13,7 @@ mod compression;
 mod filter;
 mod header;
 mod marker;
+mod parts;
 mod recompress;
 mod record;
 mod slice;

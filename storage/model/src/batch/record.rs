@@ -162,6 +162,21 @@ impl<'a> Records<'a> {
         self.bytes
     }
 
+    /// Declares that the bytes hold only the records at these positions of the batch.
+    pub(super) fn numbered(self, positions: std::ops::Range<u32>) -> Self {
+        Self {
+            index: positions.start,
+            count: positions.end,
+            next_delta: positions.start,
+            ..self
+        }
+    }
+
+    /// Returns the positions of the remaining records in the batch.
+    pub(super) fn positions(&self) -> std::ops::Range<u32> {
+        self.index..self.count
+    }
+
     fn read(&mut self) -> Result<Record<'a>, &'static str> {
         let stored = StoredRecord::read(&mut self.bytes)?;
         let created = stored.timestamp(self.base_timestamp);

@@ -71,6 +71,26 @@ impl<'a> RecordBatch<'a> {
             records: self.uncompressed(scratch, limit)?,
         })
     }
+
+    /// Like [`Unpacked::survey`], for records that are too large to decompress at once.
+    ///
+    /// # Errors
+    /// The records are malformed, or too large even to be read in parts.
+    pub fn survey_in_parts(&self) -> Result<RecordSummary, BatchError> {
+        let mut all = RecordSummary::of_part(&self.header, 0..0, &[])?;
+        self.visit_parts(&mut |records| {
+            let part = RecordSummary::of_part(&self.header, records.positions(), records.ahead())?;
+            let earliest = [all.earliest, part.earliest]
+                .into_iter()
+                .filter(|it| *it != Timestamp::NONE);
+            all.earliest = earliest.min().unwrap_or(Timestamp::NONE);
+            all.latest = all.latest.max(part.latest);
+            all.any_timeless |= part.any_timeless;
+            all.any_keyless |= part.any_keyless;
+            Ok(())
+        })?;
+        Ok(all)
+    }
 }
 
 impl Unpacked<'_> {
@@ -116,11 +136,19 @@ impl Unpacked<'_> {
 
 impl RecordSummary {
     /// Validates and summarizes uncompressed records.
-    pub(crate) fn of(header: &BatchHeader, mut records: &[u8]) -> Result<Self, BatchError> {
+    pub(crate) fn of(header: &BatchHeader, records: &[u8]) -> Result<Self, BatchError> {
+        Self::of_part(header, 0..header.record_count, records)
+    }
+
+    fn of_part(
+        header: &BatchHeader,
+        positions: std::ops::Range<u32>,
+        mut records: &[u8],
+    ) -> Result<Self, BatchError> {
         let none = Timestamp::NONE;
         let (mut earliest, mut latest) = (Timestamp(i64::MAX), none);
         let (mut any_timeless, mut any_keyless) = (false, false);
-        for index in 0..header.record_count {
+        for index in positions {
             let record = StoredRecord::read(&mut records);
             let record = record.map_err(|what| BatchError::Record { index, what })?;
             if i64::from(record.offset_delta) != i64::from(index) {

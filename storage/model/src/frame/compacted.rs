@@ -23,7 +23,7 @@ impl FrameFilter {
     pub fn filter(
         &mut self,
         frame: &Frame<'_>,
-        judge: impl FnOnce(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
         self.batches.filter(frame.batch(), judge)
     }

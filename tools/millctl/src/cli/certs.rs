@@ -13,7 +13,6 @@ use serde::Serialize;
 use super::exit::{Exit, Failure};
 use super::output::{Output, table};
 use crate::cluster::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
-use crate::cluster::local::parse_cluster_id;
 
 #[derive(Debug, Args)]
 pub(super) struct Certs {
@@ -24,7 +23,7 @@ pub(super) struct Certs {
     /// if omitted.
     ///
     /// To grow a single broker into a cluster, use the id shown by `millctl cluster describe`.
-    #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true)]
+    #[arg(long, value_name = "ID", value_parser = millrace_security::cluster_id::parse, allow_hyphen_values = true)]
     cluster_id: Option<ClusterId>,
     /// The node.id of each broker to create a certificate for, such as 1,2,3.
     #[arg(long, value_name = "IDS", value_delimiter = ',', required = true)]

@@ -158,6 +158,9 @@ pub(super) async fn run(
     let outcome = sending.send_all(topic.max_message_bytes as usize).await;
     telling.abort();
     sending.progress.finish_and_clear();
+    if let Some(warning) = sending.text.blank_warning() {
+        note(&format!("warning: {warning}"));
+    }
     let report = sending.report(started.elapsed());
     if let Err(failure) = outcome {
         return Err(sending.with_count(topic::named(&topic, failure), &report));

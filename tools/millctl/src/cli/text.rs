@@ -2,6 +2,7 @@
 //! mistakes with their line numbers.
 
 use bytes::Bytes;
+use millrace_console::sentences::counted;
 
 use super::exit::{Exit, Failure};
 use super::lines::{Block, text_of};
@@ -22,6 +23,8 @@ pub(super) struct Form {
 pub(super) struct TextLines {
     form: Form,
     has_warned: bool,
+    /// The number of blank lines that became records.
+    blank_records: u64,
     /// The number of the first line in the current run of blank, keyless lines.
     blank: Option<u64>,
 }
@@ -34,6 +37,7 @@ impl TextLines {
         Self {
             form,
             has_warned: false,
+            blank_records: 0,
             blank: None,
         }
     }
@@ -69,6 +73,13 @@ impl TextLines {
         )))
     }
 
+    /// Returns a warning if blank lines have become records.
+    pub(super) fn blank_warning(&self) -> Option<String> {
+        let count = counted(self.blank_records, "blank line");
+        (self.blank_records > 0)
+            .then(|| format!("the records include {count}; `grep '\\S'` removes such lines"))
+    }
+
     /// Returns a line's key and value.
     ///
     /// With a key separator, blank lines are skipped at the end of the input, where editors leave
@@ -79,6 +90,7 @@ impl TextLines {
             false => text_of(bytes),
         };
         let Some(separator) = &self.form.separator else {
+            self.blank_records += u64::from(!self.form.is_binary && bytes.trim_ascii().is_empty());
             return Ok(Some((None, bytes)));
         };
         let split = split_key(&bytes, separator.as_bytes());

@@ -17,10 +17,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::alphabet::URL_SAFE;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use millrace_model::{BrokerId, ClusterId};
+use millrace_model::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
@@ -290,40 +287,10 @@ fn explained(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Parses a cluster ID.
-///
-/// # Errors
-/// A message that describes the expected format.
-pub fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
-    // Like Java, accept padding and unused bits that are set, which occur in widely copied ids.
-    let lenient = GeneralPurposeConfig::new()
-        .with_decode_allow_trailing_bits(true)
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent);
-    let kafka_form = || {
-        let bytes = GeneralPurpose::new(&URL_SAFE, lenient).decode(text).ok()?;
-        bytes.try_into().ok().map(ClusterId)
-    };
-    text.parse().ok().or_else(kafka_form).ok_or_else(|| {
-        "expected a cluster id of 32 hexadecimal digits, or the 22 characters of Kafka's CLUSTER_ID".to_owned()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-
-    #[test]
-    fn a_cluster_id_has_two_forms() {
-        for text in [
-            "1f".repeat(16).as_str(),
-            "Hx8fHx8fHx8fHx8fHx8fHw",
-            "Hx8fHx8fHx8fHx8fHx8fHx==",
-        ] {
-            assert_eq!(parse_cluster_id(text), Ok(ClusterId([0x1f; 16])), "{text}");
-        }
-        assert!(parse_cluster_id("Hx8f").is_err());
-    }
 
     #[test]
     fn a_cluster_is_made_once_and_found_again() {

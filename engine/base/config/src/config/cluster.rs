@@ -6,9 +6,6 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use base64::Engine as _;
-use base64::alphabet::URL_SAFE;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use millrace_model::{BrokerId, ClusterId};
 use millrace_net::tls::PeerFiles;
 use millrace_replication::cluster::MAX_REPLICAS;
@@ -103,25 +100,12 @@ impl Setting for Option<ClusterId> {
         if is_none(text) {
             return Ok(None);
         }
-        let id = text.parse().ok().or_else(|| kafka_cluster_id(text));
-        id.map(Some).ok_or(
-            "the 32 hexadecimal digits that `millctl certs` was given or generated, the 22 characters of `kafka-storage.sh random-uuid`, or none".into(),
-        )
+        Ok(Some(millrace_security::cluster_id::parse(text)?))
     }
 
     fn text(&self) -> String {
         self.map_or_else(|| "none".to_owned(), |id| id.to_string())
     }
-}
-
-/// Parses 16 bytes in URL-safe base64. Like Java, it accepts padding and unused bits that are set,
-/// both of which occur in widely copied IDs.
-fn kafka_cluster_id(text: &str) -> Option<ClusterId> {
-    let lenient = GeneralPurposeConfig::new()
-        .with_decode_allow_trailing_bits(true)
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent);
-    let bytes = GeneralPurpose::new(&URL_SAFE, lenient).decode(text).ok()?;
-    bytes.try_into().ok().map(ClusterId)
 }
 
 /// A rack name, or `none`.

@@ -5,6 +5,8 @@
 //! unknown name that looks like such a setting. The broker therefore never starts with less
 //! security than requested.
 
+use millrace_model::MAX_BATCH_LEN;
+
 use super::error::{ConfigError, Source};
 use super::hints::{asks_for_protection, closest_key, closest_protection};
 use super::keys::KEYS;
@@ -130,6 +132,46 @@ pub(super) fn refuse_placeholders(layer: &Layer, entries: &[SourcedValue], repor
             report.reject(stated.refused(why));
         }
     }
+}
+
+/// Lowers a `message.max.bytes` that Kafka accepts but no frame can hold.
+pub(super) fn cap_batch_size(layer: &mut Layer, report: &mut Report) {
+    const KEY: &str = "message.max.bytes";
+    let stated = layer.winner(KEY);
+    if stated
+        .text
+        .parse::<i32>()
+        .is_ok_and(|it| i64::from(it) > MAX_BATCH_LEN as i64)
+    {
+        report.remark(format!(
+            "{KEY} is lowered to {MAX_BATCH_LEN}, the size of the largest batch"
+        ));
+        layer.replace(KEY, stated.with_text(MAX_BATCH_LEN.to_string()));
+    }
+}
+
+/// Omits the expected claims if OAUTHBEARER is one of several mechanisms and has no keys. Kafka then
+/// accepts unsigned tokens and Millrace accepts none, so neither checks these claims.
+pub(super) fn without_unused_claims<'a>(
+    entries: &'a [SourcedValue],
+    report: &mut Report,
+) -> Vec<&'a SourcedValue> {
+    let is_among_others = |it: &SourcedValue| {
+        it.name.ends_with("sasl.enabled.mechanisms")
+            && it.text.contains("OAUTHBEARER")
+            && it.text.contains(',')
+    };
+    let is_off = entries.iter().any(is_among_others)
+        && !entries
+            .iter()
+            .any(|it| it.name.contains("sasl.oauthbearer.jwks."));
+    let (unused, used): (Vec<_>, _) = entries
+        .iter()
+        .partition(|it| is_off && it.name.contains("sasl.oauthbearer.expected."));
+    for stated in unused {
+        report.explain("OAUTHBEARER has no keys and stays off", &stated.name);
+    }
+    used
 }
 
 fn meaning(name: &str, text: &str) -> Result<Meaning, String> {

@@ -289,7 +289,7 @@ settings! {
     /// Time after which an unresponsive voter is replaced by another broker, if one is available. 0
     /// disables replacement.
     controller_quorum_voter_replace: Period = "controller.quorum.voter.replace.ms", "300000", Live;
-    /// The cluster ID, as 32 hexadecimal digits or in Kafka's form of 22 characters. Use none for a
+    /// The cluster ID, as 32 hexadecimal digits or as any text that Kafka accepts. Use none for a
     /// standalone broker, which generates its own.
     cluster_id: Option<ClusterId> = "cluster.id", "none", Restart;
     /// Host and port advertised to other brokers and native clients. With none, the broker uses its

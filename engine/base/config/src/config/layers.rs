@@ -137,7 +137,8 @@ impl Layers {
                 "the configuration file {path} is empty, so the defaults apply"
             ));
         }
-        for stated in self.images.general(&mut report).iter().chain(&self.entries) {
+        let entries = from_kafka::without_unused_claims(&self.entries, &mut report);
+        for stated in self.images.general(&mut report).iter().chain(entries) {
             from_kafka::apply(stated, &mut layer, &mut report);
         }
         let table = Table::of(&mut layer, &mut report);
@@ -147,6 +148,7 @@ impl Layers {
         from_kafka::refuse_placeholders(&layer, &self.entries, &mut report);
         let quorum = quorum::resolve(&mut layer, &table, &mut report);
         directories::resolve(&mut layer, &mut report);
+        from_kafka::cap_batch_size(&mut layer, &mut report);
         let mut config = Config::parse(&layer, &mut report);
         config.derives_peer_keys = quorum.derives_peer_keys;
         config.kafka_cluster_id = quorum.kafka_cluster_id;

@@ -1,21 +1,18 @@
 //! `ssl.principal.mapping.rules`: maps certificate subjects to shorter user names.
 //!
 //! Rules are `RULE:pattern/replacement/[LU]` or `DEFAULT`, separated by commas. The first rule
-//! whose pattern matches the whole name applies. Patterns are matched in linear time, so Java's
-//! backreferences and look-around are not supported.
+//! whose pattern matches the whole name applies.
 
 use std::fmt;
 use std::str::FromStr;
 
-use regex::{Captures, Regex, RegexBuilder};
+use regex::Captures;
 
+use super::pattern::Pattern;
 use crate::Principal;
 
 /// Maximum number of rules.
 pub const MAX_RULES: usize = 100;
-
-/// Maximum bytes of a compiled pattern.
-const MAX_PATTERN_SIZE: usize = 1 << 20;
 
 /// Maps certificate subjects to principals. Two mappings are equal if their rules have the same
 /// text.
@@ -30,7 +27,7 @@ enum Rule {
     /// Keeps the name unchanged.
     Default,
     Replace {
-        pattern: Regex,
+        pattern: Pattern,
         replacement: String,
         case: Case,
     },
@@ -150,12 +147,9 @@ impl Rule {
             Some(b'U') => (Case::Upper, &rest[1..]),
             _ => (Case::Kept, rest),
         };
-        let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_PATTERN_SIZE).build();
-        // Compiled alone first, because unbalanced parentheses would escape the anchors.
-        let compiled = compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$")));
-        let compiled = compiled.map_err(|error| MappingError::Pattern {
+        let compiled = Pattern::new(pattern).map_err(|why| MappingError::Pattern {
             pattern: pattern.to_owned(),
-            why: reason(&error),
+            why,
         })?;
         let rule = Self::Replace {
             pattern: compiled,
@@ -180,21 +174,6 @@ impl Rule {
             Case::Lower => name.to_lowercase(),
             Case::Upper => name.to_uppercase(),
         })
-    }
-}
-
-/// Returns the reason for a pattern's error in one line.
-fn reason(error: &regex::Error) -> String {
-    let text = error.to_string();
-    // The lines before the last one repeat the pattern.
-    let last = text.lines().last().unwrap_or_default();
-    match last.trim_start_matches("error: ") {
-        reason if reason.starts_with("look-around") => {
-            "look-ahead and look-behind are not supported; match that text outside the \
-             capture group instead, as in ^CN=([^,]*),.*$"
-                .to_owned()
-        }
-        reason => reason.to_owned(),
     }
 }
 
@@ -275,7 +254,16 @@ mod tests {
     }
 
     #[test]
-    fn look_ahead_is_refused_in_one_line_with_an_alternative() {
+    fn dashes_and_leading_look_aheads_work_as_in_java() {
+        let rule = r"RULE:^(?=.*,O=[(|x])CN=(?!broker|root)([\w-.]+),.*$/$1/L";
+        assert_eq!(mapped(rule, "CN=App-1.a,O=x").as_deref(), Some("app-1.a"));
+        for subject in ["CN=broker-1,O=x", "CN=root,O=x", "CN=app,O=y", "CN=a+b,O=x"] {
+            assert_eq!(mapped(rule, subject), None, "{subject}");
+        }
+    }
+
+    #[test]
+    fn other_look_ahead_is_refused_in_one_line_with_an_alternative() {
         let error = PrincipalMapping::parse("RULE:^CN=(.*?)(?=,).*$/$1/").unwrap_err();
         let error = error.to_string();
         assert!(
@@ -325,7 +313,15 @@ mod tests {
             let refused = PrincipalMapping::parse(malformed).unwrap_err();
             assert!(matches!(refused, MappingError::Malformed(_)), "{malformed}");
         }
-        for pattern in ["RULE:(/a/", "RULE:(?=a)/a/", "RULE:(a{1000}){1000}/a/"] {
+        for pattern in [
+            "RULE:(/a/",
+            "RULE:.*(?=a)/a/",
+            "RULE:(?!a)b|a/a/",
+            "RULE:a(?=a)*/a/",
+            "RULE:(?=(a))a/$1/",
+            "RULE:(?<=a)/a/",
+            "RULE:(a{1000}){1000}/a/",
+        ] {
             let refused = PrincipalMapping::parse(pattern).unwrap_err();
             assert!(matches!(refused, MappingError::Pattern { .. }), "{pattern}");
         }

@@ -9,6 +9,7 @@
 
 mod mapping;
 mod name;
+mod pattern;
 mod usage;
 mod x509;
 

@@ -4,10 +4,6 @@ use std::fmt;
 
 use millrace_replication::cluster::ScramMechanism;
 
-/// Minimum `connections.max.reauth.ms`. kafkajs re-authenticates when less than 10 s remain, so a
-/// short lifetime would make it do so before every request.
-const LEAST_LIFETIME_MS: u64 = 60_000;
-
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mechanism {
@@ -23,14 +19,6 @@ pub enum Mechanism {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslSettings {
     max_lifetime_ms: Option<u64>,
-}
-
-/// An error in the SASL settings.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SettingsError {
-    /// The session lifetime is so short that clients would re-authenticate constantly.
-    #[error("connections.max.reauth.ms={0}: must be 0 (no limit) or at least {LEAST_LIFETIME_MS}")]
-    ShortLifetime(u64),
 }
 
 impl Mechanism {
@@ -76,16 +64,11 @@ impl fmt::Display for Mechanism {
 impl SaslSettings {
     /// Creates the settings. Sessions last for `connections.max.reauth.ms`, or as long as the
     /// connection if that is 0.
-    ///
-    /// # Errors
-    /// The lifetime is too short.
-    pub fn new(max_reauth_ms: u64) -> Result<Self, SettingsError> {
-        if (1..LEAST_LIFETIME_MS).contains(&max_reauth_ms) {
-            return Err(SettingsError::ShortLifetime(max_reauth_ms));
-        }
-        Ok(Self {
+    #[must_use]
+    pub fn new(max_reauth_ms: u64) -> Self {
+        Self {
             max_lifetime_ms: Some(max_reauth_ms).filter(|lifetime| *lifetime > 0),
-        })
+        }
     }
 
     /// Returns the session lifetime: the shorter of the setting and the credential's remaining
@@ -108,12 +91,12 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_that_clients_could_not_bear_are_refused() {
+    fn the_shorter_lifetime_applies() {
         let with = SaslSettings::new;
-        assert_eq!(with(59_999), Err(SettingsError::ShortLifetime(59_999)));
-        assert_eq!(with(0).unwrap().lifetime_ms(None), None);
-        assert_eq!(with(0).unwrap().lifetime_ms(Some(5)), Some(5));
-        let bounded = with(60_000).unwrap();
+        assert_eq!(with(5_000).lifetime_ms(None), Some(5_000));
+        assert_eq!(with(0).lifetime_ms(None), None);
+        assert_eq!(with(0).lifetime_ms(Some(5)), Some(5));
+        let bounded = with(60_000);
         assert_eq!(bounded.lifetime_ms(Some(90_000)), Some(60_000));
         assert_eq!(bounded.lifetime_ms(Some(5)), Some(5));
     }

@@ -40,7 +40,7 @@ pub use check::{CheckedPassword, JaasCheck, PasswordCheck};
 pub use delegated::{DelegationVerifier, TokenLogin};
 pub use exchange::LoginFailure;
 pub use jaas::JaasUsers;
-pub use mechanism::{Mechanism, SaslSettings, SettingsError};
+pub use mechanism::{Mechanism, SaslSettings};
 pub use password::GoodPasswords;
 pub use scram::{Decoy, NONCE_LEN};
 pub use session::{

@@ -10,7 +10,7 @@ use millrace_kafka::{
 };
 use millrace_operations::operations::rules;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::Acl;
+use millrace_replication::cluster::{Acl, AclFilter};
 use millrace_security::rules::{created_acl, deleted_filter, described_filter};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
@@ -90,20 +90,29 @@ pub(crate) async fn delete_acls(
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     let filters: Vec<_> = request.filters.iter().map(deleted_filter).collect();
-    let legal = filters.iter().flatten().cloned().collect();
-    let removed = rules::exchange(shard, &context.caller(), legal, Vec::new()).await;
-    let (mut removed, refused) = match removed {
-        Ok(removed) => (removed.into_iter(), Ok(())),
-        Err(refusal) => (Vec::new().into_iter(), Err(refusal)),
-    };
+    let legal: Vec<_> = filters.iter().flatten().cloned().collect();
+    let mut removed = Vec::with_capacity(legal.len());
+    for run in AclFilter::runs(&legal) {
+        match rules::exchange(shard, &context.caller(), run.to_vec(), Vec::new()).await {
+            Ok(acls) => removed.extend(acls.into_iter().map(Ok)),
+            Err(refusal) => {
+                removed.resize(legal.len(), Err(refusal));
+                break;
+            }
+        }
+    }
+    let mut removed = removed.into_iter();
     let results = filters.into_iter().map(|filter| {
         // `removed` has entries for valid filters only.
-        let found = filter.is_ok().then(|| removed.next()).flatten();
-        let (error_code, error_message) = told(filter.and_then(|_| refused.clone()));
+        let (acls, outcome) = match filter.and_then(|_| removed.next().transpose()) {
+            Ok(acls) => (acls.unwrap_or_default(), Ok(())),
+            Err(refusal) => (Vec::new(), Err(refusal)),
+        };
+        let (error_code, error_message) = told(outcome);
         DeleteAclsFilterResult {
             error_code,
             error_message,
-            matching_acls: found.into_iter().flatten().map(removed_acl).collect(),
+            matching_acls: acls.into_iter().map(removed_acl).collect(),
         }
     });
     DeleteAclsResponse {

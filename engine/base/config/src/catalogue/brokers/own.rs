@@ -19,7 +19,7 @@ pub(super) const FAMILIES: &[Family] = &[
             string("broker.rack"),
             int("broker.session.timeout.ms").is("9000"),
             long("connections.max.idle.ms").is("600000"),
-            long("connections.max.reauth.ms").is("0").from(0).says("Time after which a client must re-authenticate: at least one minute, or 0 for no re-authentication."),
+            long("connections.max.reauth.ms").is("0").from(0).says("Time after which a client must re-authenticate, or 0 for no re-authentication."),
             list("controller.quorum.voters").is(""),
             int("default.replication.factor").is("1"),
             long("delegation.token.expiry.time.ms").is("86400000").from(1),

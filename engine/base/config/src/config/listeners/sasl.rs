@@ -19,8 +19,8 @@ const SERVER_SECTION: &str = "KafkaServer";
 /// Sections with users that a file shared with ZooKeeper has.
 const ZOOKEEPER_SECTIONS: [&str; 2] = ["Server", "QuorumServer"];
 
-/// The shortest session lifetime. Clients would otherwise re-authenticate constantly.
-const LEAST_REAUTH_MS: u64 = 60_000;
+/// KafkaJS re-authenticates before every request while less than this remains of its session.
+const SHORT_REAUTH_MS: u64 = 10_000;
 
 type Users = BTreeMap<String, Password>;
 
@@ -172,10 +172,10 @@ pub(super) fn max_reauth_ms(scope: Scope<'_>, report: &mut Report) -> Option<u64
     }
     let lifetimes = stated.iter().filter_map(|it| it.text.parse::<u64>().ok());
     let shortest = lifetimes.filter(|ms| *ms > 0).min()?;
-    if shortest < LEAST_REAUTH_MS {
+    if shortest <= SHORT_REAUTH_MS {
         report.remark(format!(
-            "{SETTING} is raised to its minimum, {LEAST_REAUTH_MS}"
+            "{SETTING} is so short that some clients re-authenticate before every request"
         ));
     }
-    Some(shortest.max(LEAST_REAUTH_MS))
+    Some(shortest)
 }

@@ -564,7 +564,7 @@ fn protection_that_would_not_be_given_refuses_the_start() {
         ),
         ("sasl.server.max.receive.size=1024", "", "cannot be obeyed"),
         (
-            "ssl.principal.mapping.rules=RULE:(?=a)/b/",
+            "ssl.principal.mapping.rules=RULE:.*(?=a)/b/",
             "",
             "ssl.principal.mapping.rules",
         ),
