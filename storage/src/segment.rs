@@ -185,6 +185,17 @@ impl Segment {
         }
     }
 
+    /// Returns the time from which `local.retention.ms` counts. A record from the future must not
+    /// keep this segment and all later ones on the disk, so the segment's own age then counts.
+    pub(crate) fn local_retention_start(&self, now: Timestamp) -> Timestamp {
+        const CLOCK_SKEW_MS: i64 = 60_000;
+        match &self.stage {
+            _ if self.youngest().0 <= now.0.saturating_add(CLOCK_SKEW_MS) => self.youngest(),
+            Stage::Sealed { sealed_at, .. } => *sealed_at,
+            Stage::Open | Stage::Closed(_) => self.created,
+        }
+    }
+
     /// Returns the largest record timestamp. Without timestamps, returns the seal time, or the
     /// creation time if unsealed.
     fn youngest(&self) -> Timestamp {

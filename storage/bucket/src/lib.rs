@@ -11,13 +11,15 @@ mod health;
 mod options;
 mod probe;
 mod providers;
+mod renewal;
 mod requests;
 mod service;
 mod slots;
 mod store;
+mod write_pacing;
 
 pub use bytes::Bytes;
-pub use options::{Credentials, OpenError, StoreOptions};
+pub use options::{Credentials, Encryption, OpenError, StoreOptions};
 pub use store::{Store, StoreThreads};
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

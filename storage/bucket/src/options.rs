@@ -10,7 +10,8 @@ pub struct StoreOptions {
     /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://ACCOUNT/CONTAINER/PREFIX` or
     /// `file:///DIRECTORY`.
     pub url: String,
-    /// The address of the service, if it is not the provider's default.
+    /// The address of the service, if it is not the provider's default. For S3, `{bucket}` in the
+    /// host selects virtual-hosted addresses.
     pub endpoint: Option<String>,
     /// The S3 region.
     pub region: Option<String>,
@@ -18,6 +19,17 @@ pub struct StoreOptions {
     pub ca_file: Option<PathBuf>,
     /// The source of credentials.
     pub credentials: Credentials,
+    /// The server-side encryption that uploads to S3 request.
+    pub encryption: Option<Encryption>,
+}
+
+/// The values of S3's encryption headers.
+#[derive(Clone, Debug)]
+pub struct Encryption {
+    /// `AES256` or `aws:kms`.
+    pub algorithm: &'static str,
+    /// The KMS key, if it is not the account's default.
+    pub key: Option<String>,
 }
 
 /// The only source from which credentials are taken.

@@ -13,6 +13,7 @@ use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use crate::checksums::Checksums;
 use crate::credentials::{Variables, read};
+use crate::renewal::with_fallback;
 use crate::service::Service;
 use crate::{Credentials, OpenError, StoreOptions};
 
@@ -21,6 +22,9 @@ type Client = Arc<dyn ObjectStore>;
 /// The file in the home directory that the GCS builder prefers to the instance's credentials.
 const GCLOUD_LOGIN: &str = ".config/gcloud/application_default_credentials.json";
 
+/// In an S3 endpoint, the place of the bucket in a virtual-hosted address.
+const BUCKET: &str = "{bucket}";
+
 /// Builds a client. It reads local files, but makes no request.
 pub(crate) fn open(options: &StoreOptions) -> Result<Service, OpenError> {
     // This fails only if a provider is already installed.
@@ -28,7 +32,7 @@ pub(crate) fn open(options: &StoreOptions) -> Result<Service, OpenError> {
     let (scheme, rest) = options.url.split_once("://").unwrap_or_default();
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     match scheme {
-        "s3" => Ok(Service::new(s3(options, bucket)?, prefix)),
+        "s3" => s3(options, bucket, prefix),
         "gs" => Ok(Service::new(gcs(options, bucket)?, prefix)),
         "az" => {
             let (container, prefix) = prefix.split_once('/').unwrap_or((prefix, ""));
@@ -40,22 +44,83 @@ pub(crate) fn open(options: &StoreOptions) -> Result<Service, OpenError> {
     }
 }
 
-fn s3(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
-    use AmazonS3ConfigKey as Key;
-    let mut builder = AmazonS3Builder::new()
-        .with_bucket_name(bucket)
-        .with_client_options(http(options)?)
-        .with_retry(no_retries());
-    builder = match &options.endpoint {
-        Some(endpoint) => builder.with_endpoint(endpoint),
-        // Amazon's wildcard certificate does not cover names with dots.
-        None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
-    };
-    if let Some(region) = &options.region {
-        builder = builder.with_region(region);
-    }
+fn s3(options: &StoreOptions, bucket: &str, prefix: &str) -> Result<Service, OpenError> {
+    const INVALID: &str = "the options are invalid";
     let variables = Variables::of(&options.credentials)?;
-    builder = match options.credentials {
+    let mut builder = s3_addresses(options, bucket, &variables)?.with_retry(no_retries());
+    if let Some(encryption) = &options.encryption {
+        let key = |name: &str| name.parse().expect("the library has this option");
+        builder = builder.with_config(key("aws_server_side_encryption"), encryption.algorithm);
+        if let Some(id) = &encryption.key {
+            builder = builder.with_config(key("aws_sse_kms_key_id"), id);
+        }
+    }
+    let options = &StoreOptions {
+        endpoint: options
+            .endpoint
+            .as_ref()
+            .map(|it| it.replace(BUCKET, bucket)),
+        ..options.clone()
+    };
+    builder = s3_credentials(builder, options, &variables)?.with_client_options(http(options)?);
+    if let Some(http) = http_for_tokens(options)? {
+        let source = built(builder.clone().with_client_options(http).build(), INVALID)?;
+        builder = builder.with_credentials(with_fallback(source.credentials()));
+    }
+    let mut service = Service::new(built(builder.clone().build(), INVALID)?, prefix);
+    service.single_deletes = Some(built(
+        builder.with_disable_bulk_delete(true).build(),
+        INVALID,
+    )?);
+    Ok(service)
+}
+
+/// Selects the region, and the addresses of S3 and STS.
+fn s3_addresses(
+    options: &StoreOptions,
+    bucket: &str,
+    variables: &Variables,
+) -> Result<AmazonS3Builder, OpenError> {
+    let mut region = options.region.clone();
+    let has_role = matches!(
+        options.credentials,
+        Credentials::WebIdentity | Credentials::Container
+    );
+    // The platform's region does not apply to another vendor's store.
+    if region.is_none() && (options.endpoint.is_none() || has_role) {
+        region = variables
+            .optional("AWS_REGION")?
+            .or(variables.optional("AWS_DEFAULT_REGION")?);
+    }
+    let region = region.as_deref().unwrap_or("us-east-1");
+    let domain = match region.starts_with("cn-") {
+        true => format!("{region}.amazonaws.com.cn"),
+        false => format!("{region}.amazonaws.com"),
+    };
+    let endpoint = match &options.endpoint {
+        Some(endpoint) => endpoint.clone(),
+        // Amazon's wildcard certificate does not cover names with dots.
+        None if bucket.contains('.') => format!("https://s3.{domain}"),
+        None => format!("https://{BUCKET}.s3.{domain}"),
+    };
+    let sts = variables
+        .optional("AWS_ENDPOINT_URL_STS")?
+        .unwrap_or_else(|| format!("https://sts.{domain}"));
+    Ok(AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_region(region)
+        .with_virtual_hosted_style_request(endpoint.contains(BUCKET))
+        .with_endpoint(endpoint.replace(BUCKET, bucket))
+        .with_config(AmazonS3ConfigKey::StsEndpoint, sts))
+}
+
+fn s3_credentials(
+    mut builder: AmazonS3Builder,
+    options: &StoreOptions,
+    variables: &Variables,
+) -> Result<AmazonS3Builder, OpenError> {
+    use AmazonS3ConfigKey as Key;
+    Ok(match options.credentials {
         Credentials::Anonymous => builder
             .with_http_connector(Checksums::default())
             .with_skip_signature(true)
@@ -90,8 +155,7 @@ fn s3(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
             }
         }
         Credentials::Instance => builder,
-    };
-    built(builder.build(), "the options are invalid")
+    })
 }
 
 fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
@@ -123,10 +187,12 @@ fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
         Credentials::Instance => builder,
         Credentials::WebIdentity | Credentials::Container => return Err(unsupported()),
     };
-    built(
-        builder.build(),
-        "the credentials are not the JSON key of a service account",
-    )
+    let why = "the credentials are not the JSON key of a service account; federation files are not supported";
+    if let Some(http) = http_for_tokens(options)? {
+        let source = built(builder.clone().with_client_options(http).build(), why)?;
+        builder = builder.with_credentials(with_fallback(source.credentials()));
+    }
+    Ok(built(builder.build(), why)?)
 }
 
 fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Client, OpenError> {
@@ -182,13 +248,31 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
         },
         Credentials::Container => return Err(unsupported()),
     };
-    built(
-        builder
-            .with_http_connector(checksums)
-            .with_credential_type(kind)
-            .build(),
-        "the account key or SAS token is malformed",
-    )
+    let mut builder = builder
+        .with_http_connector(checksums)
+        .with_credential_type(kind);
+    let why = "the account key or SAS token is malformed";
+    if let Some(http) = http_for_tokens(options)? {
+        let source = built(builder.clone().with_client_options(http).build(), why)?;
+        builder = builder.with_credentials(with_fallback(source.credentials()));
+    }
+    Ok(built(builder.build(), why)?)
+}
+
+/// Returns the options of the client that obtains tokens, or `None` if the credentials are static.
+fn http_for_tokens(options: &StoreOptions) -> Result<Option<ClientOptions>, OpenError> {
+    Ok(match options.credentials {
+        // These services use plain HTTP, so a proxy would see the tokens.
+        Credentials::Instance | Credentials::Container => Some(without_proxy(http(options)?)),
+        Credentials::WebIdentity => Some(http(options)?),
+        Credentials::Anonymous | Credentials::File(_) | Credentials::Environment => None,
+    })
+}
+
+/// Only a proxy that excludes every host disables the proxy of the environment.
+fn without_proxy(http: ClientOptions) -> ClientOptions {
+    http.with_proxy_url("http://127.0.0.1:0")
+        .with_proxy_excludes("*,0.0.0.0/0,::/0")
 }
 
 fn http(options: &StoreOptions) -> Result<ClientOptions, OpenError> {
@@ -204,10 +288,7 @@ fn http(options: &StoreOptions) -> Result<ClientOptions, OpenError> {
         }
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         if host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback()) {
-            // Only a proxy that excludes every host disables the proxy of the environment.
-            http = http
-                .with_proxy_url(endpoint)
-                .with_proxy_excludes("*,0.0.0.0/0,::/0");
+            http = without_proxy(http);
         }
     }
     if let Some(path) = &options.ca_file {
@@ -234,7 +315,7 @@ fn no_retries() -> RetryConfig {
 }
 
 /// Replaces errors other than the HTTP client's with `why`, because they may quote credentials.
-fn built(result: object_store::Result<impl ObjectStore>, why: &str) -> Result<Client, OpenError> {
+fn built<S>(result: object_store::Result<S>, why: &str) -> Result<Arc<S>, OpenError> {
     match result {
         Ok(client) => Ok(Arc::new(client)),
         Err(object_store::Error::Generic { source, .. }) if source.is::<reqwest::Error>() => {
@@ -284,6 +365,32 @@ mod tests {
             };
             let error = open(&options).err().unwrap().to_string();
             assert!(error.contains(why) && !error.contains("SESAME"), "{error}");
+        }
+    }
+
+    /// This builds no client.
+    #[test]
+    fn the_region_selects_the_domains_of_s3_and_sts() {
+        use AmazonS3ConfigKey::{Endpoint, StsEndpoint};
+        let values = [("AWS_REGION".to_owned(), "cn-north-1".to_owned())];
+        let variables = Variables::File("keys".into(), values.into());
+        for (region, domain) in [
+            (None, "cn-north-1.amazonaws.com.cn"),
+            (Some("eu-west-1"), "eu-west-1.amazonaws.com"),
+        ] {
+            let options = StoreOptions {
+                region: region.map(str::to_owned),
+                ..StoreOptions::default()
+            };
+            let builder = s3_addresses(&options, "b", &variables).unwrap();
+            assert_eq!(
+                builder.get_config_value(&Endpoint),
+                Some(format!("https://b.s3.{domain}"))
+            );
+            assert_eq!(
+                builder.get_config_value(&StsEndpoint),
+                Some(format!("https://sts.{domain}"))
+            );
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::directory::Directory;
 use crate::health::{Health, Kind, jittered};
 use crate::service::Service;
 use crate::slots::Slots;
+use crate::write_pacing::WritePacing;
 use crate::{OpenError, StoreOptions, lock, providers};
 
 const RETRIES: u32 = 2;
@@ -51,6 +52,7 @@ pub(crate) struct Requests {
     pub(crate) failed: Notify,
     backend: Mutex<Backend>,
     slots: Slots,
+    pacing: Option<WritePacing>,
 }
 
 impl Requests {
@@ -60,6 +62,7 @@ impl Requests {
             None => Backend::Service(providers::open(&options)?),
         };
         Ok(Self {
+            pacing: options.url.starts_with("gs://").then(WritePacing::default),
             options,
             health: Mutex::default(),
             failed: Notify::new(),
@@ -95,9 +98,11 @@ impl Requests {
                 Backend::Service(it) => it.put(key, parts.to_vec(), condition.clone()).await,
             }
         };
-        let version = self
-            .send(Kind::Put, Priority::Upload, Some(len), attempt)
-            .await?;
+        let write = self.send(Kind::Put, Priority::Upload, Some(len), attempt);
+        let version = match &self.pacing {
+            Some(pacing) => pacing.paced(key, write).await?,
+            None => write.await?,
+        };
         lock(&self.health).counters.bytes_written += len;
         Ok(version)
     }
@@ -193,7 +198,10 @@ impl Requests {
             )))
         });
         match &result {
-            Ok(_) | Err(BucketError::NotFound | BucketError::ConditionFailed) => {
+            Ok(_)
+            | Err(
+                BucketError::NotFound | BucketError::ConditionFailed | BucketError::Archived(_),
+            ) => {
                 lock(&self.health).succeeded(kind);
                 slot.succeeded();
             }

@@ -21,6 +21,8 @@ const RANGE_NOT_SATISFIABLE: u16 = 416;
 #[derive(Clone)]
 pub(crate) struct Service {
     client: Arc<dyn ObjectStore>,
+    /// A client that deletes one object at a time, for stores that lack bulk deletes.
+    pub(crate) single_deletes: Option<Arc<dyn ObjectStore>>,
     prefix: Arc<str>,
 }
 
@@ -28,6 +30,7 @@ impl Service {
     pub(crate) fn new(client: Arc<dyn ObjectStore>, prefix: &str) -> Self {
         Self {
             client,
+            single_deletes: None,
             prefix: prefix.into(),
         }
     }
@@ -97,14 +100,26 @@ impl Service {
     }
 
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
+        let deleted = match (
+            self.delete_with(&*self.client, keys).await,
+            &self.single_deletes,
+        ) {
+            (Err(error), Some(client)) if lacks_bulk_delete(&error) => {
+                self.delete_with(&**client, keys).await
+            }
+            (deleted, _) => deleted,
+        };
+        deleted.map_err(|it| translate(&it))
+    }
+
+    async fn delete_with(&self, client: &dyn ObjectStore, keys: &[String]) -> Result<(), Error> {
         let paths: Vec<_> = keys.iter().map(|key| self.path(key)).collect();
-        let mut results = self
-            .client
-            .delete_stream(Box::pin(stream::iter(paths).map(Ok)));
+        let mut results = client.delete_stream(Box::pin(stream::iter(paths).map(Ok)));
         while let Some(result) = results.next().await {
-            match result.map_err(|it| translate(&it)) {
-                Ok(_) | Err(BucketError::NotFound) => {}
-                Err(error) => return Err(error),
+            if let Err(error) = result
+                && translate(&error) != BucketError::NotFound
+            {
+                return Err(error);
             }
         }
         Ok(())
@@ -139,6 +154,18 @@ fn translate(error: &Error) -> BucketError {
     let describe = |status, code| format!("HTTP {status} {code}").trim_end().to_owned();
     match (error, response(error)) {
         (_, Some((_, "NoSuchBucket" | "ContainerNotFound"))) => no_bucket(),
+        (
+            _,
+            Some((status, code @ ("InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated"))),
+        ) => BucketError::Archived(describe(status, code)),
+        // Azure also reports these with the statuses of a failed condition.
+        (_, Some((status @ (409 | 412), code)))
+            if ["Immutable", "Lease", "Container", "Snapshot"]
+                .iter()
+                .any(|it| code.contains(it)) =>
+        {
+            BucketError::Denied(describe(status, code))
+        }
         (Error::NotFound { .. }, _) => BucketError::NotFound,
         (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => {
             BucketError::ConditionFailed
@@ -151,6 +178,12 @@ fn translate(error: &Error) -> BucketError {
         (_, Some((status, code))) => BucketError::Unavailable(describe(status, code)),
         (_, None) => BucketError::Unavailable(root_cause(error)),
     }
+}
+
+/// Returns whether a store rejects bulk deletes as such, or answers them in another form than S3.
+fn lacks_bulk_delete(error: &Error) -> bool {
+    matches!(response(error), Some((400 | 405 | 501, _)))
+        || error.to_string().contains("invalid DeleteObjects response")
 }
 
 fn no_bucket() -> BucketError {
@@ -170,6 +203,9 @@ fn response(error: &Error) -> Option<(u16, &str)> {
 /// Describes the innermost error, up to any query or markup, which may contain a token.
 pub(crate) fn root_cause(error: &(dyn StdError + 'static)) -> String {
     let text = causes(error).last().unwrap_or(error).to_string();
+    if text.contains("CaUsedAsEndEntity") {
+        return "the server's certificate is marked as a CA; issue one with basicConstraints=CA:FALSE".to_owned();
+    }
     text.chars()
         .take_while(|it| !"?<{\n".contains(*it))
         .take(QUOTED_CHARS)

@@ -77,8 +77,11 @@ impl<D: Disk> Log<D> {
         let mut found = Expired::default();
         for segment in state.segments.iter().take_while(|it| it.base < end) {
             bytes_left -= segment.bytes();
-            let is_due = retention::is_older(segment.facts().youngest, state.clock, keep_ms)
-                || keep_bytes.is_some_and(|keep| bytes_left >= keep);
+            let is_due = retention::is_older(
+                segment.local_retention_start(state.clock),
+                state.clock,
+                keep_ms,
+            ) || keep_bytes.is_some_and(|keep| bytes_left >= keep);
             if !segment.is_sealed() {
                 found.seal_last = match round {
                     Round::Due => false,
@@ -107,7 +110,12 @@ impl<D: Disk> Log<D> {
             .front()
             .filter(|it| it.base < it.end && it.end <= end)?;
         let keep = i64::try_from(state.settings.local_retention_limit_ms()?).ok()?;
-        Some(Timestamp(oldest.facts().youngest.0.saturating_add(keep)))
+        Some(Timestamp(
+            oldest
+                .local_retention_start(state.clock)
+                .0
+                .saturating_add(keep),
+        ))
     }
 
     /// Stores the latest head and evicts segments. A failure is retried later.

@@ -86,6 +86,11 @@ pub enum BucketError {
     /// The store rejected the credentials or their permissions.
     #[error("the store denied access: {0}")]
     Denied(String),
+    /// The object is in an archive storage class. Other objects are not affected.
+    #[error(
+        "the object is archived ({0}); restore it, and remove the lifecycle rule that archives objects"
+    )]
+    Archived(String),
     /// The store asked for fewer requests.
     #[error("the store is throttling requests")]
     Throttled,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_bucket::{Bytes, Credentials, Store, StoreOptions, StoreThreads};
-use millrace_config::config::{Config, StoreConfig, StoreCredentials};
+use millrace_config::config::{Config, StoreConfig, StoreCredentials, StoreEncryption};
 use millrace_model::ShardCount;
 use millrace_runtime::across;
 use millrace_shard::shard::stores::{StoreQuotas, Stores};
@@ -76,6 +76,16 @@ fn options(store: StoreConfig) -> StoreOptions {
         endpoint: store.endpoint.map(|it| it.0),
         region: store.region.map(|it| it.0),
         ca_file: store.ca_file,
+        encryption: store.encryption.map(|it| match it {
+            StoreEncryption::Aes256 => Encryption {
+                algorithm: "AES256",
+                key: None,
+            },
+            StoreEncryption::Kms(key) => Encryption {
+                algorithm: "aws:kms",
+                key,
+            },
+        }),
         credentials: match store.credentials {
             None | Some(StoreCredentials::Anonymous) => Credentials::Anonymous,
             Some(StoreCredentials::File(path)) => Credentials::File(path),

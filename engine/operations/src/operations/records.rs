@@ -455,6 +455,21 @@ async fn find_largest_timestamp(
             .map(|run| run.max_timestamp())
             .fold(largest, Timestamp::max);
     }
-    let found = partition.find_timestamp(largest).await.map_err(refuse)?;
-    visible(partition, found, isolation)
+    // The first batch may owe its timestamp to a deleted record. A bisection then finds the rest.
+    let (mut best, mut range, mut time) = (None, 0..=largest.0, largest.0);
+    loop {
+        let found = partition
+            .find_timestamp(Timestamp(time))
+            .await
+            .map_err(refuse)?;
+        range = match visible(partition, found, isolation)? {
+            Some(found) if found.1.0 >= *range.end() => return Ok(Some(found)),
+            Some(found) => best.insert(found).1.0 + 1..=*range.end(),
+            None => *range.start()..=time - 1,
+        };
+        if range.is_empty() {
+            return Ok(best);
+        }
+        time = range.start().midpoint(*range.end());
+    }
 }

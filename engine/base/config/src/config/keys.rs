@@ -26,7 +26,9 @@ use super::listeners::KafkaListener;
 use super::log_level::LogLevel;
 use super::security::{Security, SuperUsers};
 use super::stated::{Layer, Report};
-use super::stores::{StoreCredentials, StoreEndpoint, StoreRegion, StoreSources, StoreUrl};
+use super::stores::{
+    StoreCredentials, StoreEncryption, StoreEndpoint, StoreRegion, StoreSources, StoreUrl,
+};
 use super::topics::BootstrapTopics;
 use super::value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,
@@ -480,10 +482,14 @@ settings! {
     /// Source of the object store's credentials: file:PATH, environment, web-identity, container,
     /// instance or anonymous. No other source is tried. Use none for a directory.
     remote_credentials: Option<StoreCredentials> = "remote.storage.credentials", "none", Restart;
-    /// HTTP or HTTPS address of the object store, or none for the provider's default.
+    /// HTTP or HTTPS address of the object store, or none for the provider's default. For S3, a host that
+    /// begins with `{bucket}.` selects virtual-hosted addresses.
     remote_endpoint: Option<StoreEndpoint> = "remote.storage.endpoint", "none", Restart;
-    /// Region of the S3 bucket, or none for us-east-1.
+    /// Region of the S3 bucket, or none for `AWS_REGION` and then us-east-1.
     remote_region: Option<StoreRegion> = "remote.storage.region", "none", Restart;
+    /// Server-side encryption that uploads to S3 request: AES256, aws:kms, aws:kms:KEY, or none for
+    /// the bucket's default.
+    remote_encryption: Option<StoreEncryption> = "remote.storage.encryption", "none", Restart;
     /// PEM file of a CA that is trusted for the object store in addition to the system's, or none.
     remote_ca: OptionalPath = "remote.storage.ca.file", "none", Restart;
     /// Stores of other clusters for read-only topics, or none: a comma-separated list of

@@ -73,7 +73,8 @@ pub use log_level::{KAFKAS_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
 pub use security::{Security, SuperUsers};
 pub use stores::{
-    StoreConfig, StoreCredentials, StoreEndpoint, StoreRegion, StoreSources, StoreUrl,
+    StoreConfig, StoreCredentials, StoreEncryption, StoreEndpoint, StoreRegion, StoreSources,
+    StoreUrl,
 };
 pub use topics::{BootstrapTopic, BootstrapTopics};
 pub use value::{

@@ -11,6 +11,9 @@ use super::value::{Expected, Setting, is_none};
 
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 
+/// The start of a virtual-hosted address.
+const BUCKET: &str = "{bucket}.";
+
 /// An object is held in memory while it is uploaded.
 const OBJECT_BYTES: RangeInclusive<u64> = 1 << 10..=64 << 20;
 
@@ -29,6 +32,17 @@ pub struct StoreConfig {
     pub ca_file: Option<PathBuf>,
     /// The source of credentials.
     pub credentials: Option<StoreCredentials>,
+    /// The server-side encryption that uploads request.
+    pub encryption: Option<StoreEncryption>,
+}
+
+/// A kind of server-side encryption in S3.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreEncryption {
+    /// With keys that S3 manages.
+    Aes256,
+    /// With this KMS key, or the account's default.
+    Kms(Option<String>),
 }
 
 /// An `s3://`, `gs://`, `az://` or `file://` URL without a login, query or trailing slash.
@@ -78,6 +92,7 @@ impl Config {
             region: self.remote_region.clone(),
             ca_file: self.remote_ca.0.clone(),
             credentials: self.remote_credentials.clone(),
+            encryption: self.remote_encryption.clone(),
         });
         own.into_iter()
             .chain(self.remote_sources.stores.clone())
@@ -105,6 +120,17 @@ impl StoreConfig {
         let has_options =
             self.endpoint.is_some() || self.region.is_some() || self.ca_file.is_some();
         Some(match (scheme, &self.credentials) {
+            _ if scheme != "s3" && self.encryption.is_some() => {
+                "only s3:// has remote.storage.encryption"
+            }
+            ("gs" | "az", _)
+                if self
+                    .endpoint
+                    .as_ref()
+                    .is_some_and(|it| it.0.contains(BUCKET)) =>
+            {
+                "only s3:// has virtual-hosted addresses"
+            }
             ("file", None) if !has_options => return None,
             ("file", _) => "a directory has no endpoint, region, CA or credentials",
             (_, None) if self.name.is_some() => {
@@ -188,7 +214,7 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
     if enable == Some(true) {
         report.explain("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
     }
-    for key in ["endpoint", "region", "ca.file", "credentials"] {
+    for key in ["endpoint", "region", "ca.file", "credentials", "encryption"] {
         let stated = layer.winner(&format!("remote.storage.{key}"));
         if !is_none(&stated.text) {
             report.reject(stated.refused("it requires remote.storage.url"));
@@ -252,7 +278,7 @@ impl Setting for Option<StoreEndpoint> {
             .rsplit_once(':')
             .filter(|(_, port)| port.parse::<u16>().is_ok());
         let host = with_port.map_or(authority, |(host, _)| host);
-        let is_host = is_name(host)
+        let is_host = is_name(host.strip_prefix(BUCKET).unwrap_or(host))
             || format!("{host}:0")
                 .parse::<std::net::SocketAddrV6>()
                 .is_ok();
@@ -278,6 +304,36 @@ impl Setting for Option<StoreRegion> {
 
     fn text(&self) -> String {
         self.as_ref().map_or("none", |it| &it.0).to_owned()
+    }
+}
+
+impl Setting for Option<StoreEncryption> {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        let is_key = |key: &&str| key.split([':', '/']).all(is_name);
+        Ok(Some(
+            match (text, text.strip_prefix("aws:kms:").filter(is_key)) {
+                _ if is_none(text) => return Ok(None),
+                ("AES256", _) => StoreEncryption::Aes256,
+                ("aws:kms", key) | (_, key @ Some(_)) => {
+                    StoreEncryption::Kms(key.map(str::to_owned))
+                }
+                _ => {
+                    return Err(
+                        "none, AES256, aws:kms, or aws:kms: followed by the ID or ARN of a key"
+                            .into(),
+                    );
+                }
+            },
+        ))
+    }
+
+    fn text(&self) -> String {
+        match self {
+            None => "none".to_owned(),
+            Some(StoreEncryption::Aes256) => "AES256".to_owned(),
+            Some(StoreEncryption::Kms(None)) => "aws:kms".to_owned(),
+            Some(StoreEncryption::Kms(Some(key))) => format!("aws:kms:{key}"),
+        }
     }
 }
 
@@ -347,6 +403,7 @@ fn source(entry: &str) -> Result<StoreConfig, Expected> {
         region: None,
         ca_file: None,
         credentials: None,
+        encryption: None,
     };
     for option in options.split_terminator('&') {
         match option.split_once('=').ok_or(EXPECTED)? {

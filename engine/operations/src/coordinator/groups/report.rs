@@ -211,7 +211,13 @@ fn ends_here(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
     let mut closed = Vec::new();
     for log in logs {
         match shard.open_partition(log) {
-            Some(partition) => ends.push((log, partition.high_watermark())),
+            Some(partition) => {
+                // Without readers, only this advances a read-only partition, for the next scrape.
+                partition.poll_source();
+                if partition.knows_offsets().unwrap_or(false) {
+                    ends.push((log, partition.high_watermark()));
+                }
+            }
             None => closed.push(log),
         }
     }

@@ -39,6 +39,8 @@ pub(super) struct Uploader {
     pub(super) term: Option<Box<Term>>,
     pub(super) last_upload: Timestamp,
     pub(super) last_commit: Timestamp,
+    /// The earliest deletion of objects, which is in the future after a failed one.
+    pub(super) next_deletion: Timestamp,
     /// Whether a retention check has found objects to expire.
     pub(super) expires: bool,
     /// The delay before the current retry, or zero if the last turn succeeded.
@@ -62,6 +64,7 @@ impl Uploader {
             term: None,
             last_upload: AT_ONCE,
             last_commit: AT_ONCE,
+            next_deletion: AT_ONCE,
             expires: false,
             backoff: Duration::ZERO,
         }
@@ -194,6 +197,7 @@ impl Uploader {
         // A clock that is set back must not delay the next upload or commit.
         self.last_upload = self.last_upload.min(now);
         self.last_commit = self.last_commit.min(now);
+        self.next_deletion = self.next_deletion.min(after(now, self.deletion_pause()));
         if self.progress.checks_retention.take() {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
@@ -209,7 +213,9 @@ impl Uploader {
             .is_some_and(|term| term.writer.is_dirty())
         {
             true => Some(self.commit_due(partition)),
-            false => draft.trash_since.map(|since| after(since, grace)),
+            false => draft
+                .trash_since
+                .map(|since| after(since, grace).max(self.next_deletion)),
         };
         let compaction = self.compaction_due(partition);
         upload.into_iter().chain(head).chain(compaction).min()
@@ -233,6 +239,11 @@ impl Uploader {
         self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_PAUSES);
         let percent = 50 + (random() % 50) as u32;
         Next::Retry(self.backoff * percent / 100)
+    }
+
+    /// Returns the delay after a failed deletion.
+    pub(super) fn deletion_pause(&self) -> Duration {
+        self.longest_pause() * MAX_BACKOFF_PAUSES / 2
     }
 
     fn check_pause(&self) -> Duration {

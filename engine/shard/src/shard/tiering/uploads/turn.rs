@@ -76,14 +76,34 @@ impl Uploader {
             term.publish(partition);
         }
         let compacted = self.compact(partition, bucket, term).await;
-        let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
-        let emptied = term.writer.empty_trash(bucket, cutoff).await;
+        let emptied = self.empty_trash(partition, bucket, term).await;
         if self.commit_due(partition) <= clock::timestamp() {
             self.commit(partition, bucket, term).await?;
         }
         uploaded.and(expired)?;
         compacted.and(emptied)?;
         Ok(())
+    }
+
+    /// A store may refuse only deletions, so they back off without delaying uploads.
+    async fn empty_trash(
+        &mut self,
+        partition: &Partition,
+        bucket: &dyn Bucket,
+        term: &mut Term,
+    ) -> Result<usize, TierError> {
+        if clock::timestamp() < self.next_deletion {
+            return Ok(0);
+        }
+        let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
+        match term.writer.empty_trash(bucket, cutoff).await {
+            Err(error @ TierError::Bucket(_)) => {
+                self.next_deletion = after(clock::timestamp(), self.deletion_pause());
+                self.shard.uploads().warn(partition, &error.into());
+                Ok(0)
+            }
+            result => result,
+        }
     }
 
     async fn commit(
