@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_bucket::{Bytes, Credentials, Store, StoreOptions, StoreThreads};
+use millrace_bucket::{Bytes, Credentials, Encryption, Store, StoreOptions, StoreThreads};
 use millrace_config::config::{Config, StoreConfig, StoreCredentials, StoreEncryption};
 use millrace_model::ShardCount;
 use millrace_runtime::across;

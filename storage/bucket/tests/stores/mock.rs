@@ -1,9 +1,11 @@
-//! A server with the single-object requests of S3, GCS and Azure. It never lists or deletes.
+//! A server with the single-object requests of S3, GCS and Azure. It never lists, and answers
+//! a bulk delete with an empty result.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Mock {
@@ -11,6 +13,8 @@ pub(crate) struct Mock {
     pub(crate) ignores: &'static str,
     /// Requests that contain the text fail with the status and code, and are quoted in the body.
     pub(crate) fails: Option<(&'static str, u16, &'static str)>,
+    /// If set, a second write of a path within a second is throttled.
+    pub(crate) last_writes: Option<BTreeMap<String, Instant>>,
     /// The version and contents of each path.
     pub(crate) objects: BTreeMap<String, (u32, String)>,
 }
@@ -42,7 +46,18 @@ impl Mock {
         if head.starts_with("POST") || head.contains("delimiter=") {
             return plain(200, "<Result></Result>");
         }
+        if head.starts_with("DELETE") {
+            self.objects.remove(&path);
+            return plain(204, "");
+        }
         if head.starts_with("PUT") {
+            let last = self
+                .last_writes
+                .as_mut()
+                .and_then(|it| it.insert(path.clone(), Instant::now()));
+            if last.is_some_and(|it| it.elapsed().as_secs() == 0) {
+                return plain(429, "");
+            }
             let version = self.objects.get(&path).map_or(0, |it| it.0);
             let expected = header("if-match").or(header("x-goog-if-generation-match"));
             let expected = expected.or(header("if-none-match").and(Some("0")));

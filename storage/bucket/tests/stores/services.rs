@@ -1,6 +1,8 @@
 //! Tests `s3://`, `gs://` and `az://`.
 
-use millrace_bucket::Credentials;
+use std::collections::BTreeMap;
+
+use millrace_bucket::{Credentials, Encryption};
 use tempfile::NamedTempFile;
 
 use super::*;
@@ -86,6 +88,12 @@ fn errors_name_the_cause_and_no_secret() {
             unavailable("the bucket does not exist"),
         ),
         (S3, 503, "SlowDown", BucketError::Throttled),
+        (
+            AZURE,
+            409,
+            "BlobImmutableDueToPolicy",
+            denied("HTTP 409 BlobImmutableDueToPolicy"),
+        ),
         (GCS, 401, "", denied("HTTP 401")),
         (
             AZURE,
@@ -146,4 +154,94 @@ fn each_provider_sends_the_checksum_of_an_upload() {
         let error = put(&store, "a", "abc", Condition::None).unwrap_err();
         assert!(error.to_string().contains("BadDigest"), "{error}");
     }
+}
+
+#[test]
+fn an_archived_object_is_no_outage() {
+    for (provider, status, code) in [
+        (S3, 403, "InvalidObjectState"),
+        (AZURE, 409, "BlobArchived"),
+    ] {
+        let (endpoint, _) = Mock {
+            fails: Some(("/old", status, code)),
+            ..Mock::default()
+        }
+        .start();
+        let (_file, options) = options(&endpoint, provider);
+        let (_threads, store) = open(options);
+        assert_eq!(
+            get(&store, "old").unwrap_err(),
+            BucketError::Archived(format!("HTTP {status} {code}"))
+        );
+        assert!(
+            store
+                .status()
+                .last_error
+                .is_none_or(|it| !it.contains(code))
+        );
+    }
+}
+
+#[test]
+fn objects_are_deleted_without_bulk_deletes() {
+    for fails in [None, Some(("?delete", 405, "MethodNotAllowed"))] {
+        let (endpoint, mock) = Mock {
+            fails,
+            ..Mock::default()
+        }
+        .start();
+        let (_file, options) = options(&endpoint, S3);
+        let (_threads, store) = open(options);
+        put(&store, "a", "", Condition::None).unwrap();
+        block_on(store.delete(vec!["a".to_owned()])).unwrap();
+        assert!(!mock.lock().unwrap().objects.contains_key("/b/p/a"));
+    }
+}
+
+#[test]
+fn a_virtual_hosted_address_has_the_bucket_in_its_host() {
+    let (endpoint, mock) = Mock::default().start();
+    // The bucket's name completes the loopback address.
+    let (_file, options) = options(
+        &endpoint.replace("//127.", "//{bucket}."),
+        ("s3://127/p", S3.1),
+    );
+    put(&open(options).1, "a", "one", Condition::None).unwrap();
+    assert_eq!(mock.lock().unwrap().objects["/p/a"].1, "one");
+}
+
+#[test]
+fn uploads_request_the_configured_encryption() {
+    for header in [
+        "x-amz-server-side-encryption: aws:kms",
+        "aws-kms-key-id: dummy",
+    ] {
+        let (endpoint, _) = Mock {
+            fails: Some((header, 403, "HasHeader")),
+            ..Mock::default()
+        }
+        .start();
+        let (_file, mut options) = options(&endpoint, S3);
+        options.encryption = Some(Encryption {
+            algorithm: "aws:kms",
+            key: Some("dummy".to_owned()),
+        });
+        let error = put(&open(options).1, "a", "", Condition::None).unwrap_err();
+        assert!(error.to_string().contains("HasHeader"), "{error}");
+    }
+}
+
+#[test]
+fn gcs_gets_one_write_of_a_key_per_second() {
+    let (endpoint, _) = Mock {
+        last_writes: Some(BTreeMap::new()),
+        ..Mock::default()
+    }
+    .start();
+    let (_file, options) = options(&endpoint, GCS);
+    let (_threads, store) = open(options);
+    for text in ["one", "two"] {
+        put(&store, "a", text, Condition::None).unwrap();
+    }
+    assert_eq!(store.status().throttled, 0);
 }
