@@ -19,7 +19,10 @@ CASES = {
     "redpanda": (Options(command=["redpanda", "start", "--kafka-addr", "internal://0.0.0.0:9092"]), ["Redpanda", "KAFKA_LISTENERS"]),
     "strimzi": (Options(command=["/opt/kafka/kafka_run.sh"]), ["Strimzi", "Helm chart"]),
     "zookeeper service": (Options(command=["zookeeper-server-start.sh", "zookeeper.properties"]), ["ZooKeeper is not supported"]),
-    "first broker on zookeeper": (Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "1", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "3"}), ["ZooKeeper", "KAFKA_CONTROLLER_QUORUM_VOTERS"]),
+    "first broker on zookeeper": (
+        Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "1", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "3"}),
+        ["ZooKeeper", "KAFKA_CONTROLLER_QUORUM_VOTERS"],
+    ),
     "broker without an id on zookeeper": (Options(ZOOKEEPER), ["ZooKeeper"]),
     "second broker on zookeeper": (Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "2", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}), ["ZooKeeper"]),
     "a directory twice": (Options({"KAFKA_LOG_DIRS": "/tmp/a,/tmp/a"}), ["KAFKA_LOG_DIRS", "distinct directories"]),
