@@ -5,7 +5,7 @@
 //! | has not caught up | after `replica.lag.time.max.ms` | |
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
 //! | is on a broker with a disk fault | at once | that many have a session and no fault |
-//! | is behind a lossy link | after it has lagged for `replica.disconnect.timeout.ms` | the same |
+//! | is behind a lossy link | after it has lagged for a tenth of `replica.disconnect.timeout.ms` | the same |
 //!
 //! The last three rules need evidence of a fault. A follower that is only busy keeps its session, so
 //! overload ejects no follower early.

@@ -37,7 +37,7 @@ impl Leader {
             self.members.retain(|replica, _| replicas.contains(replica));
             for replica in replicas.iter().filter(|replica| **replica != self.broker) {
                 let standing = self.standings.get(replica).copied();
-                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms);
+                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms / 10);
                 self.members.entry(*replica).or_insert_with(fresh);
             }
             self.commit(assignment.in_sync_state(), effects);
@@ -120,6 +120,7 @@ impl Leader {
             return;
         };
         let behind = member.behind_since(self.log.ends().durable);
+        // Producers limit their requests in flight, so a short lag already limits their throughput.
         let is_late = behind.is_some_and(|since| {
             now.0.saturating_sub(since.0) > self.settings.disconnect_timeout_ms
         });
