@@ -65,6 +65,7 @@ pub(super) struct MeasuredStream {
 
 impl Incoming for MeasuredStream {
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded> {
+        let chunk = self.stream.chunk().await;
         if elapsed(self.sampled) >= SAMPLE_TIME {
             self.sampled = now();
             let path = self.connection.stats().path;
@@ -75,7 +76,7 @@ impl Incoming for MeasuredStream {
                 }
             }
         }
-        self.stream.chunk().await
+        chunk
     }
 }
 

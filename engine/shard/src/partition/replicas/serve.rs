@@ -139,16 +139,17 @@ impl<P: FindPartition> Reader<P> {
         let mut records = RecordReader::new(rest);
         let mut stint = Stint::default();
         loop {
+            // This precedes the follower's progress, after which it would no longer appear to lag.
+            if incoming.take_loss_report() {
+                for partition in self.stream.partitions() {
+                    partition.hear(Input::Leader(LeaderInput::LossyLink(self.from)));
+                    stint.go_on().await;
+                }
+            }
             match records.next_record::<FollowerRecord>() {
                 Ok(Some(record)) => {
                     self.hear(record).await;
                     stint.go_on().await;
-                }
-                Ok(None) if incoming.take_loss_report() => {
-                    for partition in self.stream.partitions() {
-                        partition.hear(Input::Leader(LeaderInput::LossyLink(self.from)));
-                        stint.go_on().await;
-                    }
                 }
                 Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
                 Err(error) => {
