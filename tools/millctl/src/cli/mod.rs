@@ -458,7 +458,7 @@ mod tests {
             "millctl top --interval 0",
             "millctl certs",
             "millctl certs --nodes x",
-            "millctl certs --nodes 1 --cluster-id c1",
+            "millctl certs --nodes 1 --cluster-id=",
             "millctl certs --nodes 1 --host x=b1",
             "millctl cluster",
             "millctl cluster up --nodes 0",
