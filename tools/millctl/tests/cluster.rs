@@ -7,7 +7,9 @@ mod support;
 mod cluster {
     mod balancing;
     mod console;
+    mod failover;
     mod faults;
+    mod health;
     mod kafka;
     mod local;
     mod queues;

@@ -66,4 +66,4 @@ pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas
 pub use shard_time::ShardTime;
 pub use slow::{SlowDocument, SlowEntry};
 pub use stage::Stage;
-pub use troubles::{TroubleEntry, TroublesDocument};
+pub use troubles::{CertificateExpiry, RepairCounts, TroubleEntry, TroublesDocument};

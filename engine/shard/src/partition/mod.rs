@@ -296,11 +296,6 @@ impl Partition {
         self.log.may_append_in_transaction(stamp, None)
     }
 
-    /// Returns the bytes consumed since the partition was opened.
-    pub(crate) fn consumed_bytes(&self) -> u64 {
-        self.stats.consumed_bytes.get()
-    }
-
     /// Counts the data sent to a consumer in the metrics.
     pub fn count_out(&self, run: &crate::pages::Run) {
         self.stats.consumed(run, self.follows());

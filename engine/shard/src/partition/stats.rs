@@ -17,7 +17,7 @@ pub(super) struct PartitionStats {
     topic: TopicId,
     metrics: ShardMetrics,
     produced: Cell<ProducedTotals>,
-    pub(super) consumed_bytes: Cell<u64>,
+    consumed_bytes: Cell<u64>,
     /// The totals of the topic on this shard, from the partition's first traffic.
     topic_totals: OnceCell<Rc<Cell<Traffic>>>,
     /// The last observed readable end, and the time at which it was first seen.

@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
-use millrace_replication::partition::{LeaderMessage, SessionId};
+use millrace_replication::partition::{Input, LeaderInput, LeaderMessage, SessionId};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::{
     ChunkQueue, FollowerRecord, FollowerSaid, RecordReader, ReplicaOpen, ReplicaOpened, Response,
@@ -139,6 +139,13 @@ impl<P: FindPartition> Reader<P> {
         let mut records = RecordReader::new(rest);
         let mut stint = Stint::default();
         loop {
+            // This precedes the follower's progress, after which it would no longer appear to lag.
+            if incoming.take_loss_report() {
+                for partition in self.stream.partitions() {
+                    partition.hear(Input::Leader(LeaderInput::LossyLink(self.from)));
+                    stint.go_on().await;
+                }
+            }
             match records.next_record::<FollowerRecord>() {
                 Ok(Some(record)) => {
                     self.hear(record).await;
