@@ -40,7 +40,7 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
     let whole = assigned.iter().map(|(place, _)| ends[place.0].0).sum();
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::all(), Goal::Records(whole), meter, probe);
-    let (_tell, finish) = watch::channel(Finish::At(ends.into()));
+    let (_sender, finish) = watch::channel(Finish::At(ends.into()));
     // Opening is measured too, because the broker starts sending as soon as a stream is open.
     let mut consumers = JoinSet::new();
     for (place, role) in assigned {

@@ -22,7 +22,7 @@ use crate::window::{Clock, Window};
 const SILENCE: Duration = Duration::from_secs(30);
 
 /// Timeout for deleting the topics after a broker was lost.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which the watchdog checks for progress.
 const LOOK: Duration = Duration::from_secs(1);
@@ -69,7 +69,7 @@ impl Run {
     ) -> Self {
         let clock = Clock::start();
         let live = Arc::new(Live::default());
-        let (tell, given_up) = watch::channel(false);
+        let (sender, given_up) = watch::channel(false);
         let watched = Arc::clone(&live);
         interrupt::measures(true);
         let watchdog = tokio::spawn(async move {
@@ -81,9 +81,9 @@ impl Run {
             };
             tokio::select! {
                 () = over => {}
-                () = interrupt::asked() => {}
+                () = interrupt::signalled() => {}
             }
-            let _ = tell.send(true);
+            let _ = sender.send(true);
             std::future::pending::<()>().await; // Keeps the sender alive.
         });
         Self {
@@ -120,12 +120,12 @@ impl Run {
         interrupt::measures(false);
         let is_broken = tally.lost.broken_at.is_some();
         let mut wall = self.context.window.wall(counted(&tally).until);
-        if interrupt::is_asked() || is_broken && self.context.load.rate.is_none() {
+        if interrupt::is_signalled() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
             let ran = ended.saturating_sub(self.context.window.from);
             wall = wall.min(ran).max(counted(&tally).until);
         }
-        if interrupt::is_asked() {
+        if interrupt::is_signalled() {
             tally.error("interrupted before the end of the run");
         }
         if is_broken {
@@ -177,7 +177,7 @@ pub(crate) async fn tidy(target: &Target, topics: &BenchTopics, measured: &mut M
     let deleting = target.delete(topics);
     if measured.tally.lost.broken_at.is_some() {
         // One broker is gone, but others in its cluster may still respond.
-        let _ = tokio::time::timeout(FAREWELL, deleting).await;
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, deleting).await;
         return;
     }
     if let Err(error) = deleting.await {

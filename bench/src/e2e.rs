@@ -36,19 +36,19 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let producers = produce::open(target, &topics, load, Stamping::Each).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
-    let (tell, finish) = watch::channel(Finish::Open);
+    let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::at_stamps(load), &run.context, &finish);
     let mut tally = joined(produce::start(producers, &run.context)).await;
-    let told = match told(target, &topics, &tally).await {
+    let final_offsets = match stop_offsets(target, &topics, &tally).await {
         Ok(ends) => Finish::At(Arc::new(ends)),
         Err(error) => {
             error.into_iter().for_each(|error| tally.error(error));
             Finish::Now
         }
     };
-    let unread = matches!(told, Finish::Now);
+    let unread = matches!(final_offsets, Finish::Now);
     // Failed consumers have already exited; their tallies hold the error.
-    let _ = tell.send(told);
+    let _ = sender.send(final_offsets);
     tally.merge(&joined(consumers).await);
     if unread {
         tally.lost.undelivered = not_read(&tally, load);
@@ -60,7 +60,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
 
 /// Returns the offsets at which consumers stop. The error is `None` if the producers have already
 /// reported the failure.
-async fn told(
+async fn stop_offsets(
     target: &Target,
     topics: &BenchTopics,
     tally: &Tally,

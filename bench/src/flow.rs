@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_broker_took_is_counted_and_has_no_latency() {
+    fn records_sent_to_a_dead_broker_are_counted_without_latency() {
         let mut flow = Flow::new(window(), 2, 1);
         (0..3).for_each(|number| flow.offer(parcel(number, 150)));
         flow.send_next().unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_up_has_waited_until_then() {
+    fn abandoned_records_count_their_wait() {
         let mut flow = Flow::new(window(), 1, 1);
         (0..2).for_each(|number| flow.offer(parcel(number, 150)));
         flow.send_next().unwrap();

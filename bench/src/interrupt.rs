@@ -10,22 +10,22 @@ use tokio::sync::watch;
 
 use crate::BenchError;
 
-static TOLD: LazyLock<watch::Sender<u32>> = LazyLock::new(|| watch::channel(0).0);
+static SIGNAL_COUNT: LazyLock<watch::Sender<u32>> = LazyLock::new(|| watch::channel(0).0);
 
 /// Whether a measurement is in progress, so that its report should still be completed.
 static MEASURES: AtomicBool = AtomicBool::new(false);
 
 /// Waits for the first signal.
-pub(crate) async fn asked() {
-    let mut told = TOLD.subscribe();
+pub(crate) async fn signalled() {
+    let mut signals = SIGNAL_COUNT.subscribe();
     // Cannot fail: the sender is a static.
-    let _ = told.wait_for(|told| *told > 0).await;
+    let _ = signals.wait_for(|signals| *signals > 0).await;
 }
 
 /// Returns whether a signal has been received.
 #[must_use]
-pub fn is_asked() -> bool {
-    *TOLD.borrow() > 0
+pub fn is_signalled() -> bool {
+    *SIGNAL_COUNT.borrow() > 0
 }
 
 /// Marks the start or the end of a measurement.
@@ -51,8 +51,8 @@ pub async fn unless_interrupted<T>(
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            let is_first = !is_asked();
-            TOLD.send_modify(|told| *told += 1);
+            let is_first = !is_signalled();
+            SIGNAL_COUNT.send_modify(|signal_count| *signal_count += 1);
             if !is_first || !MEASURES.load(Ordering::Relaxed) {
                 return;
             }

@@ -116,7 +116,7 @@ fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchEr
             if show(load, &report)? != ExitCode::SUCCESS {
                 code = ExitCode::FAILURE;
             }
-            if interrupt::is_asked() {
+            if interrupt::is_signalled() {
                 break;
             }
         }

@@ -46,11 +46,11 @@ pub(crate) async fn both(
     let producers = produce::open(target, &topics, load, Stamping::Once).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
-    let (tell, finish) = watch::channel(Finish::Open);
+    let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::Count, &run.context, &finish);
     let mut tally = joined(produce::start(producers, &run.context)).await;
     // Failed consumers have already exited; their tallies hold the error.
-    let _ = tell.send(Finish::Now);
+    let _ = sender.send(Finish::Now);
     tally.merge(&joined(consumers).await);
     let mut measured = run.end(tally, counted).await;
     tidy(target, &topics, &mut measured).await;

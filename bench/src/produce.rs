@@ -265,7 +265,7 @@ impl Producer {
         });
         match ended {
             End::Done => {}
-            End::GivenUp if interrupt::is_asked() => flow.interrupted(),
+            End::GivenUp if interrupt::is_signalled() => flow.interrupted(),
             End::GivenUp => flow.give_up(clock.now()),
             End::Broken(error) => {
                 // An open loop omits nothing, so the rest of the schedule also counts as lost.

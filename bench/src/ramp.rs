@@ -33,7 +33,7 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
         let step = step(rate.get(), bound, &measured, &report);
         show(bound, &step);
         steps.push(step);
-        search.judge(step.kept);
+        search.record_outcome(step.kept);
         let broken = report.lost.broken_at.is_some()
             || report.lost.missing > 0
             || report.application.is_some() && !report.errors.is_empty();
@@ -45,7 +45,7 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
         if broken {
             best = None;
         }
-        if broken || interrupt::is_asked() {
+        if broken || interrupt::is_signalled() {
             break;
         }
     }

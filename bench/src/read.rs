@@ -143,7 +143,7 @@ impl Reader {
             }
             let batch = tokio::select! {
                 batch = self.batches.next() => batch,
-                told = finish.changed() => match told {
+                changed = finish.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return tally, // The run was aborted.
                 },

@@ -718,7 +718,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_rate_that_was_not_reached_is_said() {
+    fn a_missed_rate_is_reported() {
         let load = load(&["produce", "--rate", "10600"]);
         let report = Report::new(Kind::Produce, &load, &measured());
         assert!(report.to_string().contains("NOT reached"));

@@ -61,7 +61,7 @@ impl Search {
     }
 
     /// Records the outcome for the rate from [`Self::next`].
-    pub fn judge(&mut self, passed: bool) {
+    pub fn record_outcome(&mut self, passed: bool) {
         self.steps += 1;
         self.tries += 1;
         if !passed && self.tries < TRIES {
@@ -129,31 +129,31 @@ mod tests {
     /// Runs a search against `passes` and returns it with the rates that it tried.
     fn searched(first: u32, passes: impl Fn(u32, usize) -> bool) -> (Search, Vec<u32>) {
         let mut search = Search::new(NonZeroU32::new(first).unwrap());
-        let mut asked = Vec::new();
+        let mut rates = Vec::new();
         while let Some(rate) = search.next() {
-            search.judge(passes(rate.get(), asked.len()));
-            asked.push(rate.get());
+            search.record_outcome(passes(rate.get(), rates.len()));
+            rates.push(rate.get());
         }
-        (search, asked)
+        (search, rates)
     }
 
     #[test]
     fn the_highest_rate_is_found_from_below_and_from_above() {
         for first in [1, 1_000, 90_000, 100_000, 5_000_000] {
             for most in [7, 1_234, 99_999, 3_000_000] {
-                let (search, asked) = searched(first, |rate, _| rate <= most);
+                let (search, rates) = searched(first, |rate, _| rate <= most);
                 let found = search.highest().expect("some rate passes");
                 assert!(found <= most && f64::from(found) * CLOSE + 1.0 >= f64::from(most));
-                assert!(asked.len() < MAX_STEPS, "{first} to {most}: {asked:?}");
+                assert!(rates.len() < MAX_STEPS, "{first} to {most}: {rates:?}");
             }
         }
     }
 
     #[test]
     fn one_hiccup_decides_nothing() {
-        let (calm, _) = searched(1_000, |rate, _| rate <= 50_000);
+        let (steady, _) = searched(1_000, |rate, _| rate <= 50_000);
         let (hiccups, _) = searched(1_000, |rate, step| rate <= 50_000 && step != 2);
-        assert_eq!(calm.highest(), hiccups.highest());
+        assert_eq!(steady.highest(), hiccups.highest());
     }
 
     #[test]

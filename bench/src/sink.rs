@@ -239,15 +239,15 @@ impl Sink {
     fn fetch(&self, request: &FetchRequest) -> (FetchResponse, usize) {
         let mut bytes = 0;
         let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| {
-                let found = self.partition(&topic.topic, asked.partition, |of| of.clone());
+            let partitions = topic.partitions.iter().map(|requested| {
+                let found = self.partition(&topic.topic, requested.partition, |of| of.clone());
                 let known = found.is_some();
                 let found = found.unwrap_or_default();
-                let room = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
-                let records = found.since(asked.fetch_offset, room);
+                let room = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
+                let records = found.since(requested.fetch_offset, room);
                 bytes += records.len();
                 PartitionData {
-                    partition_index: asked.partition,
+                    partition_index: requested.partition,
                     error_code: match known {
                         true => ErrorCode::None as i16,
                         false => ErrorCode::UnknownTopicOrPartition as i16,
@@ -274,8 +274,8 @@ impl Sink {
 
     fn list_offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| {
-                let index = asked.partition_index;
+            let partitions = topic.partitions.iter().map(|requested| {
+                let index = requested.partition_index;
                 let end = self.partition(&topic.name, index, |of| of.end);
                 ListOffsetsPartitionResponse {
                     partition_index: index,
@@ -284,7 +284,7 @@ impl Sink {
                         None => ErrorCode::UnknownTopicOrPartition as i16,
                     },
                     // -2 requests the earliest offset. Anything else gets the latest.
-                    offset: if asked.timestamp == -2 {
+                    offset: if requested.timestamp == -2 {
                         0
                     } else {
                         end.unwrap_or(-1)
@@ -304,8 +304,8 @@ impl Sink {
     }
 
     fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
-        let asked = request.topics.into_iter().flatten();
-        let topics = asked.filter_map(|topic| topic.name).map(|name| {
+        let requested = request.topics.into_iter().flatten();
+        let topics = requested.filter_map(|topic| topic.name).map(|name| {
             let count = self.topics(|topics| topics.get(&name).map(Vec::len));
             let partitions =
                 (0..)

@@ -56,7 +56,7 @@ pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
             shown = Some(report);
         }
         points.push(point);
-        if has_failed || interrupt::is_asked() {
+        if has_failed || interrupt::is_signalled() {
             break;
         }
     }

@@ -154,7 +154,7 @@ impl Target {
             return Err(BenchError::Options(why.to_owned()));
         };
         if let BrokerClients::Quic(clients) = &mut self.broker {
-            farewell(std::mem::take(clients)).await;
+            close_clients(std::mem::take(clients)).await;
         }
         embedded.stop()?;
         let embedded = Embedded::start(load, self.scratch.path())?;
@@ -198,7 +198,7 @@ impl Target {
         let (partitions, replicas) = (load.partitions.get(), load.replicas);
         let settings = load.topic_settings();
         for _ in 0..load.topics.get() {
-            if crate::interrupt::is_asked() {
+            if crate::interrupt::is_signalled() {
                 return Err(BenchError::Interrupted);
             }
             let name = format!("bench-{:016x}", fastrand::u64(..));
@@ -449,7 +449,7 @@ impl Target {
     /// The embedded broker does not stop cleanly.
     pub(crate) async fn close(self) -> Result<(), BenchError> {
         if let BrokerClients::Quic(clients) = self.broker {
-            farewell(clients).await;
+            close_clients(clients).await;
         }
         match self.embedded {
             Some(embedded) => embedded.stop(),
@@ -459,7 +459,7 @@ impl Target {
 }
 
 /// Closes the clients concurrently, because each waits briefly for its close to be sent.
-async fn farewell(clients: Vec<Client>) {
+async fn close_clients(clients: Vec<Client>) {
     let goodbyes: Vec<_> = clients
         .into_iter()
         .map(|client| tokio::spawn(client.close()))

@@ -157,9 +157,9 @@ impl Bench<'_> {
                     break;
                 }
             }
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             transaction.commit().await.map_err(ClientError::from)?;
-            commits.record(asked.elapsed());
+            commits.record(sent_at.elapsed());
         }
         Ok((rate(bytes, began.elapsed()), commits))
     }
@@ -187,9 +187,9 @@ impl Bench<'_> {
                 .send(self.topic, self.records.next())
                 .await?
                 .await?;
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             transaction.commit().await.map_err(ClientError::from)?;
-            commits.record(asked.elapsed());
+            commits.record(sent_at.elapsed());
         }
         Ok(commits)
     }

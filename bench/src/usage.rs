@@ -125,7 +125,7 @@ impl Meter {
                 // If the broker has died, keep its last sample.
                 match self.read() {
                     Ok(reading) => last = reading,
-                    Err(_) => last = last.without_news()?,
+                    Err(_) => last = last.with_previous_broker_values()?,
                 }
                 if over {
                     return Ok(Usage {
@@ -163,7 +163,7 @@ impl Meter {
 
 impl Reading {
     /// Takes a new reading but keeps the previous values of the broker.
-    fn without_news(&self) -> io::Result<Self> {
+    fn with_previous_broker_values(&self) -> io::Result<Self> {
         Ok(Self {
             at: Instant::now(),
             broker: self.broker,
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_took_is_what_is_left() {
+    fn usage_of_other_processes_is_the_remainder() {
         let start = Instant::now();
         let before = reading(start, 10, 20, 100);
         let after = reading(start + Duration::from_secs(4), 12, 23, 106);

@@ -14,7 +14,7 @@ fn bench(line: &str) -> Command {
 }
 
 /// Returns the exit code, report and error output of a finished run.
-fn said(output: &Output) -> (Option<i32>, String, String) {
+fn outcome_of(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (
         output.status.code(),
@@ -24,7 +24,7 @@ fn said(output: &Output) -> (Option<i32>, String, String) {
 }
 
 fn run(line: &str) -> (Option<i32>, String, String) {
-    said(&bench(line).output().unwrap())
+    outcome_of(&bench(line).output().unwrap())
 }
 
 /// A sink in a separate process, which can be killed.
@@ -103,7 +103,7 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
     let has_acks = |line: String| line.contains("produced") && !line.contains(" 0 records/s");
     assert!(progress.map_while(Result::ok).any(has_acks));
     sink.child.kill().unwrap();
-    let (code, report, complaint) = said(&load.wait_with_output().unwrap());
+    let (code, report, complaint) = outcome_of(&load.wait_with_output().unwrap());
     assert_eq!(code, Some(1), "{report}{complaint}");
     for part in [
         "the BROKER FAILED: its last response came after ",
@@ -124,12 +124,12 @@ fn a_report_that_cannot_be_written_is_printed_all_the_same() {
     ));
     assert_eq!(code, Some(1));
     assert!(report.starts_with("produce (closed loop)"), "{report}");
-    let said = complaint.matches("cannot write /dev/full: ").count();
-    assert_eq!(said, 2, "{complaint}");
+    let occurrences = complaint.matches("cannot write /dev/full: ").count();
+    assert_eq!(occurrences, 2, "{complaint}");
 }
 
 #[test]
-fn a_rate_that_cannot_be_reached_is_said_with_the_one_that_was() {
+fn an_unreachable_rate_is_reported_with_the_achieved_rate() {
     let sink = SinkProcess::start("--delay 20ms");
     let address = &sink.address;
     let (code, report, _) = run(&format!(

@@ -100,7 +100,7 @@ async fn every_record_of_a_filled_topic_is_read_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_sent_is_delivered() {
+async fn sent_records_are_delivered() {
     let more = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
     let load = load("e2e", listening().await, more);
     let measured = e2e::run(&load).await.unwrap();

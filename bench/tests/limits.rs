@@ -45,7 +45,7 @@ fn a_latency_is_held_against_append_and_round_trip() {
 }
 
 #[test]
-fn a_throughput_is_held_against_the_slower_way_and_told_in_text() {
+fn throughput_is_compared_with_the_slower_path_in_the_text_report() {
     let done = bench(&format!("produce --batch 64 --in-flight 4 {SHORT}"));
     let text = String::from_utf8(done.stdout).unwrap();
     assert!(done.status.success(), "{text}");

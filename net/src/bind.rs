@@ -82,7 +82,7 @@ pub(crate) struct Bound<S> {
     /// The bound address, which the other sockets of the group also use.
     pub(crate) to: SocketAddr,
     /// The requested address, with the actual port.
-    pub(crate) told: SocketAddr,
+    pub(crate) advertised: SocketAddr,
 }
 
 /// Binds `0.0.0.0` as a dual-stack socket, and any other address as given. Falls back to IPv4 only
@@ -98,8 +98,11 @@ pub(crate) fn bind_widely<S>(
     let every = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
     let refused = match bind_exactly(every, &bind, &local_addr) {
         Ok(bound) => {
-            let told = SocketAddr::new(addr.ip(), bound.to.port());
-            return Ok(Bound { told, ..bound });
+            let advertised = SocketAddr::new(addr.ip(), bound.to.port());
+            return Ok(Bound {
+                advertised,
+                ..bound
+            });
         }
         Err(error) => error,
     };
@@ -119,8 +122,12 @@ pub(crate) fn bind_exactly<S>(
 ) -> io::Result<Bound<S>> {
     let socket = patiently(|| bind(addr))?;
     let to = local_addr(&socket)?;
-    let told = to;
-    Ok(Bound { socket, to, told })
+    let advertised = to;
+    Ok(Bound {
+        socket,
+        to,
+        advertised,
+    })
 }
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.
@@ -162,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn every_address_is_both_families_and_told_as_it_was_asked_for() {
+    fn the_wildcard_address_binds_both_families_and_is_reported_as_requested() {
         let bound = bind_widely(EVERY.parse().unwrap(), bind, |addr| Ok(*addr)).unwrap();
         assert_eq!(bound.to.to_string(), "[::]:0");
-        assert_eq!(bound.told.to_string(), EVERY);
+        assert_eq!(bound.advertised.to_string(), EVERY);
         let one = "127.0.0.1:7".parse().unwrap();
         let bound = bind_widely(one, bind, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.told), (one, one));
+        assert_eq!((bound.to, bound.advertised), (one, one));
     }
 
     #[test]
@@ -179,7 +186,7 @@ mod tests {
         };
         let every = EVERY.parse().unwrap();
         let bound = bind_widely(every, only_v4, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.told), (every, every));
+        assert_eq!((bound.to, bound.advertised), (every, every));
     }
 
     #[test]

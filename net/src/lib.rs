@@ -34,7 +34,9 @@ pub use endpoint::{
     ConnectionLimits, EndpointCounters, EndpointOptions, ShardEndpoint, TransportLimits,
     client_endpoint, outgoing_endpoint,
 };
-pub use runtime::{DatagramCounters, PREEMPTION_TIMER, ShardRuntime, Spinner, Stint, WaitEstimate};
+pub use runtime::{
+    DatagramCounters, PREEMPTION_TIMER, ShardRuntime, Spinner, TimeSlice, WaitEstimate,
+};
 pub use steering::{
     Forwarding, SocketGroup, SocketOptions, Steering, bind_group, initial_cid_for,
     initial_cid_for_first_shard,

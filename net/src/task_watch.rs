@@ -299,7 +299,7 @@ mod tests {
     };
 
     #[test]
-    fn the_task_watch_says_what_runs_and_only_while_it_runs() {
+    fn the_task_watch_names_a_task_only_while_it_runs() {
         let task_watch = Arc::new(TaskWatch::default());
         install(Arc::clone(&task_watch));
         let seen = Arc::clone(&task_watch);

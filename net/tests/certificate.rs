@@ -110,7 +110,7 @@ fn files_are_read_in_the_encodings_that_people_save_them_in() {
 }
 
 #[test]
-fn a_key_that_cannot_be_used_says_why() {
+fn an_unusable_key_reports_the_cause() {
     let dir = tempfile::tempdir().unwrap();
     ServerIdentity::in_data_dir(dir.path()).unwrap();
     let cert = dir.path().join("tls/cert.pem");

@@ -54,7 +54,7 @@ fn a_hundred_megabytes_come_back_unchanged() {
 }
 
 #[test]
-fn within_a_host_nobody_searches_for_the_longest_packet() {
+fn mtu_discovery_is_off_within_a_host() {
     let broker = Broker::start(1);
     let addr = broker.addr();
     let trust = broker.trust();

@@ -78,7 +78,7 @@ impl Server {
     }
 
     /// Sends `request` and reads until the server closes.
-    fn ask(&self, request: &str) -> String {
+    fn call(&self, request: &str) -> String {
         let mut stream = self.connect();
         stream.write_all(request.as_bytes()).unwrap();
         read_all(&mut stream)
@@ -102,27 +102,27 @@ fn read_all(stream: &mut TcpStream) -> String {
 #[test]
 fn pages_are_served() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.ask("GET /metrics?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /metrics?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
     assert!(answer.contains("content-length: 12\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n\r\na_counter 1\n"), "{answer}");
-    let answer = server.ask("GET /slow HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /slow HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.ends_with("\r\n\r\nat last\n"), "{answer}");
-    let answer = server.ask("GET /query?x=1&y HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /query?x=1&y HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.ends_with("asked for x=1&y\n"), "{answer}");
     let accept = "accept: text/plain;q=0.5\r\nAccept: */*";
     let request =
         format!("GET /accept HTTP/1.1\r\nhost: a\r\n{accept}\r\nconnection: close\r\n\r\n");
-    let answer = server.ask(&request);
+    let answer = server.call(&request);
     assert!(answer.ends_with("takes text/plain;q=0.5,*/*\n"), "{answer}");
-    let answer = server.ask("GET /long HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /long HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.len() > LONG);
 }
 
 #[test]
 fn head_has_no_body() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.ask("HEAD /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("HEAD /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
     assert!(answer.contains("content-length: 12\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n\r\n"), "{answer}");
@@ -133,18 +133,18 @@ fn one_connection_carries_many_requests() {
     let server = Server::start(HttpLimits::default());
     let request = "GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n";
     let last = "GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-    let answer = server.ask(&format!("{}{last}", request.repeat(9)));
+    let answer = server.call(&format!("{}{last}", request.repeat(9)));
     assert_eq!(answer.matches("HTTP/1.1 200 OK").count(), 10, "{answer}");
 }
 
 #[test]
-fn what_is_not_served_is_refused() {
+fn unsupported_requests_are_refused() {
     let server = Server::start(HttpLimits::default());
     let end = "host: a\r\nconnection: close\r\n\r\n";
-    let answer = server.ask(&format!("GET /elsewhere HTTP/1.1\r\n{end}"));
+    let answer = server.call(&format!("GET /elsewhere HTTP/1.1\r\n{end}"));
     assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH", "NONSENSE"] {
-        let answer = server.ask(&format!("{method} /metrics HTTP/1.1\r\n{end}"));
+        let answer = server.call(&format!("{method} /metrics HTTP/1.1\r\n{end}"));
         assert!(answer.starts_with("HTTP/1.1 405 "), "{method}: {answer}");
         assert!(
             answer.contains("allow: GET, HEAD\r\n"),
@@ -158,7 +158,7 @@ fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
     let server = Server::start(changing());
     let post = |path: &str, len: usize, body: &str| {
         let head = format!("host: a\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n");
-        server.ask(&format!("POST {path} HTTP/1.1\r\n{head}{body}"))
+        server.call(&format!("POST {path} HTTP/1.1\r\n{head}{body}"))
     };
     let answer = post("/change/echo", 5, "hello");
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
@@ -170,7 +170,7 @@ fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
     // A body without a declared length.
     let chunk = format!("{:x}\r\n{}\r\n0\r\n\r\n", 70_000, "x".repeat(70_000));
     let head = "host: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
-    let answer = server.ask(&format!("PATCH /change/echo HTTP/1.1\r\n{head}{chunk}"));
+    let answer = server.call(&format!("PATCH /change/echo HTTP/1.1\r\n{head}{chunk}"));
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
     let answer = post("/change/echo", 6, "hello");
     assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
@@ -179,7 +179,7 @@ fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
 #[test]
 fn a_body_may_be_made_while_it_is_sent() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.ask("GET /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.contains("transfer-encoding: chunked"), "{answer}");
     for piece in ["piece 0\n", "piece 1\n", "piece 2\n"] {
         assert!(answer.contains(piece), "{answer}");
@@ -195,25 +195,25 @@ fn bad_requests_are_refused() {
         "\0\0\0\0",
         "GET / HTTP/9.9\r\n\r\n",
     ] {
-        let answer = server.ask(request);
+        let answer = server.call(request);
         assert!(
             answer.is_empty() || answer.starts_with("HTTP/1.1 4"),
             "{request:?}: {answer}"
         );
     }
     let long = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(20_000));
-    let answer = server.ask(&long);
+    let answer = server.call(&long);
     assert!(
         answer.is_empty() || answer.starts_with("HTTP/1.1 431 "),
         "{answer}"
     );
     let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
-    let answer = server.ask(&many);
+    let answer = server.call(&many);
     assert!(
         answer.is_empty() || answer.starts_with("HTTP/1.1 431 "),
         "{answer}"
     );
-    let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
 }
 
@@ -267,7 +267,7 @@ fn a_client_that_does_not_read_is_cut() {
     stream.write_all(request.as_bytes()).unwrap();
     // The slot is freed for the next client, although this one still does not read.
     support::until(|| {
-        let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         answer.contains("200 OK").then_some(())
     });
 }
@@ -281,18 +281,18 @@ fn only_probes_are_served_over_the_connection_limit() {
         ..HttpLimits::default()
     });
     let mut held: Vec<_> = (0..100).map(|_| server.connect()).collect();
-    let probe = server.ask("HEAD /long HTTP/1.1\r\nhost: a\r\n\r\n");
+    let probe = server.call("HEAD /long HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(probe.starts_with("HTTP/1.1 200 "), "{probe}");
     assert_eq!(
         held[2].read(&mut [0]).unwrap(),
         0,
         "the oldest one is closed"
     );
-    let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
+    let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
     drop(held);
     support::until(|| {
-        let answer = server.ask("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         answer.contains("200 OK").then_some(())
     });
 }

@@ -19,7 +19,7 @@ fn broker(limits: ConnectionLimits) -> Broker {
 }
 
 #[test]
-fn a_connection_over_the_limit_is_told_so() {
+fn a_connection_over_the_limit_gets_the_reason() {
     let limits = ConnectionLimits {
         connections: LIMIT,
         ..ConnectionLimits::default()

@@ -50,7 +50,7 @@ struct Called {
 
 impl Called {
     fn start(identity: ServerIdentity) -> Self {
-        let (say, callers) = flume::unbounded();
+        let (sender, callers) = flume::unbounded();
         let (end, ended) = flume::bounded(1);
         let group = bind_group(
             (Ipv4Addr::LOCALHOST, 0).into(),
@@ -71,7 +71,7 @@ impl Called {
             let accepting = endpoint.clone();
             let accept = spawn(Class::Foreground, async move {
                 while let Some(connection) = accepting.accept().await {
-                    say.send(proven_peer(&connection)).unwrap();
+                    sender.send(proven_peer(&connection)).unwrap();
                     spawn(Class::Foreground, support::echo(connection.into())).detach();
                 }
             });
@@ -137,7 +137,7 @@ fn fault(outcome: Result<Option<PeerName>, ConnectionError>) -> PeerFault {
 }
 
 #[test]
-fn two_brokers_prove_to_each_other_who_they_are() {
+fn two_brokers_authenticate_each_other() {
     let authority = Authority::new("ours");
     let called = Called::start(identity(&authority, broker(2)).server().clone());
     let proved = call(&identity(&authority, broker(1)), called.addr, broker(2)).unwrap();
@@ -191,7 +191,7 @@ fn a_broker_that_signed_for_itself_is_no_peer() {
 }
 
 #[test]
-fn who_answers_for_another_broker_or_cluster_is_refused() {
+fn a_peer_with_another_broker_or_cluster_id_is_refused() {
     let authority = Authority::new("ours");
     let called = Called::start(identity(&authority, broker(2)).server().clone());
     let caller = identity(&authority, broker(1));
@@ -209,12 +209,12 @@ fn who_answers_for_another_broker_or_cluster_is_refused() {
 fn a_caller_of_another_cluster_is_known_as_such() {
     let authority = Authority::new("signs for two");
     let called = Called::start(identity(&authority, broker(2)).server().clone());
-    let stranger = PeerName {
+    let foreign = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(1)
     };
-    call(&identity(&authority, stranger), called.addr, broker(2)).unwrap();
-    assert_eq!(called.callers.recv().unwrap(), Some(stranger));
+    call(&identity(&authority, foreign), called.addr, broker(2)).unwrap();
+    assert_eq!(called.callers.recv().unwrap(), Some(foreign));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use millrace_replication::quorum::Index;
 
 fn cluster(level: u16) -> Cluster {
     let mut cluster = Cluster::default();
-    let found = Command::Found {
+    let found = Command::CreateCluster {
         cluster: ClusterId([1; 16]),
         level,
     };
@@ -117,11 +117,11 @@ fn rules_are_exchanged_in_one_step() {
 #[test]
 fn a_request_with_one_impossible_rule_changes_nothing() {
     let mut cluster = cluster(ACCESS_CONTROL);
-    let nobody = Acl {
+    let untyped = Acl {
         principal: "alice".to_owned(),
         ..acl("orders", Permission::Allow)
     };
-    let request = alter_acls(Vec::new(), vec![acl("orders", Permission::Deny), nobody]);
+    let request = alter_acls(Vec::new(), vec![acl("orders", Permission::Deny), untyped]);
     assert_eq!(
         change(&mut cluster, request),
         Err(ErrorCode::InvalidRequest)

@@ -11,14 +11,14 @@ use millrace_model::{
     PartitionId, ProducerId, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acl, AclFilter, AlterPartition, Ask, Cluster, ClusterRequest, ClusterSnapshotError, Command,
+    Acl, AclFilter, AlterPartition, Cluster, ClusterRequest, ClusterSnapshotError, Command,
     CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, DeletionStage,
     ElectionKind, Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat,
-    InSyncMember, Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation,
-    Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress, PeerAnswer, PeerRequest,
-    Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity, Registration, RemoteChange,
-    Resignation, ResourceType, ScramCredential, ScramMechanism, TIERED_STORAGE, TokenChange,
-    VoterChange,
+    InSyncMember, Introduction, LeaderRecovery, MetadataChange, MetadataSummary, NamedOwner,
+    NewTopic, Operation, Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress,
+    PeerAnswer, PeerRequest, Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity,
+    Registration, RemoteChange, Resignation, ResourceType, ScramCredential, ScramMechanism,
+    TIERED_STORAGE, TokenChange, VoterChange,
 };
 use millrace_replication::quorum::{
     Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
@@ -283,7 +283,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     vec![
         (
             "found",
-            Command::Found {
+            Command::CreateCluster {
                 cluster: ClusterId([1; 16]),
                 level: 1,
             },
@@ -451,14 +451,14 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let delete = ClusterRequest::DeleteTopic {
         name: "orders".to_owned(),
     };
-    let ask = |ask, again| PeerRequest::Ask { ask, again }.to_bytes();
+    let change = |change, again| PeerRequest::MetadataChange { change, again }.to_bytes();
     let beat = Heartbeat {
         broker: BrokerId(3),
         epoch: BrokerEpoch(9),
         applied: Index(77),
         wants_to_stop: true,
     };
-    let told = |outcome| {
+    let encode = |outcome| {
         let at = Index(5);
         PeerAnswer::Outcome { at, outcome }.to_bytes()
     };
@@ -515,28 +515,31 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
         }],
     };
     vec![
-        ("ask-command", ask(Ask::Command(unfence), false)),
-        ("ask-request", ask(Ask::Request(delete), true)),
+        (
+            "ask-command",
+            change(MetadataChange::Command(unfence), false),
+        ),
+        ("ask-request", change(MetadataChange::Request(delete), true)),
         (
             "ask-voters",
-            ask(Ask::Voters(VoterChange::Add(BrokerId(3))), false),
+            change(MetadataChange::Voters(VoterChange::Add(BrokerId(3))), false),
         ),
         ("heartbeat", PeerRequest::Heartbeat(beat).to_bytes()),
         ("introduce", PeerRequest::Introduce.to_bytes()),
-        ("done", told(Ok(CommandResult::Done))),
+        ("done", encode(Ok(CommandResult::Done))),
         (
             "registered",
-            told(Ok(CommandResult::Registered(BrokerEpoch(4)))),
+            encode(Ok(CommandResult::Registered(BrokerEpoch(4)))),
         ),
-        ("producer-ids", told(Ok(ids))),
+        ("producer-ids", encode(Ok(ids))),
         (
             "partitions",
-            told(Ok(CommandResult::Partitions(vec![changed]))),
+            encode(Ok(CommandResult::Partitions(vec![changed]))),
         ),
-        ("refused", told(Err(refusal))),
+        ("refused", encode(Err(refusal))),
         (
             "acls-removed",
-            told(Ok(CommandResult::AclsRemoved(vec![removed]))),
+            encode(Ok(CommandResult::AclsRemoved(vec![removed]))),
         ),
         ("heartbeat-answer", answered.to_bytes()),
         ("status", PeerRequest::Status.to_bytes()),
@@ -551,7 +554,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn what_controllers_say_is_as_it_was() {
+fn controller_messages_are_unchanged() {
     check("peer.txt", &peers());
 }
 
@@ -643,7 +646,7 @@ fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
     let commands = [
         (
             "found",
-            Command::Found {
+            Command::CreateCluster {
                 cluster: registration.cluster,
                 level: QUEUES,
             },
@@ -732,7 +735,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
     let commands = [
         (
             "found",
-            Command::Found {
+            Command::CreateCluster {
                 cluster: registration.cluster,
                 level: TIERED_STORAGE,
             },
@@ -786,7 +789,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
 }
 
 #[test]
-fn what_a_lone_broker_brings_goes_on_in_the_next_epoch() {
+fn standalone_data_continues_in_the_next_epoch() {
     let cluster = cluster();
     let topic = cluster.topic_named("orders").unwrap();
     assert_eq!(topic.partitions.len(), 3);

@@ -32,7 +32,7 @@ impl Pair {
             cluster: Cluster::default(),
         };
         let cluster = ClusterId([1; 16]);
-        pair.apply(&Command::Found { cluster, level });
+        pair.apply(&Command::CreateCluster { cluster, level });
         for id in [1, 2].map(BrokerId) {
             pair.apply(&Command::Register(Registration {
                 cluster,
@@ -118,23 +118,23 @@ fn a_broker_serves_when_it_has_caught_up_and_until_it_is_silent() {
 }
 
 #[test]
-fn what_is_proposed_for_a_fenced_broker_is_not_proposed_at_every_look() {
+fn a_proposal_for_a_fenced_broker_is_not_repeated_at_every_check() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
-    let asked = |effects: &[LeaseEffect]| {
+    let proposals = |effects: &[LeaseEffect]| {
         let proposed = |effect: &&LeaseEffect| matches!(effect, LeaseEffect::Propose(_));
         effects.iter().filter(proposed).count()
     };
     // Ticks and heartbeats do not repeat a proposal that is in flight.
-    assert_eq!(asked(&pair.beat(10, 1, false)), 1);
+    assert_eq!(proposals(&pair.beat(10, 1, false)), 1);
     for now in 11..400 {
-        assert_eq!(asked(&pair.handle(now, LeaseInput::Tick)), 0);
-        assert_eq!(asked(&pair.beat(now, 1, false)), 0);
+        assert_eq!(proposals(&pair.handle(now, LeaseInput::Tick)), 0);
+        assert_eq!(proposals(&pair.beat(now, 1, false)), 0);
     }
     // The proposal was lost and is repeated after half a session.
-    assert_eq!(asked(&pair.beat(600, 1, false)), 1);
+    assert_eq!(proposals(&pair.beat(600, 1, false)), 1);
     // A broker that goes silent before it is unfenced is not fenced again.
-    assert_eq!(asked(&pair.handle(5_000, LeaseInput::Tick)), 0);
+    assert_eq!(proposals(&pair.handle(5_000, LeaseInput::Tick)), 0);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
 }
 
 #[test]
-fn who_is_gone_is_fenced_at_once_and_who_beats_on_is_believed_after_that() {
+fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.beat(0, 1, false);
@@ -185,7 +185,7 @@ fn who_is_gone_is_fenced_at_once_and_who_beats_on_is_believed_after_that() {
 }
 
 #[test]
-fn nobody_is_gone_for_a_node_that_does_not_lead() {
+fn a_non_leader_ignores_reports_of_down_brokers() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.beat(0, 1, false);
@@ -198,7 +198,7 @@ fn nobody_is_gone_for_a_node_that_does_not_lead() {
 }
 
 #[test]
-fn a_heartbeat_of_another_life_does_not_count() {
+fn a_heartbeat_of_another_broker_epoch_is_ignored() {
     let mut pair = Pair::new();
     let stale = Heartbeat {
         broker: BrokerId(1),
@@ -220,7 +220,7 @@ fn a_heartbeat_of_another_life_does_not_count() {
 }
 
 #[test]
-fn who_wants_to_stop_may_when_its_leaders_have_moved() {
+fn shutdown_is_approved_after_leaders_have_moved() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
@@ -256,7 +256,7 @@ fn who_wants_to_stop_may_when_its_leaders_have_moved() {
 }
 
 #[test]
-fn who_wants_to_stop_is_announced_before_its_leaders_move() {
+fn shutdown_is_announced_before_leaders_move() {
     let mut pair = Pair::at(ANNOUNCED_SHUTDOWNS);
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {

@@ -16,7 +16,7 @@ const THROTTLED: &str = "follower.replication.throttled.replicas";
 /// Three brokers at `level`, of which the last supports levels up to `most`.
 fn cluster(level: u16, most: u16) -> Cluster {
     let (mut state, cluster) = (Cluster::default(), ClusterId([7; 16]));
-    apply(&mut state, &Command::Found { cluster, level }).unwrap();
+    apply(&mut state, &Command::CreateCluster { cluster, level }).unwrap();
     for (id, most) in [(1, QUEUES), (2, QUEUES), (3, most)] {
         let broker = BrokerId(id);
         let registration = Registration {
@@ -77,7 +77,7 @@ fn throttle(number: u32, entries: usize) -> ClusterRequest {
 }
 
 #[test]
-fn beside_an_earlier_release_its_limits_apply_and_the_refusal_says_what_to_run() {
+fn limits_of_an_earlier_release_apply_and_the_refusal_names_a_command() {
     let mut state = cluster(FOUNDING_LEVEL, TRANSACTIONS);
     for number in 0..10_000 {
         request(&mut state, create(number, 1)).unwrap();

@@ -23,7 +23,7 @@ fn apply(state: &mut Cluster, command: &Command) {
 /// Returns a cluster with one broker for each core count.
 fn cluster(cores: &[u8]) -> Cluster {
     let (mut state, cluster, level) = (Cluster::default(), ClusterId([7; 16]), LARGE_METADATA);
-    apply(&mut state, &Command::Found { cluster, level });
+    apply(&mut state, &Command::CreateCluster { cluster, level });
     for (broker, &shards) in (0..).map(BrokerId).zip(cores) {
         let registration = Registration {
             shards,

@@ -44,10 +44,10 @@ impl Leader {
             now: Timestamp(0),
         };
         let cluster = CLUSTER;
-        leader.apply(&Command::Found { cluster, level: 1 });
+        leader.apply(&Command::CreateCluster { cluster, level: 1 });
         for id in voters.iter().chain(learners) {
             leader.register(*id, None);
-            leader.hear(*id);
+            leader.report_caught_up(*id);
         }
         leader
     }
@@ -92,12 +92,12 @@ impl Leader {
     }
 
     /// Reports that a member has caught up.
-    fn hear(&mut self, id: u32) {
+    fn report_caught_up(&mut self, id: u32) {
         self.status.peers.retain(|peer| peer.id != BrokerId(id));
         self.status.peers.push(PeerStatus {
             id: BrokerId(id),
             matched: self.status.last,
-            heard: self.now,
+            last_contact: self.now,
             has_lost_entries: false,
         });
     }
@@ -107,7 +107,7 @@ impl Leader {
         self.now.0 += i64::try_from(ms).unwrap();
         let members: Vec<BrokerId> = self.status.membership.members().collect();
         for id in members.into_iter().filter(|id| !silent.contains(&id.0)) {
-            self.hear(id.0);
+            self.report_caught_up(id.0);
         }
     }
 
@@ -115,10 +115,10 @@ impl Leader {
         self.voters.next_step(self.now, &self.cluster, &self.status)
     }
 
-    fn ask(&mut self, change: VoterChange) -> Result<VoterStep, ErrorCode> {
+    fn call(&mut self, change: VoterChange) -> Result<VoterStep, ErrorCode> {
         let step = self
             .voters
-            .judge(self.now, &self.cluster, &self.status, change);
+            .step_for(self.now, &self.cluster, &self.status, change);
         step.map_err(|refusal| refusal.code)
     }
 
@@ -133,7 +133,7 @@ impl Leader {
         let added: Vec<BrokerId> = self.status.membership.members().collect();
         for id in added {
             if !self.status.peers.iter().any(|peer| peer.id == id) {
-                self.hear(id.0);
+                self.report_caught_up(id.0);
             }
         }
     }
@@ -146,7 +146,7 @@ impl Leader {
             steps.push(step);
             match step {
                 VoterStep::Change(change) => self.carry_out(change),
-                VoterStep::HandOver(heir) => self.status.leader = Some(heir),
+                VoterStep::HandOver(successor) => self.status.leader = Some(successor),
             }
         }
         steps
@@ -183,7 +183,7 @@ fn one_voter_becomes_three_but_never_two() {
 }
 
 #[test]
-fn only_who_serves_is_heard_and_has_caught_up_is_chosen() {
+fn only_serving_reachable_caught_up_brokers_are_chosen() {
     for spoil in [
         |leader: &mut Leader| leader.fence(3),
         |leader: &mut Leader| leader.cordon(3, true),
@@ -213,7 +213,7 @@ fn a_rack_of_its_own_comes_before_a_low_number() {
 }
 
 #[test]
-fn who_is_decommissioned_is_replaced_and_then_votes_no_more() {
+fn a_decommissioned_voter_is_replaced_and_then_removed() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     leader.cordon(2, true);
     assert_eq!(leader.settle(), [promote(4), demote(2)]);
@@ -234,7 +234,7 @@ fn a_leader_that_is_decommissioned_goes_last_and_hands_over_first() {
     leader.cordon(3, true);
     let steps = leader.settle();
     assert_eq!(steps[..3], [promote(4), promote(5), demote(3)]);
-    assert!(matches!(steps[3], VoterStep::HandOver(heir) if heir != BrokerId(1)));
+    assert!(matches!(steps[3], VoterStep::HandOver(successor) if successor != BrokerId(1)));
     assert_eq!(steps[4], demote(1));
     assert_eq!(leader.voters(), [2, 4, 5]);
 }
@@ -250,23 +250,23 @@ fn the_last_voter_does_not_go() {
 }
 
 #[test]
-fn who_was_told_not_to_vote_does_when_nobody_else_stays() {
+fn an_excluded_broker_votes_when_no_other_remains() {
     let mut leader = Leader::new(&[1, 2, 3], &[]);
     for id in [2, 3] {
         assert_eq!(
-            leader.ask(VoterChange::Remove(BrokerId(id))),
+            leader.call(VoterChange::Remove(BrokerId(id))),
             Ok(demote(id))
         );
         leader.carry_out(MembershipChange::Demote(BrokerId(id)));
     }
     assert_eq!(leader.settle(), [], "1 votes alone, as it was wanted");
     leader.cordon(1, true);
-    let heir = VoterStep::HandOver(BrokerId(2));
-    assert_eq!(leader.settle(), [promote(2), heir, demote(1)]);
+    let successor = VoterStep::HandOver(BrokerId(2));
+    assert_eq!(leader.settle(), [promote(2), successor, demote(1)]);
 }
 
 #[test]
-fn without_anybody_to_replace_it_a_decommissioned_voter_goes_all_the_same() {
+fn a_decommissioned_voter_leaves_even_without_a_replacement() {
     let mut leader = Leader::new(&[1, 2, 3], &[]);
     leader.cordon(2, true);
     assert_eq!(leader.settle(), [demote(2)]);
@@ -296,7 +296,7 @@ fn a_silent_voter_is_replaced_after_a_long_time_only() {
 }
 
 #[test]
-fn a_voter_that_is_struck_off_leaves_the_quorum() {
+fn an_unregistered_voter_leaves_the_quorum() {
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     leader.unregister(2);
     leader.pass(UNREGISTERED_MS - 1, &[2]);
@@ -311,7 +311,7 @@ fn a_voter_that_is_struck_off_leaves_the_quorum() {
 }
 
 #[test]
-fn a_learner_that_is_struck_off_leaves_the_quorum() {
+fn an_unregistered_learner_leaves_the_quorum() {
     let mut leader = Leader::new(&[1], &[2]);
     leader.unregister(2);
     let gone = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
@@ -319,7 +319,7 @@ fn a_learner_that_is_struck_off_leaves_the_quorum() {
 }
 
 #[test]
-fn nothing_is_done_while_a_change_is_under_way_or_by_who_does_not_lead() {
+fn no_step_is_taken_during_a_change_or_by_a_non_leader() {
     let mut leader = Leader::new(&[1], &[2, 3]);
     leader.status.membership_is_committed = false;
     assert_eq!(leader.next(), None);
@@ -337,33 +337,33 @@ fn nothing_is_done_while_a_change_is_under_way_or_by_who_does_not_lead() {
 #[test]
 fn people_add_and_remove_voters() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
-    assert_eq!(leader.ask(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
+    assert_eq!(leader.call(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
     leader.carry_out(MembershipChange::Promote(BrokerId(4)));
     assert_eq!(leader.settle(), [], "more than wanted are left alone");
-    assert_eq!(leader.ask(VoterChange::Remove(BrokerId(2))), Ok(demote(2)));
+    assert_eq!(leader.call(VoterChange::Remove(BrokerId(2))), Ok(demote(2)));
     leader.carry_out(MembershipChange::Demote(BrokerId(2)));
-    assert_eq!(leader.ask(VoterChange::Remove(BrokerId(3))), Ok(demote(3)));
+    assert_eq!(leader.call(VoterChange::Remove(BrokerId(3))), Ok(demote(3)));
     leader.carry_out(MembershipChange::Demote(BrokerId(3)));
     assert_eq!(
         leader.settle(),
         [promote(5)],
         "not those who were told not to"
     );
-    let heir = leader.ask(VoterChange::Remove(BrokerId(1))).unwrap();
-    assert!(matches!(heir, VoterStep::HandOver(id) if id != BrokerId(1)));
+    let successor = leader.call(VoterChange::Remove(BrokerId(1))).unwrap();
+    assert!(matches!(successor, VoterStep::HandOver(id) if id != BrokerId(1)));
 }
 
 #[test]
-fn what_people_may_not_do_is_refused_by_name() {
+fn invalid_operator_requests_get_specific_errors() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     leader.cordon(5, true);
-    let add = |leader: &mut Leader, id| leader.ask(VoterChange::Add(BrokerId(id)));
+    let add = |leader: &mut Leader, id| leader.call(VoterChange::Add(BrokerId(id)));
     assert_eq!(add(&mut leader, 9), Err(ErrorCode::BrokerIdNotRegistered));
     assert_eq!(add(&mut leader, 2), Err(ErrorCode::InvalidRequest));
     assert_eq!(add(&mut leader, 5), Err(ErrorCode::InvalidRequest));
     leader.pass(5_000, &[4]);
     assert_eq!(add(&mut leader, 4), Err(ErrorCode::InvalidRequest));
-    let remove = |leader: &mut Leader, id| leader.ask(VoterChange::Remove(BrokerId(id)));
+    let remove = |leader: &mut Leader, id| leader.call(VoterChange::Remove(BrokerId(id)));
     assert_eq!(remove(&mut leader, 4), Err(ErrorCode::InvalidRequest));
     let mut alone = Leader::new(&[1], &[2]);
     assert_eq!(remove(&mut alone, 1), Err(ErrorCode::InvalidRequest));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_was_not_aborted() {
+    fn a_rolled_back_abort_is_forgotten() {
         let mut segment = segment();
         segment.truncate(Offset(30));
         assert_eq!((segment.len(), segment.open_from()), (1, None));

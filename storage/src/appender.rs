@@ -144,7 +144,7 @@ pub(crate) struct Appender<D: Disk> {
     recent_len: usize,
     pending_bytes: usize,
     /// Data up to here is confirmed by a later write header or was verified by recovery.
-    vouched: LogPosition,
+    confirmed_to: LogPosition,
 }
 
 impl<D: Disk> Appender<D> {
@@ -171,7 +171,7 @@ impl<D: Disk> Appender<D> {
             given: end.offset,
             given_bytes: 0,
             exposed: end.offset,
-            vouched: end.clone(),
+            confirmed_to: end.clone(),
             written: end.clone(),
             accepted: end,
             open: None,
@@ -262,10 +262,10 @@ impl<D: Disk> Appender<D> {
     /// Returns a write without frames whose header confirms that the previous write is durable.
     /// Returns `None` if that write is already confirmed, the segment has no writes, or other work
     /// is pending.
-    pub(crate) fn vouch(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
+    pub(crate) fn confirm_last_write(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
         let is_idle = self.open.is_none() && self.closed.is_empty() && self.in_flight.is_none();
         let is_in_log = self.in_log == self.written.offset;
-        let is_needed = self.written != self.vouched && self.written.position > Position::ZERO;
+        let is_needed = self.written != self.confirmed_to && self.written.position > Position::ZERO;
         if !is_idle || !is_in_log || !is_needed || self.accepted != self.written {
             return None;
         }
@@ -315,7 +315,7 @@ impl<D: Disk> Appender<D> {
             offset: write.next,
         };
         if write.frames.is_empty() {
-            self.vouched = self.written.clone();
+            self.confirmed_to = self.written.clone();
         }
         self.written_tail.clone_from(&self.tail);
         if checks_invariants() {

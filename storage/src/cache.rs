@@ -12,8 +12,8 @@
 use crate::disk::Disk;
 use crate::files::SegmentKey;
 use crate::frames::Run;
-use crate::lack::MemoryPressureSignal;
 use crate::lru::Lru;
+use crate::memory_pressure::MemoryPressureSignal;
 use crate::position::Position;
 use crate::scanned::ScannedPart;
 use crate::watch::Watch;
@@ -108,7 +108,7 @@ pub(crate) struct Cache<D: Disk> {
     /// The bytes that readers must read before read-ahead resumes.
     ahead_pause: Rc<Cell<usize>>,
     scanned: RefCell<Scanned<D>>,
-    lack: Rc<MemoryPressureSignal>,
+    memory_pressure: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
     /// The bytes that remote data uses.
     lent: Cell<usize>,
@@ -133,7 +133,7 @@ pub(crate) enum LoadOrWait<D: Disk> {
 }
 
 impl<D: Disk> Cache<D> {
-    pub(crate) fn new(limit: usize, lack: Rc<MemoryPressureSignal>) -> Self {
+    pub(crate) fn new(limit: usize, memory_pressure: Rc<MemoryPressureSignal>) -> Self {
         Self {
             stretches: RefCell::new(Lru::new(limit as u64)),
             loading: RefCell::default(),
@@ -144,7 +144,7 @@ impl<D: Disk> Cache<D> {
                 bytes: 0,
                 part: ScannedPart::of(limit),
             }),
-            lack,
+            memory_pressure,
             limit: Cell::new(limit),
             lent: Cell::new(0),
             usual: limit,
@@ -193,7 +193,7 @@ impl<D: Disk> Cache<D> {
     }
 
     pub(crate) fn request_growth(&self) {
-        self.lack.tell();
+        self.memory_pressure.notify();
     }
 
     fn local_limit(&self) -> usize {
@@ -328,7 +328,7 @@ impl<D: Disk> Loading<D> {
             .part
             .loaded(self.first, bytes)
         {
-            self.cache.lack.tell();
+            self.cache.memory_pressure.notify();
         }
         let first = self.first;
         self.cache
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn who_loads_a_stretch_loads_each_of_its_blocks() {
+    fn loading_a_range_loads_each_of_its_blocks() {
         let cache = cache();
         let loading = cache.turn(key(0), 3);
         assert!(cache.is_at_hand(key(2), end_of(2)));
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_ahead_has_its_limit_until_it_is_asked_for_or_gone() {
+    fn read_ahead_is_limited_until_it_is_requested_or_evicted() {
         let cache = cache();
         let half = cache.reserve_ahead(LIMIT / 2);
         assert!(half.is_some() && cache.reserve_ahead(1).is_none());

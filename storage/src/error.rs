@@ -33,7 +33,7 @@ pub enum Latch {
 
 /// A problem with a log, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum LogProblem {
     /// The log rejects appends.
     #[error(transparent)]
     Latched(Latch),

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn mutations_of_what_tells_of_transactions() {
+    fn mutations_of_transaction_state() {
         let [snapshot, whole] = with_transactions();
         assert!(
             producers::decode(&snapshot).is_ok(),

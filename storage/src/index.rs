@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_stand_a_block_apart() {
+    fn entries_are_one_block_apart() {
         let (index, _) = filled(&[1, 2, 3, 4, 5]);
         let places: Vec<_> = index
             .entries()

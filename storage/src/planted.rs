@@ -62,7 +62,7 @@ millrace_model::planted_faults! {
     StartAboveLog,
     /// A move removes the source before the placement is recorded.
     MoveRemovesSourceFirst,
-    /// A re-created log gets the same life as its predecessor.
+    /// A re-created log gets the same generation as its predecessor.
     JournalLifeRepeats,
     /// Records of open transactions are uploaded.
     UploadAboveStable,

@@ -232,7 +232,7 @@ impl<D: Disk> Inspection<'_, D> {
                     .shared
                     .look_beyond(&file, self.seed, &scanned.scanner)
                     .await?;
-                if let Some((at, durable)) = beyond.vouches {
+                if let Some((at, durable)) = beyond.confirms {
                     let reason = format!(
                         "{}, but the write at {at} records that all offsets below {durable} are durable",
                         scanned.stop

@@ -62,7 +62,7 @@ pub(crate) fn decide(finding: &Finding) -> Decision {
     match (
         complete,
         &finding.stop,
-        finding.beyond.vouches,
+        finding.beyond.confirms,
         finding.beyond.remains,
     ) {
         _ if finding.truncation == Truncation::Reached => Decision::Cut,
@@ -85,8 +85,8 @@ mod tests {
     use crate::position::Position;
     use millrace_model::FrameError;
 
-    fn last(stop: Stop, remains: bool, vouches: bool) -> Decision {
-        let vouches = vouches.then_some((Position(4096), Offset(20)));
+    fn last(stop: Stop, remains: bool, confirms: bool) -> Decision {
+        let confirms = confirms.then_some((Position(4096), Offset(20)));
         decide(&Finding {
             role: Role::Last,
             expected: Offset(10),
@@ -94,7 +94,7 @@ mod tests {
             beyond: TrailingData {
                 is_unreadable: false,
                 remains,
-                vouches,
+                confirms,
             },
             truncation: Truncation::None,
         })
@@ -110,7 +110,7 @@ mod tests {
             beyond: TrailingData {
                 is_unreadable: false,
                 remains: true,
-                vouches: None,
+                confirms: None,
             },
             truncation: Truncation::None,
         })
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_that_was_begun_is_finished_but_hides_no_damage() {
+    fn an_interrupted_truncation_is_finished_but_hides_no_damage() {
         let finding = Finding {
             role: Role::Last,
             expected: Offset(10),
@@ -149,7 +149,7 @@ mod tests {
             beyond: TrailingData {
                 is_unreadable: false,
                 remains: true,
-                vouches: Some((Position(0), Offset(20))),
+                confirms: Some((Position(0), Offset(20))),
             },
             truncation: Truncation::Reached,
         };

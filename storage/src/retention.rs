@@ -139,7 +139,7 @@ mod tests {
         ]
     }
 
-    fn judge(ms: Option<u64>, bytes: Option<u64>, start: u64, now: i64) -> (usize, bool) {
+    fn evaluate(ms: Option<u64>, bytes: Option<u64>, start: u64, now: i64) -> (usize, bool) {
         let settings = TopicSettings {
             retention_ms: ms,
             retention_bytes: bytes,
@@ -157,30 +157,30 @@ mod tests {
 
     #[test]
     fn age() {
-        assert_eq!(judge(None, None, 0, 1_000_000), (0, false));
-        assert_eq!(judge(Some(10), None, 0, 15), (0, false));
-        assert_eq!(judge(Some(10), None, 0, 16), (1, false));
-        assert_eq!(judge(Some(10), None, 0, 61), (2, false));
-        assert_eq!(judge(Some(10), None, 0, 71), (2, true));
+        assert_eq!(evaluate(None, None, 0, 1_000_000), (0, false));
+        assert_eq!(evaluate(Some(10), None, 0, 15), (0, false));
+        assert_eq!(evaluate(Some(10), None, 0, 16), (1, false));
+        assert_eq!(evaluate(Some(10), None, 0, 61), (2, false));
+        assert_eq!(evaluate(Some(10), None, 0, 71), (2, true));
     }
 
     #[test]
-    fn size_keeps_at_least_what_is_asked_for() {
-        assert_eq!(judge(None, Some(201), 0, 0), (0, false));
-        assert_eq!(judge(None, Some(200), 0, 0), (1, false));
-        assert_eq!(judge(None, Some(150), 0, 0), (1, false));
-        assert_eq!(judge(None, Some(0), 0, 0), (2, true));
+    fn size_retention_keeps_at_least_the_configured_bytes() {
+        assert_eq!(evaluate(None, Some(201), 0, 0), (0, false));
+        assert_eq!(evaluate(None, Some(200), 0, 0), (1, false));
+        assert_eq!(evaluate(None, Some(150), 0, 0), (1, false));
+        assert_eq!(evaluate(None, Some(0), 0, 0), (2, true));
     }
 
     #[test]
     fn the_log_start() {
-        assert_eq!(judge(None, None, 9, 0), (0, false));
-        assert_eq!(judge(None, None, 10, 0), (1, false));
-        assert_eq!(judge(None, None, 30, 0), (2, false));
+        assert_eq!(evaluate(None, None, 9, 0), (0, false));
+        assert_eq!(evaluate(None, None, 10, 0), (1, false));
+        assert_eq!(evaluate(None, None, 30, 0), (2, false));
     }
 
     #[test]
-    fn what_lies_below_the_start_needs_no_other_reason() {
+    fn segments_below_the_log_start_always_expire() {
         let below = |start, keep| below_start(log().into_iter(), Offset(start), Offset(keep));
         assert_eq!([below(9, 99), below(10, 99), below(30, 99)], [0, 1, 2]);
         assert_eq!([below(30, 10), below(30, 9)], [1, 0]);
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_log_that_is_only_compacted_loses_what_is_below_its_start() {
-        let judge = |cleanup_policy| {
+        let evaluate = |cleanup_policy| {
             let settings = TopicSettings {
                 cleanup_policy,
                 retention_ms: Some(0),
@@ -230,17 +230,17 @@ mod tests {
             let due = due(segment(10, 5, true), &settings);
             (expired.segments, expired.seal_last, due.is_some())
         };
-        assert_eq!(judge(CleanupPolicy::Compact), (1, false, false));
-        assert_eq!(judge(CleanupPolicy::CompactDelete), (2, true, true));
+        assert_eq!(evaluate(CleanupPolicy::Compact), (1, false, false));
+        assert_eq!(evaluate(CleanupPolicy::CompactDelete), (2, true, true));
     }
 
     #[test]
-    fn what_is_not_committed_stays() {
+    fn uncommitted_records_are_retained() {
         let settings = TopicSettings {
             retention_bytes: Some(0),
             ..TopicSettings::default()
         };
-        let judge = |keep_from| {
+        let evaluate = |keep_from| {
             expired(
                 log().into_iter(),
                 &settings,
@@ -250,7 +250,10 @@ mod tests {
             )
             .segments
         };
-        assert_eq!([judge(9), judge(10), judge(19), judge(20)], [0, 1, 1, 2]);
+        assert_eq!(
+            [evaluate(9), evaluate(10), evaluate(19), evaluate(20)],
+            [0, 1, 1, 2]
+        );
     }
 
     #[test]

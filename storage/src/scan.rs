@@ -264,7 +264,7 @@ pub(crate) struct TrailingData {
     pub is_unreadable: bool,
     /// A valid write header that confirms more data than the scan found: its position and its
     /// `durable_end`.
-    pub vouches: Option<(Position, Offset)>,
+    pub confirms: Option<(Position, Offset)>,
 }
 
 impl TrailingData {
@@ -272,7 +272,7 @@ impl TrailingData {
     /// the file in parts must repeat the last [`TrailingData::OVERLAP`] bytes of each part.
     pub(crate) fn look(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
         self.remains = self.remains || bytes.iter().any(|&byte| byte != 0);
-        if self.vouches.is_some() {
+        if self.confirms.is_some() {
             return;
         }
         for (from, header) in bytes
@@ -283,9 +283,9 @@ impl TrailingData {
             if !starts_with_magic(header, WriteHeader::MAGIC) {
                 continue;
             }
-            let vouches = WriteHeader::parse(header, seed).ok().map(|h| h.durable_end);
-            if let Some(durable) = vouches.filter(|&durable| durable > expected) {
-                self.vouches = Some((at.plus(from), durable));
+            let confirms = WriteHeader::parse(header, seed).ok().map(|h| h.durable_end);
+            if let Some(durable) = confirms.filter(|&durable| durable > expected) {
+                self.confirms = Some((at.plus(from), durable));
                 return;
             }
         }

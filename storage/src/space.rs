@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reserved_is_never_taken_back() {
+    fn reserved_space_is_never_revoked() {
         let (mut space, mut length, mut at) = (Space::default(), 0, Position(0));
         for n in 0..4096 {
             let len = if n / 64 % 2 == 0 { 4096 } else { 96 << 10 };

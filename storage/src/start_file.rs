@@ -41,10 +41,10 @@ pub(crate) struct StartFile {
     /// The end of the deleted segments and the state there, for when no sealed segment is left to
     /// provide it.
     pub(crate) deleted: Option<DeletedSegmentsState>,
-    /// The log's *life*: a journal generation number that starts at random and changes with each
-    /// truncation. It is 0 until the log uses a journal. Journal runs from another life are
+    /// The log's *generation*: a number that starts at random and changes with each
+    /// truncation. It is 0 until the log uses a journal. Journal runs from another generation are
     /// ignored.
-    pub(crate) life: u32,
+    pub(crate) generation: u32,
     /// Present once the log has been tiered.
     pub(crate) tier: Option<StoredTier>,
 }
@@ -116,7 +116,7 @@ impl StartFile {
         let deleted = self.deleted.as_ref().unwrap_or(&none);
         let count = |n: usize| u32::try_from(n).expect("the state of a log is below 4 GiB");
         let mut out = vec![0; 12];
-        out.extend(self.life.to_le_bytes());
+        out.extend(self.generation.to_le_bytes());
         out.extend(self.log_start.0.to_le_bytes());
         out.extend(optional(self.truncate_to).to_le_bytes());
         out.extend(optional(self.deleted.as_ref().map(|d| d.end)).to_le_bytes());
@@ -166,7 +166,7 @@ impl StartFile {
         let is_tiered = matches!(magic, TIERED_MAGIC | HELD_MAGIC);
         check_seal(copy, if is_tiered { magic } else { START_MAGIC }, seed)?;
         let mut from = Decoder::new(&copy[12..]);
-        let life = from.u32()?;
+        let generation = from.u32()?;
         let optional = |value: u64| (value != NO_OFFSET).then_some(Offset(value));
         let log_start = Offset(from.u64()?);
         let truncate_to = optional(from.u64()?);
@@ -190,7 +190,7 @@ impl StartFile {
             log_start,
             truncate_to,
             deleted,
-            life,
+            generation,
             tier: is_tiered
                 .then(|| StoredTier::decode(&mut from))
                 .transpose()?,
@@ -222,7 +222,7 @@ mod tests {
             log_start: Offset(5),
             truncate_to: None,
             deleted: Some(deleted),
-            life: 0,
+            generation: 0,
             tier: None,
         }
     }
@@ -249,11 +249,11 @@ mod tests {
     }
 
     #[test]
-    fn the_life_stands_where_there_were_zeros() {
+    fn the_generation_occupies_formerly_zero_bytes() {
         let (before, lived) = (
             file(),
             StartFile {
-                life: 0x0403_0201,
+                generation: 0x0403_0201,
                 ..file()
             },
         );

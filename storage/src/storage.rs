@@ -5,10 +5,10 @@ use crate::cache::Cache;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
-use crate::lack::MemoryPressureSignal;
 use crate::layout::{LOGS_DIR, START_FILE, log_dir, log_id, segment_base};
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
+use crate::memory_pressure::MemoryPressureSignal;
 use crate::producers::ProducerBudget;
 use crate::space::ZERO_WRITE;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
@@ -71,7 +71,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) cache: Rc<Cache<D>>,
     pub(crate) tails: Rc<TailPool<D>>,
     pub(crate) producers: Rc<ProducerBudget>,
-    lack: Rc<MemoryPressureSignal>,
+    memory_pressure: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
     pub(crate) before_tiering: RefCell<Option<LayoutUpgrade>>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
@@ -85,8 +85,8 @@ pub(crate) struct Shared<D: Disk> {
 
 impl<D: Disk> Shared<D> {
     pub(crate) fn new(disk: D, root: PathBuf, limits: StorageLimits) -> Self {
-        let lack = Rc::<MemoryPressureSignal>::default();
-        let cache = Cache::new(limits.read_cache_bytes, Rc::clone(&lack));
+        let memory_pressure = Rc::<MemoryPressureSignal>::default();
+        let cache = Cache::new(limits.read_cache_bytes, Rc::clone(&memory_pressure));
         let lent = cache.above_usual();
         Self {
             root,
@@ -94,9 +94,13 @@ impl<D: Disk> Shared<D> {
             limits,
             files: Rc::new(Files::new(limits.open_files)),
             cache: Rc::new(cache),
-            tails: Rc::new(TailPool::new(limits.tail_bytes, lent, Rc::clone(&lack))),
+            tails: Rc::new(TailPool::new(
+                limits.tail_bytes,
+                lent,
+                Rc::clone(&memory_pressure),
+            )),
             producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
-            lack,
+            memory_pressure,
             recycled_bytes: Cell::default(),
             before_tiering: RefCell::default(),
             journal: RefCell::default(),
@@ -175,7 +179,7 @@ impl<D: Disk> Storage<D> {
             cache: Rc::clone(&first.cache),
             tails: Rc::clone(&first.tails),
             producers: Rc::clone(&first.producers),
-            lack: Rc::clone(&first.lack),
+            memory_pressure: Rc::clone(&first.memory_pressure),
             next_log: Rc::clone(&first.next_log),
             ..Shared::new(disk, root, first.limits)
         };
@@ -202,8 +206,8 @@ impl<D: Disk> Storage<D> {
 
     /// Sets a callback for when readers would benefit from more memory, because pages are evicted
     /// only for lack of space. It fires once, and is re-armed by [`Storage::set_reader_memory`].
-    pub fn on_lack(&self, callback: Rc<dyn Fn()>) {
-        self.shared.lack.tell_to(callback);
+    pub fn on_memory_pressure(&self, callback: Rc<dyn Fn()>) {
+        self.shared.memory_pressure.set_callback(callback);
     }
 
     /// Sets the memory limits for readers. Any excess is evicted gradually and by
@@ -211,7 +215,7 @@ impl<D: Disk> Storage<D> {
     pub fn set_reader_memory(&self, memory: ReaderMemory) {
         self.shared.tails.set_limit(memory.tail_bytes);
         self.shared.cache.set_limit(memory.read_cache_bytes);
-        self.shared.lack.tell_again();
+        self.shared.memory_pressure.rearm();
     }
 
     /// Frees some of the reader memory that exceeds the limits. Returns whether more can be freed.

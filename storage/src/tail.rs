@@ -9,7 +9,7 @@
 
 use crate::disk::Disk;
 use crate::frames::Run;
-use crate::lack::MemoryPressureSignal;
+use crate::memory_pressure::MemoryPressureSignal;
 use millrace_model::Offset;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -143,20 +143,24 @@ pub(crate) struct TailPool<D: Disk> {
     limit: Cell<usize>,
     /// The part of the limit that is lent to the read cache.
     lent: Rc<Cell<usize>>,
-    lack: Rc<MemoryPressureSignal>,
+    memory_pressure: Rc<MemoryPressureSignal>,
     in_order: RefCell<VecDeque<Entry<D>>>,
     /// The number of consecutive unevictable pages since [`TailPool::trim`] last evicted one.
     stuck: Cell<usize>,
 }
 
 impl<D: Disk> TailPool<D> {
-    pub(crate) fn new(limit: usize, lent: Rc<Cell<usize>>, lack: Rc<MemoryPressureSignal>) -> Self {
+    pub(crate) fn new(
+        limit: usize,
+        lent: Rc<Cell<usize>>,
+        memory_pressure: Rc<MemoryPressureSignal>,
+    ) -> Self {
         Self {
             held: Rc::default(),
             usual: limit,
             limit: Cell::new(limit),
             lent,
-            lack,
+            memory_pressure,
             in_order: RefCell::default(),
             stuck: Cell::default(),
         }
@@ -223,7 +227,7 @@ impl<D: Disk> TailPool<D> {
             .borrow_mut()
             .push_back((Rc::downgrade(tail), number));
         if self.is_above_limit() {
-            self.lack.tell();
+            self.memory_pressure.notify();
         }
         self.evict(before);
     }
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_pages_keep_counts_and_not_what_they_show() {
+    fn pages_count_retained_bytes_not_visible_bytes() {
         let pool = pool(10);
         let tail = pool.tail(Offset(0));
         for base in 0..5 {
@@ -355,21 +359,22 @@ mod tests {
     }
 
     #[test]
-    fn a_lack_of_room_is_told_once_until_somebody_asks_again() {
-        let (lack, told) = (Rc::<MemoryPressureSignal>::default(), Rc::new(Cell::new(0)));
-        let heard = Rc::clone(&told);
-        lack.tell_to(Rc::new(move || heard.set(heard.get() + 1)));
-        let pool = TailPool::new(10 * BLOCK_LEN, Rc::default(), Rc::clone(&lack));
+    fn memory_pressure_is_signalled_once_until_rearmed() {
+        let (memory_pressure, notifications) =
+            (Rc::<MemoryPressureSignal>::default(), Rc::new(Cell::new(0)));
+        let counter = Rc::clone(&notifications);
+        memory_pressure.set_callback(Rc::new(move || counter.set(counter.get() + 1)));
+        let pool = TailPool::new(10 * BLOCK_LEN, Rc::default(), Rc::clone(&memory_pressure));
         let tail = pool.tail(Offset(200));
         push(&pool, &tail, 0..10, BLOCK_LEN);
-        assert_eq!(told.get(), 0);
+        assert_eq!(notifications.get(), 0);
         push(&pool, &tail, 10..20, BLOCK_LEN);
-        assert_eq!(told.get(), 1);
+        assert_eq!(notifications.get(), 1);
         pool.set_limit(20 * BLOCK_LEN);
-        lack.tell_again();
+        memory_pressure.rearm();
         push(&pool, &tail, 20..30, BLOCK_LEN);
-        assert_eq!((told.get(), pool.is_grown()), (1, true));
+        assert_eq!((notifications.get(), pool.is_grown()), (1, true));
         push(&pool, &tail, 30..31, BLOCK_LEN);
-        assert_eq!(told.get(), 2);
+        assert_eq!(notifications.get(), 2);
     }
 }

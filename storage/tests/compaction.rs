@@ -155,7 +155,7 @@ fn the_newest_record_of_each_key_stays_where_it_was() {
 }
 
 #[test]
-fn what_does_not_fit_the_memory_is_left_for_the_next_pass() {
+fn keys_that_exceed_memory_are_left_for_the_next_pass() {
     let machine = Machine::new(2, compacted());
     let (log, _) = machine.open();
     for _ in 0..40 {
@@ -445,8 +445,11 @@ fn any_rotten_byte_of_a_compacted_log_is_noticed() {
             right.split_off(&read_to.0);
             assert_eq!(records_in(&bytes), right, "{context}");
             let last_write = end.0 - 5;
-            let is_told = log.latched().is_some() || log.durable_end() == end;
-            assert!(is_told || read_to.0 >= last_write, "{context}: {read_to}");
+            let is_reported = log.latched().is_some() || log.durable_end() == end;
+            assert!(
+                is_reported || read_to.0 >= last_write,
+                "{context}: {read_to}"
+            );
         }
     }
 }

@@ -15,7 +15,7 @@ use support::{ID, Machine, append, expected, frame, now, small, stamp};
 struct Witness {
     acked: Cell<u64>,
     start: Cell<u64>,
-    asked_start: Cell<u64>,
+    requested_start: Cell<u64>,
     accepted: Cell<u64>,
 }
 
@@ -53,7 +53,7 @@ fn live(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
                     .0
                     .saturating_sub(25)
                     .max(log.log_start().0);
-                witness.asked_start.set(to);
+                witness.requested_start.set(to);
                 log.set_log_start(Offset(to)).await.unwrap();
                 witness.start.set(log.log_start().0);
             }
@@ -135,9 +135,9 @@ fn power_goes_again_during_recovery() {
         machine.tasks.kill_all();
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut disk = disk.crash(&mut rng);
-        for life in 2..5 {
+        for incarnation in 2..5 {
             disk.crash_after(rng.u64(0..40));
-            let machine = Machine::on(disk.clone(), seed, busy_settings(false), life);
+            let machine = Machine::on(disk.clone(), seed, busy_settings(false), incarnation);
             live(&machine, &witness, 3);
             machine.tasks.kill_all();
             disk = disk.crash(&mut rng);
@@ -332,9 +332,10 @@ fn read_what_is_right(
     let read_to = records.last().map_or(0, |(offset, _)| offset + 1);
     assert_eq!(records, expected(0..read_to), "{context}");
     let last_write = end - 10;
-    let told = log.latched().is_some() || read_to >= last_write || log.durable_end().0 == end;
+    let is_reported =
+        log.latched().is_some() || read_to >= last_write || log.durable_end().0 == end;
     assert!(
-        complete || told,
+        complete || is_reported,
         "{context}: {read_to} of {end}, and nobody is told"
     );
 }

@@ -111,7 +111,7 @@ fn a_reader_finds_damage_in_a_sealed_segment_and_what_is_behind_it_stays() {
         }
         Ok::<_, millrace_storage::ReadError>(())
     });
-    assert!(read.is_err() && log.has_damage() && log.is_in_trouble());
+    assert!(read.is_err() && log.has_damage() && log.has_problem());
     machine.fill(&log, 1);
     let lost = skip(&machine, &log).unwrap();
     assert_eq!(lost.len(), 1);
@@ -213,12 +213,12 @@ fn a_crash_while_it_is_skipped_costs_no_more() {
         let at = place(&machine, &files[1].0, b"MRF1", 4);
         machine.disk.flip(&files[1].0, at + 100, 3).unwrap();
         let (log, _) = machine.restart();
-        let mending = log.clone();
+        let handle = log.clone();
         machine.disk.crash_after(point);
         let bases = [Offset(first_offset(&files[1].0))];
         let done = machine
             .tasks
-            .block_on(async move { mending.skip_damage(&bases).await.is_ok() });
+            .block_on(async move { handle.skip_damage(&bases).await.is_ok() });
         drop(log);
         if matches!(done, Ok(true)) {
             machine.disk.cancel_crash();
@@ -226,9 +226,9 @@ fn a_crash_while_it_is_skipped_costs_no_more() {
         let mut rng = fastrand::Rng::with_seed(point);
         let mut next = Machine::on(machine.disk.crash(&mut rng), 6, small(), 9);
         let (log, _) = next.open();
-        let (mending, bases) = (log.clone(), [Offset(first_offset(&files[1].0))]);
-        let mended = next.run(async move { mending.skip_damage(&bases).await });
-        mended.unwrap();
+        let (handle, bases) = (log.clone(), [Offset(first_offset(&files[1].0))]);
+        let result = next.run(async move { handle.skip_damage(&bases).await });
+        result.unwrap();
         let lost = log.lost();
         assert_eq!(lost.len(), 1, "point {point}");
         assert_eq!(lost[0].to.0 - lost[0].from.0, FRAME, "point {point}");
@@ -246,7 +246,7 @@ fn first_offset(path: &std::path::Path) -> u64 {
 }
 
 #[test]
-fn what_others_have_is_cut_to_be_copied_again() {
+fn replicated_records_are_truncated_to_be_copied_again() {
     let mut machine = Machine::new(7, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -329,7 +329,9 @@ fn random_damage_costs_the_batches_that_it_hits() {
         machine.fill(&log, 20 + rng.u64(..80));
         let (end, closing) = (log.accepted_end().0, log.clone());
         // Otherwise corruption of the last write would look like a crash.
-        machine.run(async move { closing.vouch().await }).unwrap();
+        machine
+            .run(async move { closing.confirm_last_write().await })
+            .unwrap();
         drop(log);
         let (stored, files) = (frames(&machine), segments(&machine));
         let mut hit = Vec::new();
@@ -341,8 +343,8 @@ fn random_damage_costs_the_batches_that_it_hits() {
             hit.extend(stored.iter().filter(is_hit).map(|frame| frame.base));
         }
         let (log, _) = machine.restart();
-        let (disk, mending) = (machine.disk.clone(), log.clone());
-        let mended = machine.run(async move {
+        let (disk, handle) = (machine.disk.clone(), log.clone());
+        let result = machine.run(async move {
             let dir = PathBuf::from("/data/logs").join(ID.to_string());
             let mut suspects = Vec::new();
             let look = read_only::look(&disk, &dir, ID, |file, found| {
@@ -351,9 +353,9 @@ fn random_damage_costs_the_batches_that_it_hits() {
                 }
             });
             look.await.unwrap();
-            mending.skip_damage(&suspects).await
+            handle.skip_damage(&suspects).await
         });
-        mended.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let lost = log.lost();
         for base in lost
             .iter()

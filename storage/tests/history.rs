@@ -72,7 +72,7 @@ fn a_scan_leaves_most_of_the_cache_to_others() {
 }
 
 #[test]
-fn what_is_read_again_stays_where_there_is_memory_for_it() {
+fn reread_data_is_cached_if_memory_allows() {
     let (machine, log) = long_log();
     machine.storage.set_reader_memory(ReaderMemory {
         tail_bytes: limits().tail_bytes,

@@ -66,7 +66,7 @@ fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
 }
 
 #[test]
-fn what_only_the_journal_holds_is_read_and_comes_back() {
+fn records_only_in_the_journal_are_readable_and_recovered() {
     let machine = Machine::new(1, small());
     let log = journaled(&machine);
     for _ in 0..5 {
@@ -175,7 +175,7 @@ fn the_journal_of_another_broker_adds_nothing_to_a_replica_of_the_same_partition
 }
 
 #[test]
-fn a_log_whose_life_cannot_be_told_is_not_shortened() {
+fn a_log_with_an_unknown_generation_is_not_shortened() {
     let machine = Machine::new(5, small());
     let log = journaled(&machine);
     journal(&machine, &log);
@@ -315,7 +315,7 @@ fn a_journal_that_is_drained_makes_no_directory_of_a_removed_log() {
 }
 
 #[test]
-fn numbers_tell_what_a_journal_holds_and_whose_it_is() {
+fn statistics_show_journal_contents_and_their_owners() {
     let machine = Machine::new(15, small());
     let log = journaled(&machine);
     let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
@@ -390,7 +390,7 @@ fn a_closed_journal_is_found_empty_and_goes_on() {
 }
 
 #[test]
-fn who_waits_for_the_journal_learns_when_to_write_for_itself() {
+fn a_journal_waiter_learns_when_to_write_directly() {
     let machine = Machine::new(20, small());
     let log = journaled(&machine);
     append(&log, 0);
@@ -448,7 +448,7 @@ async fn recover(storage: Storage<MemoryDisk>, settings: Rc<TopicSettings>, epoc
         .await;
     let (log, _) = opened.unwrap();
     assert_eq!(log.durable_end(), Offset(60));
-    log.vouch().await.unwrap();
+    log.confirm_last_write().await.unwrap();
     assert!(storage.close_journal(now()).await.unwrap());
 }
 
@@ -712,17 +712,17 @@ fn killed_and_powered_off(seed: u64) -> (bool, bool) {
     let disk = machine.disk.kill(&mut fastrand::Rng::with_seed(seed));
     let machine = Machine::on(disk, seed, small(), 2);
     open_journal(&machine);
-    let told = machine.open().0.durable_end();
+    let reported = machine.open().0.durable_end();
     let machine = after_crash(&machine, seed);
     open_journal(&machine);
     let kept = machine.open().0.durable_end();
-    (told == Offset(20), kept >= told)
+    (reported == Offset(20), kept >= reported)
 }
 
 #[test]
-fn what_a_killed_broker_left_is_durable_before_anybody_is_told() {
+fn data_of_a_killed_broker_is_durable_before_it_is_reported() {
     let ends: Vec<_> = (0..100).map(killed_and_powered_off).collect();
-    assert!(ends.iter().filter(|(told, _)| *told).count() > 20);
+    assert!(ends.iter().filter(|(is_reported, _)| *is_reported).count() > 20);
     assert!(ends.iter().all(|(_, kept)| *kept));
     #[cfg(debug_assertions)]
     {

@@ -7,7 +7,7 @@ use millrace_storage::ReaderMemory;
 use support::{ID, Machine, append, batch, expected, frame, now, small, stamp};
 
 #[test]
-fn what_is_written_is_read_back_and_survives_a_restart() {
+fn written_records_are_read_back_and_survive_a_restart() {
     let mut machine = Machine::new(1, small());
     let (log, report) = machine.open();
     assert_eq!(report, Default::default());
@@ -300,7 +300,7 @@ fn recycled_files_serve_again() {
 }
 
 #[test]
-fn what_retention_does_not_keep_is_due_at_once() {
+fn segments_beyond_retention_are_due_at_once() {
     let settings = TopicSettings {
         retention_bytes: Some(32 << 10),
         ..small()
@@ -403,7 +403,7 @@ fn logs_are_listed_and_removed() {
 }
 
 #[test]
-fn a_log_is_removed_whatever_is_being_done_to_it() {
+fn a_log_can_be_removed_during_any_operation() {
     for seed in 0..300 {
         let machine = Machine::new(seed, small());
         let (log, _) = machine.open();
@@ -415,7 +415,7 @@ fn a_log_is_removed_whatever_is_being_done_to_it() {
         let (writing, closing, storage) = (log.clone(), log.clone(), machine.storage.clone());
         let tasks = &machine.tasks;
         tasks.spawn(async move { writing.write_pending().await });
-        tasks.spawn(async move { closing.vouch().await });
+        tasks.spawn(async move { closing.confirm_last_write().await });
         machine
             .run(async move { storage.remove_log(ID).await })
             .unwrap();
@@ -429,7 +429,7 @@ fn a_log_is_removed_whatever_is_being_done_to_it() {
 }
 
 #[test]
-fn epochs_tell_where_each_life_ended() {
+fn epochs_record_where_each_incarnation_ended() {
     let mut machine = Machine::new(14, small());
     let (log, _) = machine.open();
     machine.fill(&log, 30);

@@ -98,7 +98,7 @@ fn a_truncation_hides_no_damage_below_its_place() {
 }
 
 #[test]
-fn what_a_truncation_leaves_is_durable() {
+fn records_left_by_a_truncation_are_durable() {
     for to in [30, 20] {
         let machine = Machine::new(3, with_caching());
         let (log, _) = machine.open();
@@ -109,10 +109,10 @@ fn what_a_truncation_leaves_is_durable() {
     }
 }
 
-/// Two writes after `write.caching` was switched off: the second vouches for the first,
+/// Two writes after `write.caching` was switched off: the second confirms the first,
 /// which was made durable after it was submitted.
 #[test]
-fn a_write_vouches_for_what_was_synced_before_it() {
+fn a_write_confirms_previously_synced_data() {
     let mut machine = Machine::new(3, with_caching());
     let (log, _) = machine.open();
     machine.fill(&log, 2);
@@ -199,16 +199,18 @@ fn a_read_of_damage_below_the_log_start_ends() {
 }
 
 /// Corruption in the last write of a cleanly closed log is an error, because the following header
-/// vouches for that write. Appends continue after the header.
+/// confirms that write. Appends continue after the header.
 #[test]
-fn a_closed_log_tells_damage_to_its_last_write_from_a_torn_one() {
+fn a_closed_log_distinguishes_a_damaged_last_write_from_a_torn_one() {
     let machine = Machine::new(3, small());
     let (log, _) = machine.open();
     machine.fill(&log, 1);
     let file = path("00000000000000000000.log");
     let close = |log: &Log<MemoryDisk>| {
         let log = log.clone();
-        machine.run(async move { log.vouch().await }).unwrap();
+        machine
+            .run(async move { log.confirm_last_write().await })
+            .unwrap();
     };
     close(&log);
     let closed = machine.disk.content(&file).unwrap();
@@ -240,7 +242,9 @@ fn appends_go_on_behind_a_close() {
     for _ in 0..20 {
         machine.fill(&log, 2);
         let log = log.clone();
-        machine.run(async move { log.vouch().await }).unwrap();
+        machine
+            .run(async move { log.confirm_last_write().await })
+            .unwrap();
     }
     let end = log.durable_end().0;
     drop(log);
@@ -252,7 +256,7 @@ fn appends_go_on_behind_a_close() {
 
 /// Two maintenance tasks find the same expired segments, and the second finds them already deleted.
 #[test]
-fn segments_that_expire_are_removed_once_whoever_looks() {
+fn expired_segments_are_removed_once_by_concurrent_checks() {
     for seed in 0..20 {
         let settings = TopicSettings {
             retention_ms: Some(10),
@@ -279,7 +283,7 @@ fn segments_that_expire_are_removed_once_whoever_looks() {
 /// Retention deletes all written data while the disk is full and the next segment has a frame but
 /// no file.
 #[test]
-fn retention_on_a_full_disk_leaves_a_file_that_tells_the_end() {
+fn retention_on_a_full_disk_leaves_a_file_with_the_end_offset() {
     let settings = TopicSettings {
         segment_ms: 1_000,
         retention_bytes: Some(1),

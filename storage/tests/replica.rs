@@ -99,7 +99,7 @@ fn whole_frames(bytes: &[u8], mut records: u64) -> Bytes {
 }
 
 #[test]
-fn what_does_not_follow_is_refused_and_leaves_no_trace() {
+fn noncontiguous_frames_are_refused_without_side_effects() {
     let mut random = fastrand::Rng::with_seed(2);
     let machine = Machine::new(1, small());
     let led = leader(&machine);
@@ -282,7 +282,7 @@ fn reset(machine: &Machine, log: &MemoryLog, to: u64) -> Result<(), ChangeError>
 }
 
 #[test]
-fn a_log_starts_anew_above_its_end_and_below_its_start() {
+fn a_log_restarts_above_its_end_and_below_its_start() {
     for to in [0, 7, 300, 361, 10_000] {
         let mut machine = Machine::new(1, small());
         let log = leader(&machine);
@@ -371,7 +371,7 @@ fn power_goes_at_any_point_of_a_reset() {
 }
 
 #[test]
-fn a_full_disk_is_no_obstacle_to_starting_anew() {
+fn a_log_can_restart_on_a_full_disk() {
     let machine = Machine::new(4, small());
     let (log, _) = machine.open();
     machine.fill(&log, 40);
@@ -449,7 +449,7 @@ fn other_replicas_may_have_what_is_being_written_where_its_blocks_are() {
 }
 
 #[test]
-fn what_may_lack_space_is_kept_from_other_replicas() {
+fn frames_without_reserved_space_are_not_replicated() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     log.stream_writes(true);
@@ -519,7 +519,7 @@ fn a_full_disk_leaves_no_length_without_blocks() {
 }
 
 #[test]
-fn what_is_written_in_bulk_is_durable_when_nothing_more_waits() {
+fn bulk_writes_are_durable_when_nothing_more_waits() {
     let mut machine = Machine::new(1, small());
     let (log, _) = machine.open();
     log.write_in_bulk(true);

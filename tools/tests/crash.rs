@@ -61,10 +61,10 @@ async fn nor_where_many_partitions_share_journals() {
         ..options(dir.path().into(), CREATE_DELETE_CYCLES)
     });
     let outcome = test.run(|_| {}).await;
-    let said = fs::read_to_string(log).unwrap();
+    let output = fs::read_to_string(log).unwrap();
     let totals = passed(dir, outcome);
     assert!(totals.acknowledged > 0, "{totals}");
-    assert!(said.contains("the journal holds records"), "{said}");
+    assert!(output.contains("the journal holds records"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -157,7 +157,7 @@ impl Run<'_> {
             let status = fleet.poll(phases.control).await;
             live.set(status.acked, status.delivered, status.lag(plan.groups));
             live.waited(status.slowest);
-            if interrupt::is_asked() {
+            if interrupt::is_signalled() {
                 phases.stop(clock.now(), "interrupted before the end of the run");
             } else if fleet.check().is_err() || status.failure.is_some() {
                 phases.stop(
@@ -224,7 +224,7 @@ impl Run<'_> {
             if self.plan.producers == 0 || status.membership == self.plan.full_membership() {
                 return Ok(());
             }
-            if interrupt::is_asked() {
+            if interrupt::is_signalled() {
                 return Err(BenchError::Interrupted);
             }
             if Instant::now() > deadline {

@@ -67,7 +67,12 @@ impl Binding {
 
     /// Compares the report with the measured limits. Returns `None` if nothing was measured.
     #[must_use]
-    pub fn judge(&self, report: &Report, before: Vec<Item>, after: Vec<Item>) -> Option<Reached> {
+    pub fn evaluate(
+        &self,
+        report: &Report,
+        before: Vec<Item>,
+        after: Vec<Item>,
+    ) -> Option<Reached> {
         let pairs = before.iter().zip(&after);
         let items: Vec<Item> = pairs.map(|(before, after)| mean(before, after)).collect();
         let found = |probe: &Probe| items.iter().find(|of| of.name == probe.name());
@@ -250,7 +255,7 @@ mod tests {
             ]
         };
         // The run reached 1 MB/s. The stream's mean is 5 and the disk's is 4.
-        let reached = binding.judge(&report, figures(3.0, 6.0), figures(7.0, 2.0));
+        let reached = binding.evaluate(&report, figures(3.0, 6.0), figures(7.0, 2.0));
         let reached = reached.unwrap();
         assert_eq!(reached.binding, "disk.append.256KiB");
         assert_eq!((reached.limit, reached.reached), (4.0, 1.0));
@@ -277,7 +282,7 @@ mod tests {
                 item(append, Some(50.0), Some(disk)),
             ]
         };
-        let reached = binding.judge(&report, figures(30.0, 80.0), figures(50.0, 100.0));
+        let reached = binding.evaluate(&report, figures(30.0, 80.0), figures(50.0, 100.0));
         let reached = reached.unwrap();
         assert_eq!(reached.binding, "quic.round_trip.1KiB + disk.append.4KiB");
         assert_eq!(reached.limit, 130.0);
@@ -293,6 +298,6 @@ mod tests {
         let report = Report::new(Kind::Produce, &load, &nothing);
         let figures = vec![item(Probe::RoundTrip, None, Some(30.0))];
         let binding = Binding::of(Kind::Produce, &load);
-        assert_eq!(binding.judge(&report, figures.clone(), figures), None);
+        assert_eq!(binding.evaluate(&report, figures.clone(), figures), None);
     }
 }

@@ -53,7 +53,7 @@ impl Around {
     /// A limit cannot be measured.
     pub async fn end(mut self, report: &Report) -> Result<Option<Reached>, BenchError> {
         let after = self.measure().await?;
-        Ok(self.binding.judge(report, self.before, after))
+        Ok(self.binding.evaluate(report, self.before, after))
     }
 
     async fn measure(&mut self) -> Result<Vec<Item>, BenchError> {

@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_stand_beside_the_results() {
+    fn limits_are_shown_beside_the_results() {
         let mut with = report("held against limits");
         with.limits = Some(crate::limits::tests::reached());
         let page = page(&[with, report("not")]);

@@ -44,7 +44,7 @@ pub(crate) struct FetchStream {
     /// The fetch offset of the next request.
     position: Offset,
     /// Correlation id of the request in flight. `unsent` holds its unsent bytes.
-    asked: Option<i32>,
+    in_flight: Option<i32>,
     unsent: Rope,
     next_correlation: i32,
     ready: VecDeque<FetchedBatch>,
@@ -66,7 +66,7 @@ impl FetchStream {
             max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
             answers: Frames::default(),
             position,
-            asked: None,
+            in_flight: None,
             unsent: Rope::default(),
             next_correlation: 0,
             ready: VecDeque::new(),
@@ -76,9 +76,9 @@ impl FetchStream {
     /// Waits for the next batch, with no timeout. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<FetchedBatch, KafkaError> {
         loop {
-            let correlation = match self.asked {
+            let correlation = match self.in_flight {
                 Some(correlation) => correlation,
-                None => self.ask()?,
+                None => self.queue_request()?,
             };
             let Connection {
                 reader,
@@ -91,14 +91,14 @@ impl FetchStream {
                 return Ok(batch);
             }
             let frame = self.answers.next(reader, address).await?;
-            self.asked = None;
+            self.in_flight = None;
             let answer = decode(ApiKey::Fetch, self.version, correlation, frame)?;
             self.take(answer)?;
         }
     }
 
     /// Encodes the next request and returns its correlation id.
-    fn ask(&mut self) -> Result<i32, KafkaError> {
+    fn queue_request(&mut self) -> Result<i32, KafkaError> {
         let partition = FetchPartition {
             partition: self.partition,
             fetch_offset: i64::try_from(self.position.0).unwrap_or(i64::MAX),
@@ -119,7 +119,7 @@ impl FetchStream {
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         self.unsent = encode(&Request::Fetch(request), self.version, correlation)?;
-        self.asked = Some(correlation);
+        self.in_flight = Some(correlation);
         Ok(correlation)
     }
 

@@ -57,11 +57,11 @@ pub enum MeshRest {
 /// # Errors
 /// An executor fails to start.
 pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Duration, BenchError> {
-    let (tell, told) = flume::bounded(1);
-    let done = move |asked: u64, since: Duration| {
-        let done = asked == count;
+    let (sender, receiver) = flume::bounded(1);
+    let done = move |calls: u64, since: Duration| {
+        let done = calls == count;
         if done {
-            let _ = tell.try_send(since);
+            let _ = sender.try_send(since);
         }
         done
     };
@@ -73,7 +73,8 @@ pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Durati
         MeshBy::Flume => round_trips(spin, done).map(drop)?,
         MeshBy::SharedChannels => shared_round_trips(spin, done)?,
     }
-    told.try_recv()
+    receiver
+        .try_recv()
         .map_err(|_| BenchError::Limits("an executor of the mesh has ended".to_owned()))
 }
 
@@ -82,20 +83,20 @@ fn round_trips(
     spin: Duration,
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<Latencies, BenchError> {
-    let (inbox, asked) = flume::bounded::<ReplySender>(INBOX_SLOTS);
+    let (inbox, receiver) = flume::bounded::<ReplySender>(INBOX_SLOTS);
     let refused = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
     let answering = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, answer(asked, spinner)).await;
+        in_queue(queue, answer(receiver, spinner)).await;
     });
     let answering = answering.map_err(|error| refused(&error))?;
-    let asking = executor("asks").spawn(move || async move {
+    let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, ask(inbox, spinner, done)).await
+        in_queue(queue, measure_calls(inbox, spinner, done)).await
     });
-    let latencies = asking
+    let latencies = caller
         .map_err(|error| refused(&error))?
         .join()
         .map_err(|error| refused(&error))?;
@@ -130,14 +131,14 @@ pub(super) async fn in_queue<T: 'static>(
         .await
 }
 
-async fn answer(asked: flume::Receiver<ReplySender>, spinner: Spinner) {
-    while let Ok(question) = across(asked.recv_async()).await {
+async fn answer(requests: flume::Receiver<ReplySender>, spinner: Spinner) {
+    while let Ok(question) = across(requests.recv_async()).await {
         spinner.active();
         let _ = question.try_send(());
     }
 }
 
-async fn ask(
+async fn measure_calls(
     inbox: flume::Sender<ReplySender>,
     spinner: Spinner,
     mut done: impl FnMut(u64, Duration) -> bool,
@@ -146,12 +147,12 @@ async fn ask(
     let mut count = 0;
     while !done(count, began.elapsed()) {
         spinner.active();
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let (reply, answered) = flume::bounded(1);
         if inbox.send_async(reply).await.is_err() || across(answered.recv_async()).await.is_err() {
             break; // The other executor has exited. Joining it returns the error.
         }
-        latencies.record(asked.elapsed());
+        latencies.record(sent_at.elapsed());
         count += 1;
     }
     latencies
@@ -162,30 +163,30 @@ fn shared_round_trips(
     spin: Duration,
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<(), BenchError> {
-    let (to, asked) = shared_channel::new_bounded(INBOX_SLOTS);
+    let (to, receiver) = shared_channel::new_bounded(INBOX_SLOTS);
     let (answers, from) = shared_channel::new_bounded(INBOX_SLOTS);
     let refused = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
     let answering = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, answer_shared(asked, answers, spinner)).await;
+        in_queue(queue, answer_shared(receiver, answers, spinner)).await;
     });
     let answering = answering.map_err(|error| refused(&error))?;
-    let asking = executor("asks").spawn(move || async move {
+    let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, ask_shared(to, from, spinner, done)).await;
+        in_queue(queue, measure_shared_calls(to, from, spinner, done)).await;
     });
-    asking
+    caller
         .map_err(|error| refused(&error))?
         .join()
         .map_err(|error| refused(&error))?;
     answering.join().map_err(|error| refused(&error))
 }
 
-async fn answer_shared(asked: SharedReceiver<()>, answers: SharedSender<()>, spinner: Spinner) {
-    let (asked, answers) = (asked.connect().await, answers.connect().await);
-    while elsewhere(asked.recv()).await.is_some() {
+async fn answer_shared(requests: SharedReceiver<()>, answers: SharedSender<()>, spinner: Spinner) {
+    let (requests, answers) = (requests.connect().await, answers.connect().await);
+    while elsewhere(requests.recv()).await.is_some() {
         spinner.active();
         if answers.send(()).await.is_err() {
             break;
@@ -193,7 +194,7 @@ async fn answer_shared(asked: SharedReceiver<()>, answers: SharedSender<()>, spi
     }
 }
 
-async fn ask_shared(
+async fn measure_shared_calls(
     to: SharedSender<()>,
     from: SharedReceiver<()>,
     spinner: Spinner,

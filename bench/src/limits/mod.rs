@@ -360,7 +360,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_directory_that_is_not_there_is_told() {
+    async fn a_missing_directory_is_reported() {
         let nowhere = Path::new("/nowhere/at/all");
         let error = Limits::measure(nowhere, Duration::from_millis(1)).await;
         let error = error.unwrap_err().to_string();

@@ -40,7 +40,7 @@ const CLIENT_READ: usize = 64;
 const WARM_UP: f64 = 0.2;
 
 /// How long the shard waits at shutdown for clients to be notified.
-const FAREWELL: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The service requested by the first byte of a stream.
 #[repr(u8)]
@@ -188,7 +188,7 @@ impl Shard {
         let config = Layers::default().build().map_err(|error| refused(&error))?;
         let spin = config.config.shard_spin.0;
         let (stop, stopped) = flume::bounded(1);
-        let (tell, spent) = flume::unbounded();
+        let (sender, spent) = flume::unbounded();
         let how = Start {
             name: "limits".to_owned(),
             core: None,
@@ -205,7 +205,7 @@ impl Shard {
                     spin,
                 });
                 match endpoint {
-                    Ok(endpoint) => serve(endpoint, stopped, tell).await,
+                    Ok(endpoint) => serve(endpoint, stopped, sender).await,
                     Err(error) => eprintln!("millrace-bench: a shard's endpoint: {error}"),
                 }
             };
@@ -231,16 +231,16 @@ impl Shard {
     }
 }
 
-async fn serve(endpoint: ShardEndpoint, stopped: flume::Receiver<()>, tell: flume::Sender<f64>) {
+async fn serve(endpoint: ShardEndpoint, stopped: flume::Receiver<()>, sender: flume::Sender<f64>) {
     let accepting = endpoint.clone();
     let accepting = spawn(Class::Foreground, async move {
         while let Some(connection) = accepting.accept().await {
-            let tell = tell.clone();
+            let sender = sender.clone();
             spawn(Class::Foreground, async move {
                 while let Ok((send, receive)) = connection.accept_bi().await {
-                    let tell = tell.clone();
+                    let sender = sender.clone();
                     // The client sees and reports any failure.
-                    let stream = async move { drop(stream(send, receive, &tell).await) };
+                    let stream = async move { drop(stream(send, receive, &sender).await) };
                     spawn(Class::Foreground, stream).detach();
                 }
             })
@@ -248,14 +248,14 @@ async fn serve(endpoint: ShardEndpoint, stopped: flume::Receiver<()>, tell: flum
         }
     });
     let _ = stopped.recv_async().await;
-    endpoint.shut_down("measured", FAREWELL).await;
+    endpoint.shut_down("measured", CLOSE_TIMEOUT).await;
     drop(accepting);
 }
 
 async fn stream(
     mut send: SendStream,
     mut receive: RecvStream,
-    tell: &flume::Sender<f64>,
+    sender: &flume::Sender<f64>,
 ) -> Result<(), Broken> {
     let mut service = [0];
     read_exact(&mut receive, &mut service).await?;
@@ -265,7 +265,7 @@ async fn stream(
             while let Some(chunk) = receive.read_chunk(SHARD_READ, true).await? {
                 bytes += chunk.bytes.len();
             }
-            tell.send(per_gb(thread_time() - before, bytes))?;
+            sender.send(per_gb(thread_time() - before, bytes))?;
         }
         of if of == Service::Pour as u8 => {
             let mut nanos = [0; 8];
@@ -277,7 +277,7 @@ async fn stream(
                 send.write_all_chunks(&mut [chunk.clone()]).await?;
                 bytes += chunk.len();
             }
-            tell.send(per_gb(thread_time() - before, bytes))?;
+            sender.send(per_gb(thread_time() - before, bytes))?;
         }
         _ => {
             while let Some(chunk) = receive.read_chunk(SHARD_READ, true).await? {

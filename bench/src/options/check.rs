@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_sense_is_taken() {
+    fn valid_options_are_accepted() {
         for line in [
             "produce",
             "produce --topics 3 --partitions 5 --producers 1000 --connections each --rate 1000",
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused_with_the_option_that_does() {
+    fn conflicting_options_are_refused_by_name() {
         for (line, word) in [
             ("produce --consumers 2", "--consumers"),
             ("produce --fetch 1MiB", "--fetch"),

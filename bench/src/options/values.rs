@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_what_is_parsed() {
+    fn printed_values_parse_back() {
         let again = |text: &str| text.parse::<Payload>().map(|of| of.to_string());
         for text in ["random", "text", "file:/tmp/a=b"] {
             assert_eq!(again(text).as_deref(), Ok(text));

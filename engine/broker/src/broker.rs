@@ -106,7 +106,7 @@ impl Broker {
         let config = Arc::clone(&all_inputs.config);
         let audit_file = config.audit_file.0.as_deref();
         trail.follow(audit_file).map_err(StartError::Audit)?;
-        let (all_inputs, inboxes, ready) = all_inputs.all(sockets.entrances(shards));
+        let (all_inputs, inboxes, ready) = all_inputs.all(sockets.shard_listeners(shards));
         let mut threads = Threads::default();
         let io = checks::runtime(&config);
         if let Err(error) = threads.start(all_inputs, io, pinned.then_some(cores.as_slice())) {

@@ -23,7 +23,7 @@ pub(crate) struct Readiness {
 ///
 /// # Errors
 /// The connection fails, the request times out, or the response is not HTTP.
-pub(crate) fn ask(pages: SocketAddr) -> io::Result<Readiness> {
+pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
     let mut stream = TcpStream::connect_timeout(&pages, ANSWER_TIMEOUT)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_page_is_no_answer() {
+    fn an_invalid_page_is_not_a_response() {
         for answer in ["", "HTTP/1.1 200 OK\r\n", "SSH-2.0-server\r\n\r\n"] {
             assert_eq!(understand(answer), None, "{answer:?}");
         }

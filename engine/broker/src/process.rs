@@ -46,7 +46,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(invocation) => invocation,
         Err(error) => {
             if error.use_stderr() && command_line::is_dev(&arguments) {
-                dev::say(&DevError {
+                dev::print_json(&DevError {
                     error: error.to_string().trim(),
                 });
             }
@@ -99,7 +99,7 @@ fn serve_test(invocation: &Invocation, options: &DevOptions) -> ExitCode {
         Err(dev::Failure::Misconfigured(error)) => (error, MISCONFIGURED),
         Err(dev::Failure::Unfit(error)) => (error, UNFIT),
     };
-    dev::say(&DevError { error: &error });
+    dev::print_json(&DevError { error: &error });
     complain(&error, code)
 }
 
@@ -119,7 +119,7 @@ fn health(config: &Config) -> ExitCode {
         return complain(text, MISCONFIGURED);
     };
     let address = announce::reachable(address);
-    match health::ask(address) {
+    match health::fetch_readiness(address) {
         Ok(health::Readiness { ready: true, text }) => print(text),
         Ok(health::Readiness { text, .. }) => complain(text.trim_end(), UNHEALTHY),
         Err(error) => complain(&format!("{address} does not answer: {error}"), UNHEALTHY),
@@ -136,8 +136,8 @@ fn resources() -> Resources {
 fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
     checks::raise_limits();
     let shortfall = effective.fit(resources).err();
-    let mut findings = checks::judge(&Facts::gather(&effective.config), &effective.config);
-    findings.extend(shortfall.as_ref().map(checks::judge_memory));
+    let mut findings = checks::evaluate(&Facts::gather(&effective.config), &effective.config);
+    findings.extend(shortfall.as_ref().map(checks::evaluate_memory));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     findings
 }
@@ -185,7 +185,7 @@ fn is_fit(findings: &[Finding]) -> bool {
 }
 
 fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let resources = resources();
     let (sender, events) = flume::unbounded();
     let started = prepare(&mut effective, &resources, sender.clone()).and_then(|()| {
@@ -201,9 +201,9 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     });
     let config = effective.config;
     let reloader = Reloader::new(invocation, config.clone(), resources);
-    let signal = serving::until_stopped(&broker, &config, reloader, &events, begun);
+    let signal = serving::until_stopped(&broker, &config, reloader, &events, started_at);
     tracing::info!(signal, "shutting down; a second signal stops at once");
-    supervisor::tell("STOPPING=1");
+    supervisor::notify("STOPPING=1");
     match broker.shutdown() {
         Ok(()) => {
             tracing::info!("stopped");
@@ -220,13 +220,13 @@ fn prepare(
     events: flume::Sender<Event>,
 ) -> Result<(), ExitCode> {
     millrace_config::logging::start(effective);
-    let tell = move |asked| {
+    let notify = move |action| {
         // The channel buffers signals that arrive before the broker is running.
-        let _ = events.send(Event::Signal(asked));
+        let _ = events.send(Event::Signal(action));
     };
     Signals::block()
         .and_then(|signals| signals.log_fatal(millrace_config::logging::crash_format(effective)))
-        .and_then(|signals| signals.listen(tell))
+        .and_then(|signals| signals.listen(notify))
         .map_err(|error| complain(&format!("cannot wait for signals: {error}"), FAILED))?;
     for remark in &effective.remarks {
         tracing::warn!("{remark}");

@@ -99,12 +99,12 @@ impl Reloader {
             return;
         }
         let names = changed.join(", ");
-        let deed = ChangeKind {
+        let change_kind = ChangeKind {
             message: "settings changed",
             operation: "Alter",
             resource: "setting",
         };
-        broker.changed_by_signal(deed, &names);
+        broker.changed_by_signal(change_kind, &names);
         tracing::info!("SIGHUP: the configuration was reloaded; changed settings: {names}");
         if self.in_force.cluster().is_some() && changed.iter().any(|it| CLUSTER_WIDE.contains(it)) {
             let names = CLUSTER_WIDE.join(", ");

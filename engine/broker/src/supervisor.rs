@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends a state such as `READY=1`.
-pub(crate) fn tell(state: &str) {
+pub(crate) fn notify(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };
@@ -46,9 +46,9 @@ mod tests {
         ];
         for (name, socket) in sockets {
             send(&name, "READY=1").unwrap();
-            let mut told = [0; 16];
-            let length = socket.unwrap().recv(&mut told).unwrap();
-            assert_eq!(&told[..length], b"READY=1");
+            let mut buffer = [0; 16];
+            let length = socket.unwrap().recv(&mut buffer).unwrap();
+            assert_eq!(&buffer[..length], b"READY=1");
         }
     }
 }

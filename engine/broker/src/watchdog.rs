@@ -17,7 +17,7 @@ use millrace_net::task_watch::{Doing, TaskWatch};
 use pauses::PauseMonitor;
 
 /// Number of polls per stall limit.
-const LOOKS: u32 = 4;
+const POLLS_PER_LIMIT: u32 = 4;
 
 /// Minimum polling interval, so that the watchdog does not itself cause load.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
@@ -48,14 +48,14 @@ struct ShardState {
 }
 
 impl Watchdog {
-    /// Starts watching the shards, given in ID order, and passes events to `tell`.
+    /// Starts watching the shards, given in ID order, and passes events to `notify`.
     pub(crate) fn start(
         task_watches: Vec<Arc<TaskWatch>>,
         bound: Duration,
-        mut tell: impl FnMut(StallEvent) + Send + 'static,
+        mut notify: impl FnMut(StallEvent) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (stop, stopped) = flume::bounded::<()>(0);
-        let pause = (bound / LOOKS).max(SHORTEST_PAUSE);
+        let pause = (bound / POLLS_PER_LIMIT).max(SHORTEST_PAUSE);
         for task_watch in &task_watches {
             task_watch.pauses().has_watchdog = true;
         }
@@ -76,7 +76,7 @@ impl Watchdog {
                 }
                 for ((shard, task_watch), known) in (0..).zip(&task_watches).zip(&mut known) {
                     if let Some(sight) = look(ShardId(shard), task_watch, known, now, bound) {
-                        tell(sight);
+                        notify(sight);
                     }
                 }
                 due = Instant::now() + pause;
@@ -167,10 +167,10 @@ mod tests {
             Arc::new(TaskWatch::default()),
             Arc::new(TaskWatch::default()),
         ];
-        let (tell, seen) = flume::unbounded();
+        let (sender, seen) = flume::unbounded();
         let (noticed, notice) = flume::bounded::<()>(1);
-        let tell = move |sight| tell.send(sight).unwrap();
-        let _watchdog = Watchdog::start(task_watches.clone(), BOUND, tell).unwrap();
+        let sender = move |sight| sender.send(sight).unwrap();
+        let _watchdog = Watchdog::start(task_watches.clone(), BOUND, sender).unwrap();
         let mut task_watches = task_watches.into_iter();
         let (idle, stalling) = (task_watches.next().unwrap(), task_watches.next().unwrap());
         let (wake, woken) = flume::bounded::<()>(0);

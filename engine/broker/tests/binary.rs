@@ -122,9 +122,9 @@ fn output(command: &mut Command) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn it_says_ready_once_and_stops_cleanly_on_either_signal() {
+fn the_broker_prints_ready_once_and_stops_cleanly_on_either_signal() {
     let dir = tempfile::tempdir().unwrap();
-    for (life, signal) in ["TERM", "INT"].into_iter().enumerate() {
+    for (round, signal) in ["TERM", "INT"].into_iter().enumerate() {
         let broker = Broker::start(dir.path());
         assert!(
             broker
@@ -147,7 +147,7 @@ fn it_says_ready_once_and_stops_cleanly_on_either_signal() {
         assert_eq!((code, rest.as_str()), (Some(0), ""), "{err}");
         assert!(err.contains(&format!("kcat -b {kafka}")), "{err}");
         assert!(err.contains("topic create hello"), "{err}");
-        let last = ["last_shutdown=None", "last_shutdown=Clean"][life];
+        let last = ["last_shutdown=None", "last_shutdown=Clean"][round];
         assert!(err.contains(last), "{last} in {err}");
     }
 }
@@ -166,7 +166,7 @@ fn after_a_kill_the_next_start_knows() {
 }
 
 #[test]
-fn a_second_broker_on_the_same_directory_is_told_who_holds_it() {
+fn a_second_broker_on_the_same_directory_reports_the_lock_holder() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start(dir.path());
     let (code, out, err) = output(&mut millrace(dir.path()));
@@ -202,7 +202,7 @@ fn a_port_in_use_is_named_before_anything_is_made() {
 }
 
 #[test]
-fn a_wrong_configuration_exits_with_2_and_says_where() {
+fn an_invalid_configuration_exits_with_2_and_names_the_location() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("millrace.toml");
     std::fs::write(&file, "num.partition = 3\n").unwrap();
@@ -312,7 +312,7 @@ fn configs(kafka: &mut Kafka, resource_type: i8, name: &str) -> BTreeMap<String,
         include_synonyms: true,
         include_documentation: false,
     };
-    let Response::DescribeConfigs(mut response) = kafka.ask(4, request) else {
+    let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
         panic!("another answer");
     };
     let result = response.results.remove(0);
@@ -338,14 +338,14 @@ fn set_level(kafka: &mut Kafka, logger: &str, level: Option<&str>) -> ErrorCode 
         }],
         ..Default::default()
     };
-    let Response::IncrementalAlterConfigs(response) = kafka.ask(1, request) else {
+    let Response::IncrementalAlterConfigs(response) = kafka.call(1, request) else {
         panic!("another answer");
     };
     ErrorCode::from_i16(response.responses[0].error_code)
 }
 
 #[test]
-fn kafkas_tools_change_what_is_logged_while_the_broker_runs() {
+fn kafka_tools_change_log_levels_at_run_time() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::run(millrace(dir.path()).args(["--log-level", "error"]));
     let mut kafka = Kafka::connect(broker.address("kafka").unwrap());
@@ -399,7 +399,7 @@ fn a_broker_whose_terminal_is_gone_serves_on() {
 }
 
 #[test]
-fn every_address_is_served_and_told_as_one_of_ipv4() {
+fn the_wildcard_address_is_served_and_reported_as_ipv4() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
     command
@@ -432,7 +432,7 @@ fn every_address_is_served_and_told_as_one_of_ipv4() {
 }
 
 #[test]
-fn what_a_person_should_know_is_said_by_config_too() {
+fn the_config_command_also_prints_warnings() {
     let dir = tempfile::tempdir().unwrap();
     let (code, out, err) = output(
         millrace(dir.path())
@@ -451,7 +451,7 @@ fn what_a_person_should_know_is_said_by_config_too() {
 }
 
 #[test]
-fn kafkas_variables_apply_and_all_their_errors_are_reported_at_once() {
+fn kafka_variables_apply_and_all_their_errors_are_reported_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = millrace(dir.path());
     command

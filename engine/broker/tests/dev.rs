@@ -62,13 +62,13 @@ impl Dev {
     }
 
     /// Sends a request and returns the status and JSON body.
-    fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
-        ask(self.address("http"), method, path, body)
+    fn call(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
+        call(self.address("http"), method, path, body)
     }
 
     fn pass(&self, millis: u64) {
         let body = json!({ "advance_ms": millis }).to_string();
-        let (status, clock) = self.ask("POST", "/dev/clock", &body);
+        let (status, clock) = self.call("POST", "/dev/clock", &body);
         assert_eq!(status, 200, "{clock}");
     }
 
@@ -94,12 +94,12 @@ impl Drop for Dev {
     }
 }
 
-fn ask(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
-    let (status, body) = ask_text(http, method, path, body);
+fn call(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
+    let (status, body) = call_text(http, method, path, body);
     (status, serde_json::from_str(&body).unwrap_or_default())
 }
 
-fn ask_text(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+fn call_text(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(http).unwrap();
     let length = body.len();
     let head = format!(
@@ -123,7 +123,7 @@ fn left_by(process: u32) -> Vec<String> {
 }
 
 #[test]
-fn it_says_where_it_listens_and_ends_with_its_input_and_leaves_nothing() {
+fn dev_mode_prints_its_addresses_exits_with_its_input_and_cleans_up() {
     let dev = Dev::start(&["--topic", "orders:3"]);
     let process = dev.child.id();
     assert_eq!(dev.line["pid"], process);
@@ -140,7 +140,7 @@ fn it_says_where_it_listens_and_ends_with_its_input_and_leaves_nothing() {
 }
 
 #[test]
-fn what_a_killed_one_has_left_goes_when_the_next_starts() {
+fn files_of_a_killed_broker_are_removed_at_the_next_start() {
     let mut killed = Dev::start(&[]);
     let process = killed.child.id();
     killed.child.kill().unwrap();
@@ -154,7 +154,7 @@ fn what_a_killed_one_has_left_goes_when_the_next_starts() {
 fn a_signal_ends_it_too_and_with_keep_the_end_of_its_input_does_not() {
     let mut dev = Dev::start(&["--keep"]);
     drop(dev.child.stdin.take());
-    let (status, clock) = dev.ask("GET", "/dev/clock", "");
+    let (status, clock) = dev.call("GET", "/dev/clock", "");
     assert_eq!((status, &clock["ahead_ms"]), (200, &json!(0)));
     let process = dev.child.id();
     let killed = Command::new("kill").arg(process.to_string()).status();
@@ -164,13 +164,13 @@ fn a_signal_ends_it_too_and_with_keep_the_end_of_its_input_does_not() {
 }
 
 #[test]
-fn what_is_wrong_is_one_line_of_json_with_the_exit_code_of_serve() {
+fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "orders\nusers:none\n").unwrap();
     let file = file.path().to_str().unwrap();
     let listening = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listening.local_addr().unwrap().to_string();
-    for (options, code, said) in [
+    for (options, code, expected) in [
         (
             &["--data-dir", "/tmp/mine"][..],
             2,
@@ -189,7 +189,7 @@ fn what_is_wrong_is_one_line_of_json_with_the_exit_code_of_serve() {
         let mut command = command(&std::env::temp_dir(), options);
         let dev = Dev::run(command.stderr(Stdio::null()));
         let error = dev.line["error"].as_str().unwrap_or_default().to_owned();
-        assert!(error.contains(said), "{options:?}: {error}");
+        assert!(error.contains(expected), "{options:?}: {error}");
         let process = dev.child.id();
         assert_eq!(dev.end(), (Some(code), String::new()), "{options:?}");
         assert_eq!(left_by(process), Vec::<String>::new(), "{options:?}");
@@ -200,7 +200,7 @@ fn what_is_wrong_is_one_line_of_json_with_the_exit_code_of_serve() {
 #[test]
 fn the_clock_takes_what_it_understands_and_exists_in_dev_only() {
     let dev = Dev::start(&["--clock", "manual"]);
-    let (_, before) = dev.ask("GET", "/dev/clock", "");
+    let (_, before) = dev.call("GET", "/dev/clock", "");
     for wrong in [
         "",
         "{}",
@@ -208,20 +208,20 @@ fn the_clock_takes_what_it_understands_and_exists_in_dev_only() {
         "{\"advance_ms\":1,\"by\":2}",
         "[1.5]",
     ] {
-        let (status, said) = dev.ask("POST", "/dev/clock", wrong);
-        let error = said["error"].as_str().unwrap_or_default();
+        let (status, body) = dev.call("POST", "/dev/clock", wrong);
+        let error = body["error"].as_str().unwrap_or_default();
         assert!(
             status == 400 && error.contains("advance_ms"),
-            "{wrong}: {said}"
+            "{wrong}: {body}"
         );
     }
     let far = json!({ "advance_ms": u64::MAX }).to_string();
-    assert_eq!(dev.ask("POST", "/dev/clock", &far).0, 400);
-    assert_eq!(dev.ask("POST", "/dev/clock", &" ".repeat(100_000)).0, 413);
-    assert_eq!(dev.ask("POST", "/dev/else", "{}").0, 404);
-    assert_eq!(dev.ask("POST", "/metrics", "{}").0, 405);
+    assert_eq!(dev.call("POST", "/dev/clock", &far).0, 400);
+    assert_eq!(dev.call("POST", "/dev/clock", &" ".repeat(100_000)).0, 413);
+    assert_eq!(dev.call("POST", "/dev/else", "{}").0, 404);
+    assert_eq!(dev.call("POST", "/metrics", "{}").0, 405);
     dev.pass(1_500);
-    let (_, after) = dev.ask("GET", "/dev/clock", "");
+    let (_, after) = dev.call("GET", "/dev/clock", "");
     let now = |clock: &Value| clock["now_ms"].as_i64().unwrap();
     assert_eq!(now(&after) - now(&before), 1_500, "it stands otherwise");
 }
@@ -255,13 +255,13 @@ fn requests_fail_as_often_as_a_test_wants() {
     let fault = |request: &str, error: &str, count: u32| {
         json!({ "request": request, "topic": "orders", "error": error, "count": count }).to_string()
     };
-    let (status, left) = dev.ask(
+    let (status, left) = dev.call(
         "POST",
         "/dev/fault",
         &fault("produce", "NOT_LEADER_OR_FOLLOWER", 2),
     );
     assert_eq!((status, &left[0]["count"]), (200, &json!(2)));
-    let (status, _) = dev.ask(
+    let (status, _) = dev.call(
         "POST",
         "/dev/fault",
         &fault("fetch", "KAFKA_STORAGE_ERROR", 1),
@@ -271,17 +271,17 @@ fn requests_fail_as_often_as_a_test_wants() {
     kafka.produce("users", 0, batch(&["a"]));
     for _ in 0..2 {
         let request = produce_request(-1, "orders", [(0, Some(batch(&["a"])))]);
-        let refused = only(kafka.ask(PRODUCE, request));
+        let refused = only(kafka.call(PRODUCE, request));
         assert_eq!(refused.error_code, ErrorCode::NotLeaderOrFollower as i16);
     }
     assert_eq!(kafka.produce("orders", 0, batch(&["a"])), 0);
     let refused = kafka.fetch("orders", 0, 0);
     assert_eq!(refused.error_code, ErrorCode::KafkaStorageError as i16);
     assert_eq!(records(&kafka.fetch("orders", 0, 0)).len(), 1);
-    assert_eq!(dev.ask("GET", "/dev/fault", ""), (200, json!([])));
+    assert_eq!(dev.call("GET", "/dev/fault", ""), (200, json!([])));
     // Cancel the fault before it triggers.
     for count in [5, 0] {
-        let (status, left) = dev.ask(
+        let (status, left) = dev.call(
             "POST",
             "/dev/fault",
             &fault("produce", "REQUEST_TIMED_OUT", count),
@@ -297,7 +297,7 @@ fn requests_fail_as_often_as_a_test_wants() {
         fault("produce", "OOPS", 1),
         fault("delete", "NOT_LEADER_OR_FOLLOWER", 1),
     ] {
-        assert_eq!(dev.ask("POST", "/dev/fault", &wrong).0, 400, "{wrong}");
+        assert_eq!(dev.call("POST", "/dev/fault", &wrong).0, 400, "{wrong}");
     }
 }
 
@@ -342,7 +342,7 @@ fn several_brokers_are_one_cluster_with_one_clock() {
     kafka.produce("orders", 0, batch(&["a", "b"]));
     dev.pass(8 * DAY_MS);
     for broker in brokers {
-        let (_, clock) = ask(address(broker, "http"), "GET", "/dev/clock", "");
+        let (_, clock) = call(address(broker, "http"), "GET", "/dev/clock", "");
         assert_eq!(clock["ahead_ms"], 8 * DAY_MS);
     }
     let gone = kafka.fetch("orders", 0, 0);

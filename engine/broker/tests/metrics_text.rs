@@ -147,7 +147,7 @@ fn example_in(format: Exposition) -> String {
 
 /// The documented alerts and dashboard refer only to existing metrics.
 #[test]
-fn what_the_manual_watches_is_told() {
+fn metrics_in_the_manual_are_exposed() {
     let families = parse(&example());
     let samples = families.values().flat_map(|family| &family.samples);
     let samples: BTreeSet<&str> = samples.map(|(name, ..)| name.as_str()).collect();
@@ -202,7 +202,7 @@ fn the_text_follows_the_specification() {
 }
 
 #[test]
-fn values_stand_under_their_shard() {
+fn values_are_labelled_with_their_shard() {
     let families = parse(&example());
     let of = |family: &str, shard: &str| {
         let samples = &families[family].samples;
@@ -263,7 +263,7 @@ fn histograms_are_cumulative_and_end_in_their_count() {
 }
 
 #[test]
-fn what_is_known_of_the_broker_as_a_whole_is_there_once() {
+fn broker_wide_metrics_appear_once() {
     let families = parse(&example());
     let only = |family: &str| {
         let samples = &families[family].samples;
@@ -291,7 +291,7 @@ fn what_is_known_of_the_broker_as_a_whole_is_there_once() {
 }
 
 #[test]
-fn what_is_not_known_is_left_out() {
+fn unknown_values_are_omitted() {
     let report = Report {
         shards: &[],
         broker: &BrokerReport::default(),
@@ -299,14 +299,14 @@ fn what_is_not_known_is_left_out() {
         transactions: &TransactionsReport::default(),
     };
     let families = parse(&report.render(Exposition::OpenMetrics));
-    let is_told = |name: &str| families.keys().any(|family| family.starts_with(name));
-    assert!(is_told("millrace_ready") && is_told("process_cpu"));
+    let is_exposed = |name: &str| families.keys().any(|family| family.starts_with(name));
+    assert!(is_exposed("millrace_ready") && is_exposed("process_cpu"));
     for name in [
         "millrace_cluster",
         "millrace_metadata",
         "millrace_filesystem",
     ] {
-        assert!(!is_told(name), "{name}");
+        assert!(!is_exposed(name), "{name}");
     }
 }
 

@@ -95,7 +95,7 @@ impl Called {
         let bind = (Ipv4Addr::LOCALHOST, port).into();
         let group = bind_group(bind, shards, &SocketOptions::default()).unwrap();
         let SocketGroup { addr, sockets, .. } = group;
-        let (say, messages) = flume::unbounded();
+        let (sender, messages) = flume::unbounded();
         let accepted = Rc::new(RefCell::new(Vec::new()));
         let (mut endpoints, mut accepting) = (Vec::new(), Vec::new());
         for (socket, forwarding) in sockets.into_iter().zip(Forwarding::between(shards)) {
@@ -110,13 +110,13 @@ impl Called {
             });
             let endpoint = endpoint.unwrap();
             endpoints.push(endpoint.clone());
-            let (accepted, say) = (Rc::clone(&accepted), say.clone());
+            let (accepted, sender) = (Rc::clone(&accepted), sender.clone());
             accepting.push(spawn(Class::Foreground, async move {
                 while let Some(connection) = endpoint.accept().await {
                     accepted
                         .borrow_mut()
                         .push((shard, proven_peer(&connection)));
-                    spawn(Class::Foreground, serve(connection, say.clone())).detach();
+                    spawn(Class::Foreground, serve(connection, sender.clone())).detach();
                 }
             }));
         }
@@ -150,11 +150,11 @@ impl Called {
     }
 }
 
-async fn serve(connection: Connection, say: flume::Sender<(BrokerId, Bytes)>) {
+async fn serve(connection: Connection, sender: flume::Sender<(BrokerId, Bytes)>) {
     while let Ok((send, recv)) = connection.accept_bi().await {
-        let say = say.clone();
+        let sender = sender.clone();
         spawn(Class::Foreground, async move {
-            let _ = serve_stream(send, recv, say).await;
+            let _ = serve_stream(send, recv, sender).await;
         })
         .detach();
     }
@@ -163,7 +163,7 @@ async fn serve(connection: Connection, say: flume::Sender<(BrokerId, Bytes)>) {
 async fn serve_stream(
     mut send: SendStream,
     mut recv: RecvStream,
-    say: flume::Sender<(BrokerId, Bytes)>,
+    sender: flume::Sender<(BrokerId, Bytes)>,
 ) -> Option<()> {
     let mut reader = MessageReader::default();
     while reader.preface().unwrap().is_none() {
@@ -196,7 +196,7 @@ async fn serve_stream(
                         let code = reset_code(ErrorCode::ClusterAuthorizationFailed);
                         return recv.stop(VarInt::from_u32(code)).ok();
                     }
-                    say.send((open.broker, message)).unwrap();
+                    sender.send((open.broker, message)).unwrap();
                 }
                 reader.push(recv.read_chunk(1 << 16, true).await.ok()??.bytes);
             }
@@ -232,7 +232,7 @@ fn peers(authority: &Authority, voters: &[Voter]) -> Peers {
 /// Builds an image in which a broker has this address and shard count.
 fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
     let mut image = Cluster::default();
-    let found = Command::Found {
+    let found = Command::CreateCluster {
         cluster: CLUSTER,
         level: 1,
     };
@@ -256,7 +256,7 @@ fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
 }
 
 #[test]
-fn who_asks_at_the_same_time_shares_one_connection() {
+fn concurrent_callers_share_one_connection() {
     run(|| async {
         let authority = Authority::new("ours");
         let called = Called::start(&identity(&authority, TWO), 1, 0);
@@ -270,7 +270,7 @@ fn who_asks_at_the_same_time_shares_one_connection() {
 }
 
 #[test]
-fn who_gives_up_leaves_the_attempt_to_the_next() {
+fn a_cancelled_caller_passes_the_attempt_to_the_next() {
     run(|| async {
         let authority = Authority::new("ours");
         let called = Called::start(&identity(&authority, TWO), 1, 0);
@@ -295,7 +295,7 @@ fn who_gives_up_leaves_the_attempt_to_the_next() {
 }
 
 #[test]
-fn a_connection_lands_on_the_shard_that_was_asked_for() {
+fn a_connection_reaches_the_requested_shard() {
     run(|| async {
         let authority = Authority::new("ours");
         let called = Called::start(&identity(&authority, TWO), 3, 0);
@@ -398,22 +398,24 @@ fn a_stream_that_was_refused_is_opened_again() {
 }
 
 /// A broker on its own executor, which stops with it.
-struct Life {
+struct RunningBroker {
     addr: SocketAddr,
     messages: flume::Receiver<(BrokerId, Bytes)>,
     end: flume::Sender<()>,
     thread: std::thread::JoinHandle<()>,
 }
 
-impl Life {
+impl RunningBroker {
     fn begin(identity: &PeerIdentity, port: u16) -> Self {
         let identity = identity.clone();
-        let (begun, begins) = flume::bounded(1);
+        let (started, begins) = flume::bounded(1);
         let (end, ends) = flume::bounded::<()>(1);
         let thread = std::thread::spawn(move || {
             run(move || async move {
                 let called = Called::start(&identity, 1, port);
-                begun.send((called.addr, called.messages.clone())).unwrap();
+                started
+                    .send((called.addr, called.messages.clone()))
+                    .unwrap();
                 ends.recv_async().await.unwrap();
                 called.stop().await;
             });
@@ -437,15 +439,15 @@ impl Life {
 fn a_broker_that_comes_back_is_reached_again() {
     let authority = Authority::new("ours");
     let two = identity(&authority, TWO);
-    let life = Life::begin(&two, 0);
-    let addr = life.addr;
+    let running = RunningBroker::begin(&two, 0);
+    let addr = running.addr;
     run(move || async move {
         let peers = peers(&authority, &[voter(TWO, addr)]);
         let controllers = ControllerPeers::new(peers.clone(), |_, _| {});
         controllers.send(TWO, Bytes::from_static(b"before"));
-        assert_eq!(life.messages.recv_async().await.unwrap().1, "before");
+        assert_eq!(running.messages.recv_async().await.unwrap().1, "before");
         let connection = peers.connection(TWO, FIRST).await.unwrap();
-        life.end();
+        running.end();
         connection.closed().await;
         let refusal = controllers
             .call(TWO, Bytes::from_static(b"x"))
@@ -457,14 +459,18 @@ fn a_broker_that_comes_back_is_reached_again() {
             "{}",
             refusal.message
         );
-        let life = Life::begin(&two, addr.port());
+        let running = RunningBroker::begin(&two, addr.port());
         let again = async {
             loop {
                 controllers.send(TWO, Bytes::from_static(b"after"));
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        let message = or(async { life.messages.recv_async().await.unwrap() }, again).await;
+        let message = or(
+            async { running.messages.recv_async().await.unwrap() },
+            again,
+        )
+        .await;
         assert_eq!(message.1, "after");
         assert!(
             controllers
@@ -472,7 +478,7 @@ fn a_broker_that_comes_back_is_reached_again() {
                 .await
                 .is_ok()
         );
-        life.end();
+        running.end();
     });
 }
 
@@ -480,13 +486,13 @@ fn a_broker_that_comes_back_is_reached_again() {
 fn a_peer_that_falls_silent_is_given_up() {
     let authority = Authority::new("ours");
     let two = identity(&authority, TWO);
-    let (say_addr, addr) = flume::bounded(1);
+    let (addr_sender, addr) = flume::bounded(1);
     let (freeze, frozen) = flume::bounded::<()>(1);
     let (thaw, thawed) = flume::bounded::<()>(1);
     let silent = std::thread::spawn(move || {
         run(move || async move {
             let called = Called::start(&two, 1, 0);
-            say_addr.send(called.addr).unwrap();
+            addr_sender.send(called.addr).unwrap();
             frozen.recv_async().await.unwrap();
             // Nothing runs on this executor meanwhile, as if the process were stopped.
             thawed.recv().unwrap();
@@ -509,7 +515,7 @@ fn a_peer_that_falls_silent_is_given_up() {
 }
 
 #[test]
-fn who_is_not_who_was_asked_for_is_refused() {
+fn a_peer_with_the_wrong_identity_is_refused() {
     run(|| async {
         let authority = Authority::new("ours");
         let three = BrokerId(3);

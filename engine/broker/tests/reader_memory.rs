@@ -103,9 +103,9 @@ fn write_and_read(kafka: &mut Kafka, next: &mut u64) {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < TIMEOUT, "{what}");
+        assert!(started_at.elapsed() < TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -147,7 +147,7 @@ fn readers_have_what_is_free_and_give_it_back() {
 }
 
 #[test]
-fn a_size_that_was_set_stays_whatever_is_free() {
+fn an_explicit_size_ignores_free_memory() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
     free(&kernel, 2048 * MIB);

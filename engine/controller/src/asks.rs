@@ -2,8 +2,8 @@
 //!
 //! A change waits until the quorum leader is known. If this node is the leader and its state is up
 //! to date, it validates and proposes the change; otherwise it forwards the change to the leader. A
-//! change that was not carried out is retried, for [`ASK_TIMEOUT_MS`] in total. If the leader was
-//! lost and the outcome is unknown, the change is resent and marked as a retry, so that the new
+//! change that was not carried out is retried, for [`CHANGE_TIMEOUT_MS`] in total. If the leader
+//! was lost and the outcome is unknown, the change is resent and marked as a retry, so that the new
 //! leader can treat "already done" as success.
 
 use std::collections::VecDeque;
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Cluster, ClusterRequest, Command, CommandResult, LARGE_METADATA, PartitionOutcome,
-    PeerAnswer, PeerRequest, VoterChange,
+    Cluster, ClusterRequest, Command, CommandResult, LARGE_METADATA, MetadataChange,
+    PartitionOutcome, PeerAnswer, PeerRequest, VoterChange,
 };
 use millrace_replication::quorum::{
     Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
@@ -23,14 +23,14 @@ use millrace_replication::quorum::{
 use super::core::Core;
 use super::inquiries::reported;
 use super::projection::Projection;
-use super::state::asks::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
 use super::state::balancing::LoadRequest;
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
+use super::state::pending_changes::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
 use super::state::replies::{Outcome, PeerReply};
 
 /// Total timeout for a change, including retries. An election takes at most one second.
-const ASK_TIMEOUT_MS: u64 = 10_000;
+const CHANGE_TIMEOUT_MS: u64 = 10_000;
 
 /// Timeout for a change forwarded to another controller, which needs a few durable writes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,38 +39,44 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_MS: u64 = 50;
 
 /// Maximum number of pending changes. Each is a request that a client session waits for.
-const MAX_ASKS: usize = 8_192;
+const MAX_PENDING_CHANGES: usize = 8_192;
 
 /// Maximum size in bytes of a forwarded change. The command for a larger one would be rejected.
 const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
 
 impl Core {
-    /// Queues a change for [`Self::tend_asks`].
-    pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: ChangeOrigin, again: bool) {
+    /// Queues a change for [`Self::advance_changes`].
+    pub(super) fn queue_change(
+        &mut self,
+        now: Timestamp,
+        change: MetadataChange,
+        from: ChangeOrigin,
+        again: bool,
+    ) {
         let pending = Pending {
-            ask,
+            change,
             from,
-            deadline: later(now, ASK_TIMEOUT_MS),
+            deadline: later(now, CHANGE_TIMEOUT_MS),
             not_before: NOW,
             after: ProposalId::default(),
             again,
         };
         if let Some(refusal) = self.refuses_all() {
             self.answer(now, pending, self.applied(), Err(refusal));
-        } else if self.asks.len() >= MAX_ASKS {
+        } else if self.pending_changes.len() >= MAX_PENDING_CHANGES {
             let refusal = Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "too many pending metadata changes; try again",
             );
             self.answer(now, pending, self.applied(), Err(refusal));
         } else {
-            self.asks.waiting.push_back(pending);
+            self.pending_changes.waiting.push_back(pending);
         }
     }
 
     /// Queues a change of the quorum leader itself. It is dropped if this node loses leadership.
-    pub(super) fn ask_myself(&mut self, now: Timestamp, ask: Ask) {
-        self.ask(now, ask, ChangeOrigin::Own(OwnProposal::Lead), false);
+    pub(super) fn queue_own_change(&mut self, now: Timestamp, change: MetadataChange) {
+        self.queue_change(now, change, ChangeOrigin::Own(OwnProposal::Lead), false);
     }
 
     /// Handles a request from another controller.
@@ -91,12 +97,12 @@ impl Core {
                 let answer = self.compare(now, from, theirs);
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
             }
-            Ok(_) if self.is_stranger(from) => {
-                let refusal = self.refuse_stranger(from).err();
+            Ok(_) if self.is_foreign_broker(from) => {
+                let refusal = self.refuse_foreign_broker(from).err();
                 let _ = reply.try_send(Err(refusal.unwrap_or_else(timed_out)));
             }
             Ok(PeerRequest::Heartbeat(beat)) => {
-                let answer = self.heard(now, from, beat);
+                let answer = self.handle_heartbeat(now, from, beat);
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
             }
             Ok(PeerRequest::Condition) => {
@@ -108,23 +114,23 @@ impl Core {
                 let answer = PeerAnswer::Introduction(self.introduction());
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
             }
-            Ok(PeerRequest::Ask { ask, again }) => match check_peer(from, &ask) {
+            Ok(PeerRequest::MetadataChange { change, again }) => match check_peer(from, &change) {
                 Ok(()) => {
-                    self.welcome(from, &ask);
+                    self.welcome(from, &change);
                     // The next tick handles it in one batch with the other new changes.
-                    return self.ask(now, ask, ChangeOrigin::Peer(reply), again);
+                    return self.queue_change(now, change, ChangeOrigin::Peer(reply), again);
                 }
-                Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
+                Err(refusal) => respond_to_peer(&reply, self.applied(), Err(refusal)),
             },
             Ok(PeerRequest::Status) => match self.report(now) {
                 Some(report) => {
                     let answer = PeerAnswer::Status(report);
                     let _ = reply.try_send(Ok(answer.to_bytes().into()));
                 }
-                None => tell_peer(&reply, self.applied(), Err(self.leads_not())),
+                None => respond_to_peer(&reply, self.applied(), Err(self.leads_not())),
             },
         }
-        self.tend_asks(now);
+        self.advance_changes(now);
     }
 
     /// Handles the response to a call to another controller, or its failure.
@@ -133,7 +139,7 @@ impl Core {
             let code = ErrorCode::UnknownServerError;
             PeerAnswer::from_bytes(&bytes).map_err(|error| Refusal::new(code, error.to_string()))
         });
-        if let Some((to, pending)) = self.asks.called.remove(&id) {
+        if let Some((to, pending)) = self.pending_changes.called.remove(&id) {
             match result {
                 Ok(PeerAnswer::Outcome { outcome, .. }) if is_not_controller(&outcome) => {
                     self.misdirected(now, Some(to));
@@ -162,43 +168,45 @@ impl Core {
         {
             self.beat_answered(now, id, result);
         }
-        self.tend_asks(now);
+        self.advance_changes(now);
     }
 
     /// Advances the waiting changes and expires overdue ones. Must not be called from an effect.
-    pub(super) fn tend_asks(&mut self, now: Timestamp) {
-        self.expire_asks(now);
-        let mut waiting = std::mem::take(&mut self.asks.waiting);
+    pub(super) fn advance_changes(&mut self, now: Timestamp) {
+        self.expire_changes(now);
+        let mut waiting = std::mem::take(&mut self.pending_changes.waiting);
         while let Some(mut pending) = waiting.pop_front() {
-            let oldest = self.asks.proposed.keys().next();
+            let oldest = self.pending_changes.proposed.keys().next();
             if pending.not_before > now || oldest.is_some_and(|id| *id <= pending.after) {
-                self.asks.waiting.push_back(pending);
+                self.pending_changes.waiting.push_back(pending);
                 continue;
             }
             pending.not_before = NOW;
-            match self.leader_to_ask() {
-                Some(leader) if leader == self.identity().broker => self.judge(now, pending),
+            match self.presumed_leader() {
+                Some(leader) if leader == self.identity().broker => {
+                    self.validate_and_propose(now, pending)
+                }
                 leader => self.pass_on(now, pending, leader),
             }
         }
-        if self.asks.proposed.is_empty() {
-            self.asks.projection = Projection::default();
+        if self.pending_changes.proposed.is_empty() {
+            self.pending_changes.projection = Projection::default();
         }
         self.queue_batch();
         self.feed_queued(now);
     }
 
     fn queue_batch(&mut self) {
-        if !self.asks.batch.is_empty() {
-            let batch = std::mem::take(&mut self.asks.batch);
+        if !self.pending_changes.batch.is_empty() {
+            let batch = std::mem::take(&mut self.pending_changes.batch);
             self.queue(Input::ProposeAll(batch));
         }
     }
 
     /// Validates and proposes a change as the leader.
-    fn judge(&mut self, now: Timestamp, pending: Pending) {
+    fn validate_and_propose(&mut self, now: Timestamp, pending: Pending) {
         if !self.is_ready_leader() {
-            self.asks.waiting.push_back(pending);
+            self.pending_changes.waiting.push_back(pending);
             return;
         }
         if self.is_full() {
@@ -209,29 +217,32 @@ impl Core {
             self.answer(now, pending, self.applied(), Err(refusal));
             return;
         }
-        let command = match &pending.ask {
-            Ask::Command(command) => {
+        let command = match &pending.change {
+            MetadataChange::Command(command) => {
                 let is_own = matches!(pending.from, ChangeOrigin::Own(_));
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
-            Ask::Request(request) => match self.plan(request) {
+            MetadataChange::Request(request) => match self.plan(request) {
                 Some(planned) => planned,
                 None => {
-                    let after = self.asks.last_proposal;
-                    return self.asks.waiting.push_back(Pending { after, ..pending });
+                    let after = self.pending_changes.last_proposal;
+                    return self
+                        .pending_changes
+                        .waiting
+                        .push_back(Pending { after, ..pending });
                 }
             },
-            Ask::Voters(change) => {
+            MetadataChange::Voters(change) => {
                 let change = *change;
-                return self.judge_voters(now, pending, change);
+                return self.start_voter_change(now, pending, change);
             }
         };
         match command {
             Ok(command) => {
                 let id = self.propose(pending, &command);
-                self.asks.deletions.record(&command);
-                self.asks.projection.proposed(id, command);
+                self.pending_changes.deletions.record(&command);
+                self.pending_changes.projection.proposed(id, command);
             }
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
         }
@@ -240,7 +251,7 @@ impl Core {
     /// Returns the command for a request, or the reason to reject it. Returns `None` if the result
     /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
-        if let Err(refusal) = self.asks.deletions.check(request) {
+        if let Err(refusal) = self.pending_changes.deletions.check(request) {
             return Some(Err(refusal));
         }
         let guard = self.identity().access_guard;
@@ -253,7 +264,7 @@ impl Core {
             projection,
             proposed,
             ..
-        } = &mut self.asks;
+        } = &mut self.pending_changes;
         let projected = projection.cluster(&committed, |id| proposed.contains_key(&id));
         let mut refusal = match plan(&projected) {
             Ok(command) => return Some(Ok(command)),
@@ -286,38 +297,42 @@ impl Core {
     }
 
     fn raise_limits(&mut self) {
-        if !self.asks.proposed.contains_key(&self.asks.raise) {
+        if !self
+            .pending_changes
+            .proposed
+            .contains_key(&self.pending_changes.raise)
+        {
             let level = LARGE_METADATA;
             tracing::info!(
                 level,
                 "raising the feature level, because a request exceeds the limits of earlier releases"
             );
             self.propose_unseen(&Command::SetFeatureLevel { level });
-            self.asks.raise = self.asks.last_proposal;
+            self.pending_changes.raise = self.pending_changes.last_proposal;
         }
     }
 
     fn propose(&mut self, pending: Pending, command: &Command) -> ProposalId {
         let id = self.unwatched();
-        self.asks.proposed.insert(id, pending);
+        self.pending_changes.proposed.insert(id, pending);
         let command = command.to_bytes_at(self.cluster().feature_level());
-        self.asks.batch.push((id, command.into()));
+        self.pending_changes.batch.push((id, command.into()));
         id
     }
 
     /// Proposes a membership change on behalf of a waiting caller.
     pub(super) fn propose_change(&mut self, pending: Pending, change: MembershipChange) {
         let id = self.unwatched();
-        self.asks.proposed.insert(id, pending);
+        self.pending_changes.proposed.insert(id, pending);
         self.queue_batch();
         self.queue(Input::ChangeMembership { id, change });
     }
 
-    /// Like [`Self::ask_myself`], but does not wait until the leader is ready. The command must be
-    /// valid in any state.
+    /// Like [`Self::queue_own_change`], but does not wait until the leader is ready. The command
+    /// must be valid in any state.
     pub(super) fn propose_unseen(&mut self, command: &Command) {
         let pending = Pending {
-            ask: Ask::Command(command.clone()),
+            change: MetadataChange::Command(command.clone()),
             from: ChangeOrigin::Own(OwnProposal::Lead),
             deadline: Timestamp(i64::MAX),
             not_before: NOW,
@@ -330,19 +345,23 @@ impl Core {
 
     /// Returns whether any proposal of this node is unresolved.
     pub(super) fn has_proposals(&self) -> bool {
-        !self.asks.proposed.is_empty()
+        !self.pending_changes.proposed.is_empty()
     }
 
     /// Returns whether any proposal that this node initiated as the leader is unresolved.
     pub(super) fn has_own_proposals(&self) -> bool {
-        let mut proposed = self.asks.proposed.values();
+        let mut proposed = self.pending_changes.proposed.values();
         proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
     }
 
     /// Returns whether a reassignment has been requested but not applied yet.
     pub(super) fn has_pending_reassignment(&self) -> bool {
-        let mut pending = self.asks.waiting.iter().chain(self.asks.proposed.values());
-        pending.any(|it| matches!(it.ask, Ask::Command(Command::Reassign { .. })))
+        let mut pending = self
+            .pending_changes
+            .waiting
+            .iter()
+            .chain(self.pending_changes.proposed.values());
+        pending.any(|it| matches!(it.change, MetadataChange::Command(Command::Reassign { .. })))
     }
 
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
@@ -353,13 +372,13 @@ impl Core {
                 self.answer(now, pending, self.applied(), Err(refusal));
             }
             (_, Some(to)) => self.forward(now, pending, to),
-            (_, None) => self.asks.waiting.push_back(pending),
+            (_, None) => self.pending_changes.waiting.push_back(pending),
         }
     }
 
     fn forward(&mut self, now: Timestamp, pending: Pending, to: BrokerId) {
-        let request = PeerRequest::Ask {
-            ask: pending.ask.clone(),
+        let request = PeerRequest::MetadataChange {
+            change: pending.change.clone(),
             again: pending.again,
         };
         let len = request.to_bytes().len();
@@ -371,25 +390,31 @@ impl Core {
             return self.answer(now, pending, self.applied(), Err(refusal));
         }
         let id = self.call(to, &request, CALL_TIMEOUT);
-        self.asks.called.insert(id, (to, pending));
+        self.pending_changes.called.insert(id, (to, pending));
     }
 
     /// Allocates a proposal ID without registering a waiter.
     pub(super) fn unwatched(&mut self) -> ProposalId {
-        self.asks.last_proposal.0 += 1;
-        self.asks.last_proposal
+        self.pending_changes.last_proposal.0 += 1;
+        self.pending_changes.last_proposal
     }
 
     /// Completes a proposal that has been committed and applied.
-    pub(super) fn ask_done(&mut self, now: Timestamp, id: ProposalId, at: Index, outcome: Outcome) {
-        if let Some(pending) = self.asks.proposed.remove(&id) {
+    pub(super) fn change_done(
+        &mut self,
+        now: Timestamp,
+        id: ProposalId,
+        at: Index,
+        outcome: Outcome,
+    ) {
+        if let Some(pending) = self.pending_changes.proposed.remove(&id) {
             self.answer(now, pending, at, outcome);
         }
     }
 
     /// Handles a proposal that was rejected or whose outcome is unknown.
-    pub(super) fn ask_refused(&mut self, now: Timestamp, id: ProposalId, why: Refused) {
-        let Some(pending) = self.asks.proposed.remove(&id) else {
+    pub(super) fn change_refused(&mut self, now: Timestamp, id: ProposalId, why: Refused) {
+        let Some(pending) = self.pending_changes.proposed.remove(&id) else {
             return;
         };
         match why {
@@ -412,19 +437,19 @@ impl Core {
 
     pub(super) fn try_again(&mut self, now: Timestamp, pending: Pending) {
         let not_before = later(now, RETRY_MS);
-        self.asks.waiting.push_back(Pending {
+        self.pending_changes.waiting.push_back(Pending {
             not_before,
             ..pending
         });
     }
 
     /// Requeues the changes that were forwarded to a former leader.
-    pub(super) fn recall_asks(&mut self, leader: Option<BrokerId>) {
-        let called = std::mem::take(&mut self.asks.called);
+    pub(super) fn requeue_changes(&mut self, leader: Option<BrokerId>) {
+        let called = std::mem::take(&mut self.pending_changes.called);
         for (id, (to, pending)) in called {
             match leader == Some(to) {
-                true => drop(self.asks.called.insert(id, (to, pending))),
-                false => self.asks.waiting.push_back(Pending {
+                true => drop(self.pending_changes.called.insert(id, (to, pending))),
+                false => self.pending_changes.waiting.push_back(Pending {
                     again: true,
                     ..pending
                 }),
@@ -432,21 +457,29 @@ impl Core {
         }
     }
 
-    fn expire_asks(&mut self, now: Timestamp) {
-        if self.asks.deadline().is_none_or(|deadline| now < deadline) {
+    fn expire_changes(&mut self, now: Timestamp) {
+        if self
+            .pending_changes
+            .deadline()
+            .is_none_or(|deadline| now < deadline)
+        {
             return;
         }
-        let asks = &mut self.asks;
+        let pending_changes = &mut self.pending_changes;
         let mut expired = Vec::new();
         let is_due = |it: &Pending| now >= it.deadline;
-        expired.extend(extract(&mut asks.waiting, is_due));
-        let proposed = asks.proposed.extract_if(.., |_, it| is_due(it));
+        expired.extend(extract(&mut pending_changes.waiting, is_due));
+        let proposed = pending_changes.proposed.extract_if(.., |_, it| is_due(it));
         expired.extend(proposed.map(|(_, it)| it));
-        let called = asks.called.extract_if(.., |_, (_, it)| is_due(it));
+        let called = pending_changes
+            .called
+            .extract_if(.., |_, (_, it)| is_due(it));
         expired.extend(called.map(|(_, (_, it))| it));
-        let told: Vec<WithheldOutcome> =
-            asks.told.extract_if(.., |it| now >= it.deadline).collect();
-        for WithheldOutcome { reply, .. } in told {
+        let withheld: Vec<WithheldOutcome> = pending_changes
+            .withheld
+            .extract_if(.., |it| now >= it.deadline)
+            .collect();
+        for WithheldOutcome { reply, .. } in withheld {
             let _ = reply.try_send(Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "the change was committed, but this broker has not applied it yet",
@@ -459,25 +492,28 @@ impl Core {
 
     pub(super) fn answer(&mut self, now: Timestamp, pending: Pending, at: Index, outcome: Outcome) {
         let Pending {
-            ask, from, again, ..
+            change,
+            from,
+            again,
+            ..
         } = pending;
         let outcome = match again {
             true => recognize(
                 self.cluster(),
                 &self.quorum().status().membership,
-                &ask,
+                &change,
                 outcome,
             ),
             false => outcome,
         };
         match from {
-            ChangeOrigin::Client(reply) => self.asks.told.push(WithheldOutcome {
+            ChangeOrigin::Client(reply) => self.pending_changes.withheld.push(WithheldOutcome {
                 at,
                 reply,
                 outcome,
-                deadline: later(now, ASK_TIMEOUT_MS),
+                deadline: later(now, CHANGE_TIMEOUT_MS),
             }),
-            ChangeOrigin::Peer(reply) => tell_peer(&reply, at, outcome),
+            ChangeOrigin::Peer(reply) => respond_to_peer(&reply, at, outcome),
             ChangeOrigin::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
         }
     }
@@ -485,15 +521,19 @@ impl Core {
     /// Sends the withheld outcomes once every shard has applied the entry `at`.
     pub(super) fn published(&mut self, at: Index) {
         if self.failure().is_some() {
-            return self.tell(|_| true);
+            return self.release_outcomes(|_| true);
         }
-        self.tell(|told| told.at <= at);
+        self.release_outcomes(|withheld| withheld.at <= at);
     }
 
-    fn tell(&mut self, is_known: impl Fn(&WithheldOutcome) -> bool) {
-        for told in self.asks.told.extract_if(.., |told| is_known(told)) {
+    fn release_outcomes(&mut self, is_known: impl Fn(&WithheldOutcome) -> bool) {
+        for withheld in self
+            .pending_changes
+            .withheld
+            .extract_if(.., |withheld| is_known(withheld))
+        {
             // The client may have stopped waiting.
-            let _ = told.reply.try_send(told.outcome);
+            let _ = withheld.reply.try_send(withheld.outcome);
         }
     }
 
@@ -502,20 +542,26 @@ impl Core {
         let Some(refusal) = self.refuses_all() else {
             return;
         };
-        let asks = std::mem::take(&mut self.asks);
-        let called = asks.called.into_values().map(|(_, pending)| pending);
-        let pending = asks.waiting.into_iter().chain(asks.proposed.into_values());
+        let pending_changes = std::mem::take(&mut self.pending_changes);
+        let called = pending_changes
+            .called
+            .into_values()
+            .map(|(_, pending)| pending);
+        let pending = pending_changes
+            .waiting
+            .into_iter()
+            .chain(pending_changes.proposed.into_values());
         for Pending { from, .. } in pending.chain(called) {
             match from {
                 ChangeOrigin::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
                 ChangeOrigin::Peer(reply) => {
-                    tell_peer(&reply, self.applied(), Err(refusal.clone()))
+                    respond_to_peer(&reply, self.applied(), Err(refusal.clone()))
                 }
                 ChangeOrigin::Own(_) => {}
             }
         }
-        for told in asks.told {
-            let _ = told.reply.try_send(told.outcome);
+        for withheld in pending_changes.withheld {
+            let _ = withheld.reply.try_send(withheld.outcome);
         }
     }
 
@@ -530,7 +576,12 @@ impl Core {
 
 /// Adjusts the outcome of a retried change whose first attempt may have succeeded. "Already done"
 /// becomes success, and a rejection that the first attempt could still overturn becomes a timeout.
-fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcome) -> Outcome {
+fn recognize(
+    cluster: &Cluster,
+    members: &Membership,
+    requested_change: &MetadataChange,
+    outcome: Outcome,
+) -> Outcome {
     let refusal = match outcome {
         Ok(CommandResult::Partitions(outcomes)) => {
             let outcomes = outcomes.into_iter().map(undecided).collect();
@@ -539,31 +590,34 @@ fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcom
         Ok(_) => return outcome,
         Err(refusal) => refusal,
     };
-    let is_done = match (ask, refusal.code) {
+    let is_done = match (requested_change, refusal.code) {
         (
-            Ask::Request(
+            MetadataChange::Request(
                 ClusterRequest::CreateTopic { name, id, .. }
                 | ClusterRequest::CreateAssignedTopic { name, id, .. },
             ),
             ErrorCode::TopicAlreadyExists,
         ) => cluster.topic_named(name).is_some_and(|it| it.id == *id),
-        (Ask::Request(ClusterRequest::DeleteTopic { .. }), ErrorCode::UnknownTopicOrPartition)
-        | (Ask::Command(Command::DeleteTopic { .. }), ErrorCode::UnknownTopicId) => true,
         (
-            Ask::Request(ClusterRequest::CreatePartitions { name, total, .. }),
+            MetadataChange::Request(ClusterRequest::DeleteTopic { .. }),
+            ErrorCode::UnknownTopicOrPartition,
+        )
+        | (MetadataChange::Command(Command::DeleteTopic { .. }), ErrorCode::UnknownTopicId) => true,
+        (
+            MetadataChange::Request(ClusterRequest::CreatePartitions { name, total, .. }),
             ErrorCode::InvalidPartitions,
         ) => cluster
             .topic_named(name)
             .is_some_and(|it| it.partitions.len() as u64 == u64::from(*total)),
         (
-            Ask::Request(ClusterRequest::AlterUser { name, changes })
-            | Ask::Command(Command::AlterUser { name, changes }),
+            MetadataChange::Request(ClusterRequest::AlterUser { name, changes })
+            | MetadataChange::Command(Command::AlterUser { name, changes }),
             ErrorCode::ResourceNotFound,
         ) => changes
             .iter()
             .all(|change| cluster.credential(name, change.mechanism) == change.credential.as_ref()),
-        (Ask::Voters(VoterChange::Add(broker)), _) => members.voters.contains(broker),
-        (Ask::Voters(VoterChange::Remove(broker)), ErrorCode::InvalidRequest) => {
+        (MetadataChange::Voters(VoterChange::Add(broker)), _) => members.voters.contains(broker),
+        (MetadataChange::Voters(VoterChange::Remove(broker)), ErrorCode::InvalidRequest) => {
             !members.voters.contains(broker)
         }
         _ => false,
@@ -586,8 +640,8 @@ fn undecided(outcome: PartitionOutcome) -> PartitionOutcome {
 
 /// Checks that a peer may request this change. A peer may forward client changes and request
 /// changes that concern itself.
-fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
-    let Ask::Command(command) = ask else {
+fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), Refusal> {
+    let MetadataChange::Command(command) = requested_change else {
         return Ok(());
     };
     let own = match command {
@@ -598,7 +652,7 @@ fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
         | Command::ReportReplicas { broker, .. }
         | Command::AllocateProducerIds { broker, .. } => *broker == from,
         // Only the quorum leader founds the cluster and decides which brokers are alive.
-        Command::Found { .. }
+        Command::CreateCluster { .. }
         | Command::Adopt { .. }
         | Command::Unfence { .. }
         | Command::Fence { .. } => false,
@@ -613,7 +667,7 @@ fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
     }
 }
 
-fn tell_peer(reply: &PeerReply, at: Index, outcome: Outcome) {
+fn respond_to_peer(reply: &PeerReply, at: Index, outcome: Outcome) {
     let answer = PeerAnswer::Outcome { at, outcome };
     let _ = reply.try_send(Ok(answer.to_bytes().into()));
 }
@@ -643,8 +697,8 @@ mod tests {
     use millrace_model::BrokerEpoch;
 
     #[test]
-    fn who_was_refused_the_second_time_may_still_come_in_by_the_first() {
-        let ask = Ask::Command(Command::AlterPartitions {
+    fn a_refused_retry_may_still_succeed_through_the_first_attempt() {
+        let change = MetadataChange::Command(Command::AlterPartitions {
             broker: BrokerId(1),
             epoch: BrokerEpoch(1),
             partitions: Vec::new(),
@@ -658,11 +712,18 @@ mod tests {
             ErrorCode::InvalidUpdateVersion,
         ];
         let refused = Ok(CommandResult::Partitions(refused.map(outcome).into()));
-        let told = recognize(&Cluster::default(), &Membership::default(), &ask, refused);
-        let told_of = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
+        let recognized = recognize(
+            &Cluster::default(),
+            &Membership::default(),
+            &change,
+            refused,
+        );
+        let reported_codes = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
         assert_eq!(
-            told,
-            Ok(CommandResult::Partitions(told_of.map(outcome).into()))
+            recognized,
+            Ok(CommandResult::Partitions(
+                reported_codes.map(outcome).into()
+            ))
         );
     }
 }

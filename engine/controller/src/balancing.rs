@@ -14,7 +14,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::balancer::{
     Balancer, LoadReport, LoadResponse, Move, Obstacle, Plan, Sample,
 };
-use millrace_replication::cluster::{Ask, Command, PeerAnswer, PeerRequest};
+use millrace_replication::cluster::{Command, MetadataChange, PeerAnswer, PeerRequest};
 
 use super::core::Core;
 use super::leader::{BALANCE_INTERVAL_MS, MOVES_AT_A_TIME};
@@ -167,7 +167,7 @@ impl Core {
             }
         }
         for topic in plan.obsolete_pins.iter().take(MOVES_AT_A_TIME) {
-            self.ask_myself(now, Ask::Command(Command::pin(*topic, false)));
+            self.queue_own_change(now, MetadataChange::Command(Command::pin(*topic, false)));
         }
         let settings = self.identity().rebalance;
         let interval_ms =
@@ -259,7 +259,7 @@ impl Core {
                 bytes = next.bytes,
                 "reassigning a partition to balance the cluster"
             );
-            self.ask_myself(now, Ask::Command(next.command()));
+            self.queue_own_change(now, MetadataChange::Command(next.command()));
         }
         if !elections.is_empty() {
             self.elect_preferred(now, elections);

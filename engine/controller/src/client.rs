@@ -7,7 +7,8 @@ use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::balancer::Plan;
 use millrace_replication::cluster::{
-    Ask, ClusterRequest, Command, CommandResult, FoundingClaim, MetadataSummary, VoterChange,
+    ClusterRequest, Command, CommandResult, FoundingClaim, MetadataChange, MetadataSummary,
+    VoterChange,
 };
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
@@ -35,7 +36,7 @@ pub struct ControllerClient {
 /// A request to the controller.
 pub(super) enum Submission {
     /// A metadata change.
-    Ask(Ask, Reply),
+    Change(MetadataChange, Reply),
     /// A request from another broker's controller.
     Peer(BrokerId, Bytes, PeerReply),
     /// A request for this node's status.
@@ -72,10 +73,10 @@ pub(super) struct Inbox {
 impl ControllerClient {
     pub(super) fn new(full_files: FullFiles) -> (Self, Inbox) {
         let (changed, conditions) = flume::bounded(1);
-        let (submissions, asked) = flume::bounded(MAX_WAITING_SUBMISSIONS);
+        let (submissions, request) = flume::bounded(MAX_WAITING_SUBMISSIONS);
         let (messages, arrived) = flume::bounded(MAX_WAITING_MESSAGES);
         let inbox = Inbox {
-            submissions: asked,
+            submissions: request,
             messages: arrived,
             conditions: changed,
         };
@@ -95,7 +96,7 @@ impl ControllerClient {
     /// The reason for the rejection, or `REQUEST_TIMED_OUT` if no quorum leader was found in time
     /// or the broker is stopping. After a timeout the outcome is unknown.
     pub async fn request(&self, request: ClusterRequest) -> Result<CommandResult, Refusal> {
-        self.submit(|reply| Submission::Ask(Ask::Request(request), reply))
+        self.submit(|reply| Submission::Change(MetadataChange::Request(request), reply))
             .await?
     }
 
@@ -104,7 +105,7 @@ impl ControllerClient {
     /// # Errors
     /// The same as for [`Self::request`].
     pub async fn propose(&self, command: Command) -> Result<CommandResult, Refusal> {
-        self.submit(|reply| Submission::Ask(Ask::Command(command), reply))
+        self.submit(|reply| Submission::Change(MetadataChange::Command(command), reply))
             .await?
     }
 
@@ -147,7 +148,7 @@ impl ControllerClient {
     /// # Errors
     /// The same as for [`Self::request`].
     pub async fn change_voters(&self, change: VoterChange) -> Result<CommandResult, Refusal> {
-        self.submit(|reply| Submission::Ask(Ask::Voters(change), reply))
+        self.submit(|reply| Submission::Change(MetadataChange::Voters(change), reply))
             .await?
     }
 

@@ -13,20 +13,20 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, BrokerState, Command, DiskFault, PeerAnswer, PeerCondition, PeerRequest,
+    BrokerState, Command, DiskFault, MetadataChange, PeerAnswer, PeerCondition, PeerRequest,
 };
 
 use super::core::Core;
-use super::state::asks::ChangeOrigin;
 use super::state::condition::{Condition, Lapse, Outdated};
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
+use super::state::pending_changes::ChangeOrigin;
 
 /// Interval between evaluations of the condition.
 const EVALUATION_INTERVAL_MS: u64 = 100;
 
 /// Interval between rounds of requests to the other brokers.
-const ASK_INTERVAL_MS: u64 = 250;
+const QUERY_INTERVAL_MS: u64 = 250;
 
 /// Timeout for a condition request, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,11 +41,11 @@ const STORE_TIMEOUT_MS: u64 = 500;
 const UNRESPONSIVE_MS: u64 = 5_000;
 
 impl Core {
-    pub(super) fn tend_condition(&mut self, now: Timestamp) {
+    pub(super) fn advance_condition(&mut self, now: Timestamp) {
         if self.is_alone() || now < self.monitor.evaluate_at {
             return;
         }
-        if now >= later(self.monitor.evaluate_at, ASK_INTERVAL_MS)
+        if now >= later(self.monitor.evaluate_at, QUERY_INTERVAL_MS)
             && let Some(lapse) = &mut self.monitor.lapse
         {
             // This broker was stalled and sent no requests, so the silence of others means nothing.
@@ -64,11 +64,11 @@ impl Core {
         self.report_disk(now, fault);
         if fault.is_some() && self.leading.is_some() {
             // Append the report first: a successor that lacks it would lose its election.
-            self.tend_asks(now);
+            self.advance_changes(now);
             self.hand_over();
         }
         self.note_lapse(now);
-        self.ask_for_conditions(now);
+        self.request_conditions(now);
         let is_unresponsive = self.monitor.disk.pending_ms() >= UNRESPONSIVE_MS;
         let is_unstored = self.is_behind(now) && fault.is_some();
         self.monitor.condition = Condition {
@@ -80,12 +80,12 @@ impl Core {
     }
 
     /// Returns this broker's condition for a requesting peer.
-    pub(super) fn peer_condition(&self, asker: BrokerId) -> PeerCondition {
-        let known = self.cluster().broker(asker);
+    pub(super) fn peer_condition(&self, requester: BrokerId) -> PeerCondition {
+        let known = self.cluster().broker(requester);
         PeerCondition {
             disk: self.monitor.disk.report(),
             applied: self.applied().0,
-            is_asker_fenced: known.is_some_and(|it| it.state == BrokerState::Fenced),
+            is_requester_fenced: known.is_some_and(|it| it.state == BrokerState::Fenced),
         }
     }
 
@@ -105,7 +105,7 @@ impl Core {
         let is_fenced = match result {
             Ok(PeerAnswer::Condition(condition)) => {
                 monitor.disk.peer_reported(now, peer, condition.disk);
-                condition.is_asker_fenced && condition.applied >= applied
+                condition.is_requester_fenced && condition.applied >= applied
             }
             // An older version does not support the request, but the broker is reachable.
             Err(refusal) if refusal.code == ErrorCode::InvalidRequest => false,
@@ -140,10 +140,10 @@ impl Core {
         let is_due = recorded != fault && now >= self.monitor.report_at;
         if let Some(epoch) = self.broker_epoch().filter(|_| is_due) {
             self.monitor.report_at = later(now, REPORT_TIMEOUT_MS);
-            let ask = Ask::Command(Command::report_disk(broker, epoch, fault));
-            self.ask(
+            let change = MetadataChange::Command(Command::report_disk(broker, epoch, fault));
+            self.queue_change(
                 now,
-                ask,
+                change,
                 ChangeOrigin::Own(OwnProposal::ReportDisk(fault)),
                 false,
             );
@@ -161,19 +161,19 @@ impl Core {
         }
     }
 
-    fn ask_for_conditions(&mut self, now: Timestamp) {
+    fn request_conditions(&mut self, now: Timestamp) {
         let has_lapsed = self.monitor.has_lapsed();
-        if now < self.monitor.ask_at || !(has_lapsed || self.monitor.disk.needs_reports()) {
+        if now < self.monitor.next_query_at || !(has_lapsed || self.monitor.disk.needs_reports()) {
             return;
         }
-        self.monitor.ask_at = later(now, ASK_INTERVAL_MS);
+        self.monitor.next_query_at = later(now, QUERY_INTERVAL_MS);
         let peers = match has_lapsed {
             true => self.expected_brokers(),
             false => self.unfenced_brokers().collect(),
         };
         for peer in peers {
-            let is_asked = self.monitor.calls.values().any(|asked| *asked == peer);
-            if peer != self.identity().broker && !is_asked {
+            let is_pending = self.monitor.calls.values().any(|callee| *callee == peer);
+            if peer != self.identity().broker && !is_pending {
                 let id = self.call(peer, &PeerRequest::Condition, ANSWER_TIMEOUT);
                 self.monitor.calls.insert(id, peer);
             }
@@ -202,7 +202,7 @@ impl Core {
             let answered_at = lapse.answered_at.get(voter).unwrap_or(&lapse.since);
             **voter != self.identity().broker
                 && !self.port_probes.is_gone(**voter)
-                && now >= later(*answered_at, timeout_ms.saturating_add(ASK_INTERVAL_MS))
+                && now >= later(*answered_at, timeout_ms.saturating_add(QUERY_INTERVAL_MS))
         };
         let membership = self.quorum().status().membership;
         let silent = membership.voters.iter().filter(is_silent).count();

@@ -19,13 +19,13 @@ use millrace_replication::quorum::{
 };
 
 use super::snapshots::{self, Backlog};
-use super::state::asks::PendingChanges;
 use super::state::balancing::Balancing;
 use super::state::condition::Monitor;
 use super::state::foundings::Foundings;
 use super::state::leader::Leading;
 use super::state::leader_discovery::LeaderDiscovery;
 use super::state::lifecycle::Lifecycle;
+use super::state::pending_changes::PendingChanges;
 use super::state::port_probes::PortProbes;
 use super::state::replies::Inquiries;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
@@ -65,7 +65,7 @@ pub(super) struct Core {
     voters: Voters,
     applied: Index,
     pub(super) leading: Option<Leading>,
-    pub(super) asks: PendingChanges,
+    pub(super) pending_changes: PendingChanges,
     pub(super) balancing: Balancing,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
@@ -107,7 +107,7 @@ impl Core {
             voters,
             applied,
             leading: None,
-            asks: PendingChanges::default(),
+            pending_changes: PendingChanges::default(),
             balancing: Balancing::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
@@ -194,7 +194,7 @@ impl Core {
         change: VoterChange,
     ) -> Result<VoterStep, Refusal> {
         let status = self.quorum.status();
-        self.voters.judge(now, &self.cluster, &status, change)
+        self.voters.step_for(now, &self.cluster, &status, change)
     }
 
     /// Returns the broker epoch, once this incarnation is registered.
@@ -225,16 +225,16 @@ impl Core {
         if self.failure.is_some() {
             return;
         }
-        self.tend_foundings(now);
+        self.advance_foundings(now);
         if now >= self.quorum.deadline() && self.holds_back(now).is_none() {
             self.feed(now, Input::Tick);
         }
-        self.tend_lifecycle(now);
-        self.tend_leadership(now);
-        self.tend_condition(now);
-        self.tend_port_probes(now);
-        self.tend_leader_discovery(now);
-        self.tend_asks(now);
+        self.advance_lifecycle(now);
+        self.advance_leadership(now);
+        self.advance_condition(now);
+        self.advance_port_probes(now);
+        self.advance_leader_discovery(now);
+        self.advance_changes(now);
     }
 
     /// Extends the failure detection timeouts if the controller runs later than it was `due`.
@@ -250,9 +250,9 @@ impl Core {
         if self.failure.is_some() {
             return None;
         }
-        let asks = self.asks.deadline();
+        let changes_deadline = self.pending_changes.deadline();
         if self.is_alone() && self.leading.is_some() && self.broker_epoch().is_some() {
-            return asks;
+            return changes_deadline;
         }
         let leadership = self.leadership_deadline();
         let others = [
@@ -263,7 +263,7 @@ impl Core {
             (!self.is_alone()).then_some(self.monitor.deadline()),
             self.port_probes_deadline(),
             self.leader_discovery_deadline(),
-            asks,
+            changes_deadline,
         ];
         others.into_iter().flatten().min()
     }
@@ -292,15 +292,15 @@ impl Core {
                 tracing::warn!(%from, %error, "received an invalid metadata quorum message")
             }
         }
-        self.tend_asks(now);
+        self.advance_changes(now);
     }
 
     /// Records that `write` and all earlier writes are durable.
     pub(super) fn persisted(&mut self, now: Timestamp, write: WriteId) {
         self.full = false;
         self.feed(now, Input::Persisted(write));
-        self.tend_lifecycle(now);
-        self.tend_asks(now);
+        self.advance_lifecycle(now);
+        self.advance_changes(now);
     }
 
     /// Records that the disk is full. A leader that cannot write hands over to another voter.
@@ -391,7 +391,7 @@ impl Core {
             Effect::SnapshotWanted { .. } => {}
             Effect::BecameLeader { term } => self.lead(now, term),
             Effect::BecameFollower { term, leader } => self.follow(now, term, leader),
-            Effect::Refused { id, why } => self.ask_refused(now, id, why),
+            Effect::Refused { id, why } => self.change_refused(now, id, why),
             Effect::Violated { from, violation } => {
                 tracing::warn!(%from, %violation, "ignored a metadata quorum message");
             }
@@ -401,7 +401,7 @@ impl Core {
     fn commit(&mut self, now: Timestamp, entry: &Entry, proposal: Option<ProposalId>) {
         self.applied = entry.index;
         if let (Payload::Membership(_), Some(id)) = (&entry.payload, proposal) {
-            self.ask_done(now, id, entry.index, Ok(CommandResult::Done));
+            self.change_done(now, id, entry.index, Ok(CommandResult::Done));
         }
         if let Payload::Membership(_) = &entry.payload {
             self.keep_founding();
@@ -417,7 +417,7 @@ impl Core {
                     return;
                 }
             };
-            self.asks.deletions.record(&command);
+            self.pending_changes.deletions.record(&command);
             let outcome = self.cluster.apply(entry.index, &command);
             if command.named_founding().is_some() {
                 self.commit_founding();
@@ -430,7 +430,7 @@ impl Core {
                 applied.answer
             });
             if let Some(id) = proposal {
-                self.ask_done(now, id, entry.index, outcome);
+                self.change_done(now, id, entry.index, outcome);
             }
         }
         self.confirm_leadership(now, entry.term);
@@ -479,7 +479,7 @@ impl Core {
         }
         self.leading = Some(Leading::new(term));
         self.voters.lead();
-        self.recall_asks(Some(self.identity.broker));
+        self.requeue_changes(Some(self.identity.broker));
         self.recall_beat(now);
     }
 
@@ -502,7 +502,7 @@ impl Core {
             self.balancing = Balancing::default();
             self.feed_leases(now, LeaseInput::Resign);
         }
-        self.recall_asks(leader);
+        self.requeue_changes(leader);
         self.recall_beat(now);
     }
 }

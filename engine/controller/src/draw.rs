@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_drawn_differs() {
+    fn generated_values_differ() {
         assert_ne!(random_topic_id().unwrap(), random_topic_id().unwrap());
     }
 }

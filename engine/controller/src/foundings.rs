@@ -21,8 +21,8 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Broker, BrokerState, Command, Founding, FoundingClaim, MetadataSummary, PeerAnswer,
-    PeerRequest,
+    Broker, BrokerState, Command, Founding, FoundingClaim, MetadataChange, MetadataSummary,
+    PeerAnswer, PeerRequest,
 };
 use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
@@ -98,7 +98,7 @@ impl Core {
             // that both sides learn the details.
             let other = self.foundings.other(message.from, now);
             if matches!(other.known, PeerMetadata::Copy(copy) if copy.claim != claim) {
-                other.ask_at = other.ask_at.min(now);
+                other.next_query_at = other.next_query_at.min(now);
                 self.foundings.look_at = now;
             }
         }
@@ -151,7 +151,7 @@ impl Core {
     }
 
     /// Starts the comparisons that are due.
-    pub(super) fn tend_foundings(&mut self, now: Timestamp) {
+    pub(super) fn advance_foundings(&mut self, now: Timestamp) {
         if self.is_alone() || now < self.foundings.look_at {
             return;
         }
@@ -162,7 +162,7 @@ impl Core {
         self.foundings.look_at = later(now, wait);
         for broker in self.known_brokers() {
             let other = self.foundings.other(broker, now);
-            let is_due = now >= other.ask_at && other.known != PeerMetadata::Earlier;
+            let is_due = now >= other.next_query_at && other.known != PeerMetadata::Earlier;
             if is_due && !self.foundings.calls.values().any(|it| *it == broker) {
                 self.compare_with(broker);
             }
@@ -249,7 +249,7 @@ impl Core {
             PeerMetadata::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
             PeerMetadata::Earlier | PeerMetadata::Copy(_) => KNOWN_MS,
         };
-        other.ask_at = later(now, wait);
+        other.next_query_at = later(now, wait);
         // Keep the last known state of an unreachable broker.
         if known == PeerMetadata::Absent {
             return;
@@ -258,12 +258,12 @@ impl Core {
             other.known = known;
             return;
         };
-        let is_stranger = own.contradicts(&copy.claim);
-        let was_said = std::mem::replace(&mut other.said, is_stranger);
+        let is_foreign = own.contradicts(&copy.claim);
+        let was_logged = std::mem::replace(&mut other.is_logged, is_foreign);
         let was_invited = self.is_invited();
         self.foundings.other(broker, now).known = known;
-        if is_stranger && !was_said {
-            tracing::error!("{}", self.estrangement(broker, &copy));
+        if is_foreign && !was_logged {
+            tracing::error!("{}", self.foreign_broker_message(broker, &copy));
         }
         if !was_invited && self.is_invited() {
             tracing::info!(%broker, "the cluster already exists; joining it instead of creating one");
@@ -271,24 +271,24 @@ impl Core {
     }
 
     /// Returns whether a broker belongs to another cluster with the same cluster ID.
-    pub(super) fn is_stranger(&self, broker: BrokerId) -> bool {
+    pub(super) fn is_foreign_broker(&self, broker: BrokerId) -> bool {
         let copy = self.foundings.copy_of(broker);
         copy.is_some_and(|copy| self.foundings.claim().is_foreign_to(&copy.claim))
     }
 
     /// Rejects a request if `broker` belongs to another cluster.
-    pub(super) fn refuse_stranger(&self, broker: BrokerId) -> Result<(), Refusal> {
+    pub(super) fn refuse_foreign_broker(&self, broker: BrokerId) -> Result<(), Refusal> {
         let copy = self.foundings.copy_of(broker);
-        match copy.filter(|_| self.is_stranger(broker)) {
+        match copy.filter(|_| self.is_foreign_broker(broker)) {
             Some(copy) => Err(Refusal::new(
                 ErrorCode::InconsistentClusterId,
-                self.estrangement(broker, &copy),
+                self.foreign_broker_message(broker, &copy),
             )),
             None => Ok(()),
         }
     }
 
-    fn estrangement(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
+    fn foreign_broker_message(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
         let (me, id) = (self.identity().broker, self.identity().cluster);
         let own = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
         // Without a leader, a broker does not know how much of its log is committed.
@@ -333,10 +333,12 @@ impl Core {
         };
         // A foreign broker may know this broker's address although the reverse is not true. Such
         // brokers repeat their comparisons, so report their last summary.
-        let said = self.foundings.others.iter().filter(|(id, other)| {
-            !others.contains(id) && now < later(other.ask_at, KNOWN_MS) && self.is_stranger(**id)
+        let logged = self.foundings.others.iter().filter(|(id, other)| {
+            !others.contains(id)
+                && now < later(other.next_query_at, KNOWN_MS)
+                && self.is_foreign_broker(**id)
         });
-        copies.extend(said.map(|(id, _)| (*id, self.foundings.copy_of(*id))));
+        copies.extend(logged.map(|(id, _)| (*id, self.foundings.copy_of(*id))));
         if others.is_empty() {
             let _ = reply.try_send(Ok(copies));
             return;
@@ -361,7 +363,10 @@ impl Core {
         let is_ready = |it: &Broker| it.state == BrokerState::Fenced || knows(it.id);
         if self.cluster().brokers().all(is_ready) {
             let founding = Founding::by(self.identity().incarnation);
-            self.ask_myself(now, Ask::Command(Command::name_founding(founding)));
+            self.queue_own_change(
+                now,
+                MetadataChange::Command(Command::name_founding(founding)),
+            );
         }
     }
 

@@ -24,7 +24,7 @@ impl Core {
             let _ = reply.try_send(Ok(report));
             return;
         }
-        match self.leader_to_ask() {
+        match self.presumed_leader() {
             Some(leader) if self.inquiries.len() < MAX_INQUIRIES => {
                 let id = self.call(leader, &PeerRequest::Status, ANSWER_TIMEOUT);
                 self.inquiries.insert(id, reply);

@@ -3,8 +3,8 @@
 
 use millrace_model::{BrokerId, ErrorCode, LogId, Timestamp};
 use millrace_replication::cluster::{
-    Ask, Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING,
-    Heartbeat, LeaseEffect, LeaseInput, PeerAnswer,
+    Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING, Heartbeat,
+    LeaseEffect, LeaseInput, MetadataChange, PeerAnswer,
 };
 use millrace_replication::quorum::{MembershipChange, Term};
 
@@ -63,7 +63,7 @@ impl Core {
     pub(super) fn configure(&mut self, settings: ControllerSettings) {
         let are_others = self.identity().topic_defaults != settings.topic_defaults;
         if let Some(leading) = self.leading.as_mut().filter(|_| are_others) {
-            leading.defaults_told = false;
+            leading.defaults_proposed = false;
         }
         if self.identity().rebalance != settings.rebalance {
             self.abandon_round();
@@ -71,7 +71,7 @@ impl Core {
         self.apply_settings(settings);
     }
 
-    pub(super) fn tend_leadership(&mut self, now: Timestamp) {
+    pub(super) fn advance_leadership(&mut self, now: Timestamp) {
         let Some(leading) = self.leading.filter(|leading| leading.ready) else {
             return;
         };
@@ -79,18 +79,18 @@ impl Core {
             return;
         }
         if self.cluster().id().is_none() && !leading.founding {
-            let command = Command::Found {
+            let command = Command::CreateCluster {
                 cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             };
             if let Some(leading) = self.leading.as_mut() {
                 leading.founding = true;
             }
-            self.ask_myself(now, Ask::Command(command));
+            self.queue_own_change(now, MetadataChange::Command(command));
         }
         self.name_founding(now);
-        if self.cluster().id().is_some() && !leading.defaults_told {
-            self.tell_defaults(now);
+        if self.cluster().id().is_some() && !leading.defaults_proposed {
+            self.propose_defaults(now);
         }
         if now >= later(leading.looked_at, LOOK_MS) {
             self.look_at_leases(now, leading.looked_at);
@@ -114,9 +114,9 @@ impl Core {
 
     /// Proposes this broker's topic defaults as the cluster's defaults. Leader eligibility depends
     /// on `min.insync.replicas`, so partition leaders and the metadata must agree on it.
-    fn tell_defaults(&mut self, now: Timestamp) {
+    fn propose_defaults(&mut self, now: Timestamp) {
         if let Some(leading) = self.leading.as_mut() {
-            leading.defaults_told = true;
+            leading.defaults_proposed = true;
         }
         let present = self.cluster().configs(ConfigOwner::AllBrokers);
         let wanted = self.identity().topic_defaults.iter();
@@ -136,7 +136,10 @@ impl Core {
                 );
             }
             let owner = ConfigOwner::AllBrokers;
-            self.ask_myself(now, Ask::Command(Command::AlterConfigs { owner, changes }));
+            self.queue_own_change(
+                now,
+                MetadataChange::Command(Command::AlterConfigs { owner, changes }),
+            );
         }
     }
 
@@ -154,7 +157,7 @@ impl Core {
             return;
         }
         for command in commands {
-            self.ask_myself(now, Ask::Command(command));
+            self.queue_own_change(now, MetadataChange::Command(command));
         }
     }
 
@@ -180,7 +183,12 @@ impl Core {
     }
 
     /// Handles another broker's heartbeat.
-    pub(super) fn heard(&mut self, now: Timestamp, from: BrokerId, beat: Heartbeat) -> PeerAnswer {
+    pub(super) fn handle_heartbeat(
+        &mut self,
+        now: Timestamp,
+        from: BrokerId,
+        beat: Heartbeat,
+    ) -> PeerAnswer {
         let refused = |code| PeerAnswer::Heartbeat {
             code,
             fenced: true,
@@ -204,7 +212,7 @@ impl Core {
             match effect {
                 LeaseEffect::Propose(command) => {
                     tracing::info!(?command, "proposing a broker state change");
-                    self.ask_myself(now, Ask::Command(command));
+                    self.queue_own_change(now, MetadataChange::Command(command));
                 }
                 LeaseEffect::Answer {
                     code,
@@ -227,11 +235,13 @@ impl Core {
     /// the quorum log. A non-member is added as a learner. A voter that has lost its data directory
     /// is demoted to a learner, which is allowed to lose entries, and votes again once it has
     /// caught up.
-    pub(super) fn welcome(&mut self, from: BrokerId, ask: &Ask) {
-        let Ask::Command(Command::Register(registration)) = ask else {
+    pub(super) fn welcome(&mut self, from: BrokerId, requested_change: &MetadataChange) {
+        let MetadataChange::Command(Command::Register(registration)) = requested_change else {
             return;
         };
-        let is_registered = self.cluster().is_life_of(from, registration.incarnation);
+        let is_registered = self
+            .cluster()
+            .is_incarnation_of(from, registration.incarnation);
         if !self.is_ready_leader() || !is_registered {
             return;
         }
@@ -269,9 +279,9 @@ impl Core {
 
     pub(super) fn elect_preferred(&mut self, now: Timestamp, partitions: Vec<LogId>) {
         let kind = ElectionKind::Preferred;
-        self.ask_myself(
+        self.queue_own_change(
             now,
-            Ask::Command(Command::ElectLeaders { kind, partitions }),
+            MetadataChange::Command(Command::ElectLeaders { kind, partitions }),
         );
     }
 }

@@ -34,7 +34,7 @@ use super::state::leader_discovery::DiscoveryQuery;
 const LOST_MS: u64 = 2_000;
 
 /// Interval between queries.
-const ASK_AGAIN_MS: u64 = 100;
+const QUERY_INTERVAL_MS: u64 = 100;
 
 /// Time for which peers must name this broker as the leader before it assumes a duplicate broker
 /// ID. After a restart, peers may do so until the next election.
@@ -45,8 +45,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Returns the leader known to the quorum, or else the one that another broker reported.
-    pub(super) fn leader_to_ask(&self) -> Option<BrokerId> {
-        self.quorum().leader().or(self.leader_discovery.told)
+    pub(super) fn presumed_leader(&self) -> Option<BrokerId> {
+        self.quorum()
+            .leader()
+            .or(self.leader_discovery.reported_leader)
     }
 
     /// Records that the presumed leader is not the leader or is unreachable.
@@ -56,11 +58,11 @@ impl Core {
         {
             self.leader_discovery.unreached.get_or_insert((leader, now));
         }
-        if self.leader_discovery.told.is_some()
-            && (to.is_none() || self.leader_discovery.told == to)
+        if self.leader_discovery.reported_leader.is_some()
+            && (to.is_none() || self.leader_discovery.reported_leader == to)
         {
-            self.leader_discovery.told = None;
-            self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
+            self.leader_discovery.reported_leader = None;
+            self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
         }
     }
 
@@ -69,7 +71,7 @@ impl Core {
         self.leader_discovery.unreached = None;
     }
 
-    pub(super) fn tend_leader_discovery(&mut self, now: Timestamp) {
+    pub(super) fn advance_leader_discovery(&mut self, now: Timestamp) {
         if self.is_alone() {
             return;
         }
@@ -79,20 +81,20 @@ impl Core {
         if leader.is_some() {
             discovery.leaderless = None;
             discovery.mistaken = None;
-            discovery.told = None;
+            discovery.reported_leader = None;
         } else {
             discovery.leaderless.get_or_insert(now);
         }
         if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
         }
-        self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
+        self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
         self.leader_discovery.unreached = None;
         let Some(to) = self.next_to_meet() else {
             return;
         };
         let id = self.compare_before_joining(to);
-        self.leader_discovery.asking = Some(DiscoveryQuery::Founding { id, of: to });
+        self.leader_discovery.query = Some(DiscoveryQuery::Founding { id, of: to });
     }
 
     /// Returns the time of the next query, if one is needed.
@@ -100,7 +102,7 @@ impl Core {
         let leader_discovery = &self.leader_discovery;
         let unreached = leader_discovery.unreached.map(|(_, since)| since);
         let since = leader_discovery.leaderless.or(unreached)?;
-        if leader_discovery.asking.is_some() || leader_discovery.told.is_some() {
+        if leader_discovery.query.is_some() || leader_discovery.reported_leader.is_some() {
             return None;
         }
         let me = self.identity().broker;
@@ -119,38 +121,38 @@ impl Core {
         id: u64,
         result: &Result<PeerAnswer, Refusal>,
     ) -> bool {
-        match self.leader_discovery.asking {
-            Some(DiscoveryQuery::Founding { id: asked, of }) if asked == id => {
+        match self.leader_discovery.query {
+            Some(DiscoveryQuery::Founding { id: query_id, of }) if query_id == id => {
                 self.compared(now, id, result);
-                self.leader_discovery.asking = None;
-                self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
+                self.leader_discovery.query = None;
+                self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
                 // An older version does not support the request.
                 let has_answered = match result {
                     Ok(_) => true,
                     Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
                 };
-                if has_answered && !self.is_stranger(of) {
+                if has_answered && !self.is_foreign_broker(of) {
                     let id = self.call(of, &PeerRequest::Introduce, ANSWER_TIMEOUT);
-                    self.leader_discovery.asking = Some(DiscoveryQuery::Brokers { id });
+                    self.leader_discovery.query = Some(DiscoveryQuery::Brokers { id });
                 }
                 return true;
             }
-            Some(DiscoveryQuery::Brokers { id: asked }) if asked == id => {}
+            Some(DiscoveryQuery::Brokers { id: query_id }) if query_id == id => {}
             _ => return false,
         }
-        self.leader_discovery.asking = None;
-        self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
+        self.leader_discovery.query = None;
+        self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
         match result {
             Ok(PeerAnswer::Introduction(Introduction { leader, brokers })) => {
                 let me = self.identity().broker;
-                self.leader_discovery.told = leader.filter(|leader| *leader != me);
+                self.leader_discovery.reported_leader = leader.filter(|leader| *leader != me);
                 let known = &mut self.leader_discovery.peers;
                 known.extend(brokers.iter().map(|broker| broker.broker));
                 while known.len() > MAX_PEER_ADDRESSES {
                     known.pop_last();
                 }
                 self.introduce(brokers.iter().cloned());
-                self.said_to_lead(now, *leader == Some(me));
+                self.note_reported_as_leader(now, *leader == Some(me));
             }
             Ok(_) => tracing::debug!("unexpected response to a discovery request"),
             Err(refusal) => tracing::debug!(%refusal, "a discovery request failed"),
@@ -159,8 +161,8 @@ impl Core {
     }
 
     /// Reports a duplicate broker ID if peers keep naming this broker as the leader.
-    fn said_to_lead(&mut self, now: Timestamp, is_said: bool) {
-        if !is_said {
+    fn note_reported_as_leader(&mut self, now: Timestamp, is_reported_as_leader: bool) {
+        if !is_reported_as_leader {
             self.leader_discovery.mistaken = None;
             return;
         }

@@ -5,16 +5,16 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Command, CommandResult, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
-    Registration,
+    Command, CommandResult, FEATURE_LEVELS, Heartbeat, LeaseInput, MetadataChange, PeerAnswer,
+    PeerRequest, Registration,
 };
 use millrace_replication::quorum::{Index, Input, PeerStatus};
 
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
-use super::state::asks::ChangeOrigin;
 use super::state::later;
 use super::state::lifecycle::{OwnProposal, Stop};
+use super::state::pending_changes::ChangeOrigin;
 use super::state::replies::Outcome;
 
 /// Interval between registration attempts. Several are needed while the previous incarnation still
@@ -27,7 +27,7 @@ const USUAL_REFUSALS: u32 = 10;
 
 /// After this many successful registrations that never appear in its own metadata, the broker logs
 /// the likely cause and backs off.
-const SOON_HEARD: u32 = 15;
+const MAX_UNSEEN_REGISTRATIONS: u32 = 15;
 
 /// Interval at which a founding leader checks whether the cluster has been founded.
 const FOUNDING_MS: u64 = 10;
@@ -54,19 +54,19 @@ impl Core {
         }
     }
 
-    pub(super) fn tend_lifecycle(&mut self, now: Timestamp) {
+    pub(super) fn advance_lifecycle(&mut self, now: Timestamp) {
         if self.is_alone() {
-            return self.tend_stop(now);
+            return self.advance_stop(now);
         }
         match self.registered_as() {
             Some(epoch) => {
-                self.lifecycle.unheard = 0;
-                self.lifecycle.unheard_in_contact = 0;
+                self.lifecycle.unseen_registrations = 0;
+                self.lifecycle.unseen_in_contact = 0;
                 self.beat_when_due(now, epoch);
             }
             None => self.register_when_due(now),
         }
-        self.tend_stop(now);
+        self.advance_stop(now);
     }
 
     pub(super) fn lifecycle_deadline(&self) -> Timestamp {
@@ -87,7 +87,7 @@ impl Core {
 
     fn registered_as(&self) -> Option<BrokerEpoch> {
         self.broker_epoch()
-            .filter(|epoch| self.lifecycle.struck_off != Some(*epoch))
+            .filter(|epoch| self.lifecycle.unregistered != Some(*epoch))
     }
 
     fn register_when_due(&mut self, now: Timestamp) {
@@ -102,9 +102,9 @@ impl Core {
         self.lifecycle.registering = true;
         let registration = self.registration(self.identity().clean_from);
         let command = Command::Register(registration);
-        self.ask(
+        self.queue_change(
             now,
-            Ask::Command(command),
+            MetadataChange::Command(command),
             ChangeOrigin::Own(OwnProposal::Register),
             false,
         );
@@ -130,7 +130,12 @@ impl Core {
     fn registration_done(&mut self, now: Timestamp, outcome: &Outcome) {
         self.lifecycle.registering = false;
         // Back off, because each attempt adds an entry to the metadata log.
-        let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
+        let backoff = 1
+            << self
+                .lifecycle
+                .unseen_registrations
+                .saturating_sub(MAX_UNSEEN_REGISTRATIONS)
+                .min(5);
         self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
         match outcome {
             Ok(answer) => {
@@ -138,10 +143,10 @@ impl Core {
                 self.lifecycle.refusals = 0;
                 // The same epoch as before means that the broker was never unregistered.
                 self.lifecycle
-                    .struck_off
+                    .unregistered
                     .take_if(|epoch| *answer == CommandResult::Registered(*epoch));
                 self.lifecycle.beat_at = now;
-                self.count_unheard_registration();
+                self.count_unseen_registration();
             }
             Err(refusal) => {
                 self.lifecycle.refusals += 1;
@@ -155,17 +160,17 @@ impl Core {
 
     /// Counts a registration that has not appeared in this broker's metadata, and logs the likely
     /// cause if that persists.
-    fn count_unheard_registration(&mut self) {
-        let hears_leader = self.quorum().leader().is_some();
+    fn count_unseen_registration(&mut self) {
+        let has_leader = self.quorum().leader().is_some();
         let lifecycle = &mut self.lifecycle;
-        lifecycle.unheard += 1;
-        lifecycle.unheard_in_contact = match hears_leader {
-            true => lifecycle.unheard_in_contact + 1,
+        lifecycle.unseen_registrations += 1;
+        lifecycle.unseen_in_contact = match has_leader {
+            true => lifecycle.unseen_in_contact + 1,
             false => 0,
         };
-        match (lifecycle.unheard, lifecycle.unheard_in_contact) {
+        match (lifecycle.unseen_registrations, lifecycle.unseen_in_contact) {
             (1, _) => tracing::info!("this broker is registered in the cluster"),
-            (SOON_HEARD, 0) => {
+            (MAX_UNSEEN_REGISTRATIONS, 0) => {
                 let mut endpoints = self.identity().endpoints.iter();
                 let quic = endpoints.find(|it| it.listener == QUIC_LISTENER);
                 let address = quic.map(|it| format!("{}:{}", it.host, it.port));
@@ -176,7 +181,7 @@ impl Core {
                      otherwise check advertised.quic and the firewall"
                 );
             }
-            (_, SOON_HEARD) => tracing::error!(
+            (_, MAX_UNSEEN_REGISTRATIONS) => tracing::error!(
                 "this broker is registered and the controller reaches it, but it does not receive the metadata of its cluster. \
                  If this persists and its data directory was lost or is an older copy, run `millctl cluster remove-voter {}` and \
                  start it again with the folder `metadata` moved aside",
@@ -199,7 +204,7 @@ impl Core {
         self.lifecycle.beat_at = later(now, self.beat_interval_ms());
         if self.is_ready_leader() {
             self.beat_myself(now);
-        } else if let Some(leader) = self.leader_to_ask()
+        } else if let Some(leader) = self.presumed_leader()
             && leader != self.identity().broker
             && self.lifecycle.beating.is_none()
         {
@@ -262,7 +267,7 @@ impl Core {
                         // A broker that is shutting down does not register again.
                         if code == ErrorCode::BrokerIdNotRegistered && self.lifecycle.stop.is_none()
                         {
-                            self.lifecycle.struck_off = self.broker_epoch();
+                            self.lifecycle.unregistered = self.broker_epoch();
                         }
                         self.complain(&Refusal::new(code, "the heartbeat was rejected"));
                     }
@@ -274,7 +279,7 @@ impl Core {
                 self.lifecycle.beat_at = self.lifecycle.beat_at.min(later(now, 50));
             }
         }
-        self.tend_lifecycle(now);
+        self.advance_lifecycle(now);
     }
 
     /// Abandons the heartbeat to the former leader and schedules a new one immediately.
@@ -294,8 +299,8 @@ impl Core {
         });
         stop.waiting.push(reply);
         self.lifecycle.beat_at = now;
-        self.tend_lifecycle(now);
-        self.tend_asks(now);
+        self.advance_lifecycle(now);
+        self.advance_changes(now);
     }
 
     fn may_stop(&mut self, may: bool) {
@@ -304,7 +309,7 @@ impl Core {
         }
     }
 
-    fn tend_stop(&mut self, now: Timestamp) {
+    fn advance_stop(&mut self, now: Timestamp) {
         let is_alone = self.is_alone() || self.broker_epoch().is_none() || self.failure().is_some();
         let has_leader = self.quorum().leader().is_some();
         let Some(stop) = self.lifecycle.stop.as_mut() else {

@@ -64,7 +64,7 @@ pub trait PeerTransport: 'static {
 /// The time of a shard: the system's monotonic clock and the executor's timers.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardTime {
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl ShardTime {
@@ -72,7 +72,7 @@ impl ShardTime {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            begun: millrace_runtime::now(),
+            started_at: millrace_runtime::now(),
         }
     }
 }
@@ -86,7 +86,8 @@ impl Default for ShardTime {
 impl Time for ShardTime {
     fn now(&self) -> Timestamp {
         Timestamp(
-            i64::try_from(millrace_runtime::elapsed(self.begun).as_millis()).unwrap_or(i64::MAX),
+            i64::try_from(millrace_runtime::elapsed(self.started_at).as_millis())
+                .unwrap_or(i64::MAX),
         )
     }
 

@@ -19,7 +19,7 @@ use super::state::later;
 const PROBE_INTERVAL_MS: u64 = 100;
 
 impl Core {
-    pub(super) fn tend_port_probes(&mut self, now: Timestamp) {
+    pub(super) fn advance_port_probes(&mut self, now: Timestamp) {
         if now < self.port_probes.at || self.is_alone() {
             return;
         }
@@ -58,7 +58,7 @@ impl Core {
         } else {
             self.feed(now, Input::Gone(broker));
         }
-        self.tend_asks(now);
+        self.advance_changes(now);
     }
 
     /// Returns the brokers to probe: the quorum leader and all unfenced brokers. The quorum leader

@@ -24,9 +24,9 @@ use super::client::{ControllerClient, InboundMessage, Inbox, Submission};
 use super::core::{Call, Core};
 use super::metadata_log::{MetadataLog, MetadataLogError};
 use super::outside::{PeerTransport, Time};
-use super::state::asks::ChangeOrigin;
 use super::state::balancing::LoadRequest;
 use super::state::condition::Condition;
+use super::state::pending_changes::ChangeOrigin;
 
 /// Retry interval while the disk is full.
 const FULL_INTERVAL: Duration = Duration::from_millis(100);
@@ -114,7 +114,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             calls: Vec::new(),
             port_probes: Vec::new(),
         };
-        let (mut claimed, mut told) = (None, Condition::default());
+        let (mut claimed, mut reported) = (None, Condition::default());
         loop {
             core.tick(time.now());
             let claim = core.foundings.claim();
@@ -122,8 +122,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
                 out.claim(claim);
             }
             let condition = core.monitor.condition();
-            if condition != told && inbox.conditions.try_send(condition).is_ok() {
-                told = condition;
+            if condition != reported && inbox.conditions.try_send(condition).is_ok() {
+                reported = condition;
             }
             let network = core.take_network_effects();
             for message in network.messages {
@@ -145,7 +145,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             }
             work.disk.write(&mut core);
             if work.publishing.is_none() {
-                work.publishing = tell(&mut core, &publish);
+                work.publishing = start_publishing(&mut core, &publish);
             }
             if work.encoding.is_none()
                 && let Some((index, cluster)) = core.take_state_to_encode()
@@ -316,7 +316,10 @@ async fn carry<T: Time>(
 }
 
 /// Starts publishing the changes. If there are none, releases the waiting responses at once.
-fn tell<'a>(core: &mut Core, publish: &'a impl AsyncFn(Published)) -> Option<Local<'a, Index>> {
+fn start_publishing<'a>(
+    core: &mut Core,
+    publish: &'a impl AsyncFn(Published),
+) -> Option<Local<'a, Index>> {
     let at = core.applied();
     let Some(published) = core.publish() else {
         core.published(at);
@@ -385,7 +388,9 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
 
 fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
     match submission {
-        Submission::Ask(ask, reply) => core.ask(now, ask, ChangeOrigin::Client(reply), false),
+        Submission::Change(change, reply) => {
+            core.queue_change(now, change, ChangeOrigin::Client(reply), false)
+        }
         Submission::Peer(from, request, reply) => core.serve(now, from, &request, reply),
         Submission::Status(reply) => drop(reply.try_send(core.status())),
         Submission::Inquire(reply) => core.inquire(now, reply),

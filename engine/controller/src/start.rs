@@ -267,7 +267,7 @@ async fn begin_alone<J: MetadataLog, T: Time>(
         let can_begin = core.leading.is_some() && !core.has_proposals();
         if can_begin && !core.serves() && rounds < ROUNDS {
             rounds += 1;
-            core.begin_life(time.now(), former);
+            core.begin_incarnation(time.now(), former);
         }
         let writes = core.take_writes();
         let Some(last) = writes.last().map(|write| write.id) else {
@@ -299,7 +299,7 @@ impl Core {
 
     /// Fences the previous incarnation, registers and unfences in one write. No other entry can
     /// come in between, so the new broker epoch is known before the registration is appended.
-    fn begin_life(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
+    fn begin_incarnation(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
         let broker = self.identity().broker;
         if let Some(epoch) = self.broker_epoch() {
             self.propose_unseen(&Command::Unfence { broker, epoch });
@@ -307,7 +307,7 @@ impl Core {
         }
         match former {
             Some(epoch) => self.propose_unseen(&Command::Fence { broker, epoch }),
-            None => self.propose_unseen(&Command::Found {
+            None => self.propose_unseen(&Command::CreateCluster {
                 cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             }),

@@ -6,7 +6,7 @@ use millrace_replication::cluster::{VoterChange, VoterStep};
 use millrace_replication::quorum::{Input, MembershipChange};
 
 use super::core::Core;
-use super::state::asks::Pending;
+use super::state::pending_changes::Pending;
 
 /// Interval between checks of the voters. A replacement takes a few steps, and none is urgent.
 pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
@@ -34,7 +34,12 @@ impl Core {
     }
 
     /// As the leader, validates and starts a voter change that an operator requested.
-    pub(super) fn judge_voters(&mut self, now: Timestamp, pending: Pending, change: VoterChange) {
+    pub(super) fn start_voter_change(
+        &mut self,
+        now: Timestamp,
+        pending: Pending,
+        change: VoterChange,
+    ) {
         match self.voter_step_for(now, change) {
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
             Ok(VoterStep::Change(change)) => {

@@ -196,7 +196,7 @@ pub(crate) async fn append(
         sent: BatchInput::Batch(batch),
         memory: None,
         reception: Reception::default(),
-        whole: now,
+        received_at: now,
         turn: now,
         growth,
         completion: Rc::clone(&completion) as Rc<dyn Settle>,

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_free_is_granted_at_once_and_comes_back_on_drop() {
+    fn free_memory_is_granted_at_once_and_returned_on_drop() {
         let budget = MemoryBudget::new(100, 10);
         let first = budget.try_acquire(60).unwrap().unwrap();
         assert!(budget.try_acquire(41).unwrap().is_none());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_never_be_granted_is_refused() {
+    fn an_unsatisfiable_request_is_refused() {
         let budget = MemoryBudget::new(100, 0);
         assert_eq!(
             budget.try_acquire(101).unwrap_err(),

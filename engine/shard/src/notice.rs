@@ -145,7 +145,7 @@ mod tests {
     use futures_lite::future::{block_on, or, poll_once, ready};
 
     #[test]
-    fn a_notice_wakes_those_who_waited_before_it() {
+    fn a_notice_wakes_earlier_waiters() {
         let notice = Notice::default();
         let mut waiting = std::pin::pin!(notice.notified());
         assert!(block_on(poll_once(&mut waiting)).is_none());

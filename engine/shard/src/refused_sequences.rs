@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_behind_a_refused_batch_is_refused_until_it_comes_again() {
+    fn batches_after_a_refused_batch_are_refused_until_it_is_retried() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note("p", stamp(0, 10), CODE);
         assert_eq!(
@@ -293,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_for_good_interrupts_nobody() {
+    fn a_permanent_refusal_does_not_block_later_batches() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), ErrorCode::MessageTooLarge);
         assert!(refused_sequences.is_empty());
     }
 
     #[test]
-    fn who_does_not_come_back_is_forgotten() {
+    fn a_producer_that_does_not_retry_is_forgotten() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), CODE);
         assert!(!refused_sequences.is_empty());

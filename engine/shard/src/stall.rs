@@ -41,8 +41,8 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct StallWatches {
     watches: RefCell<Vec<Weak<Watch>>>,
-    begun: Cell<usize>,
-    first_begun: Notice,
+    in_progress: Cell<usize>,
+    first_started: Notice,
 }
 
 /// Tracks the progress of one client's transfers.
@@ -101,13 +101,13 @@ impl StallWatches {
     }
 
     /// Waits until a transfer is in progress.
-    pub(crate) async fn something_begun(&self) {
+    pub(crate) async fn transfer_started(&self) {
         loop {
-            let begun = self.first_begun.notified();
-            if self.begun.get() > 0 {
+            let started = self.first_started.notified();
+            if self.in_progress.get() > 0 {
                 return;
             }
-            begun.await;
+            started.await;
         }
     }
 
@@ -148,10 +148,10 @@ impl Watch {
     pub fn begin(&self, now: Instant) {
         self.moved.set(0);
         if self.since.replace(Some(now)).is_none() {
-            let begun = self.of.begun.get() + 1;
-            self.of.begun.set(begun);
-            if begun == 1 {
-                self.of.first_begun.notify();
+            let in_progress = self.of.in_progress.get() + 1;
+            self.of.in_progress.set(in_progress);
+            if in_progress == 1 {
+                self.of.first_started.notify();
             }
         }
     }
@@ -181,7 +181,7 @@ impl Watch {
     pub fn done(&self) {
         self.holds.set(HeldMemory::Beside(0));
         if self.since.take().is_some() {
-            self.of.begun.set(self.of.begun.get() - 1);
+            self.of.in_progress.set(self.of.in_progress.get() - 1);
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_wait_for_is_bounded_always() {
+    fn transfers_that_cannot_have_waiters_are_always_bounded() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let held = [HeldMemory::Beside(6 << 20), HeldMemory::Beside(7 << 20)];
         let [less, more] = clients(&watches, start, held);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn who_carries_on_or_is_done_is_not_slow() {
+    fn progressing_or_finished_transfers_are_not_slow() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let long_ago = start.checked_sub(PROGRESS_TIMEOUT).unwrap_or(start);
         let held = [HeldMemory::Budget(4 << 20), HeldMemory::Budget(4 << 20)];
@@ -274,13 +274,13 @@ mod tests {
     }
 
     #[test]
-    fn the_sweep_sleeps_while_nothing_is_begun() {
+    fn the_sweep_sleeps_while_no_transfer_is_in_progress() {
         let watches = Rc::new(StallWatches::default());
-        assert!(block_on(poll_once(watches.something_begun())).is_none());
+        assert!(block_on(poll_once(watches.transfer_started())).is_none());
         let watch = watches.watch();
         watch.begin(Instant::now());
-        assert!(block_on(poll_once(watches.something_begun())).is_some());
+        assert!(block_on(poll_once(watches.transfer_started())).is_some());
         drop(watch);
-        assert!(block_on(poll_once(watches.something_begun())).is_none());
+        assert!(block_on(poll_once(watches.transfer_started())).is_none());
     }
 }

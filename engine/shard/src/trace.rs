@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trace_adds_up_what_it_was_told() {
+    fn a_trace_sums_its_recorded_times() {
         let mut trace = Trace::begin(
             1_000,
             Reception {

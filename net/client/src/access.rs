@@ -13,7 +13,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. These errors also apply to the methods below.
     pub async fn users(&self) -> Result<Vec<UserEntry>, ClientError> {
-        match self.ask_access(AccessAsk::ListUsers).await? {
+        match self.call_access(AccessAsk::ListUsers).await? {
             AccessTold::Users(users) => Ok(users),
             other => Err(unexpected(other)),
         }
@@ -33,12 +33,12 @@ impl Client {
         is_admin: bool,
     ) -> Result<(), ClientError> {
         let name = name.to_owned();
-        let ask = AccessAsk::CreateUser {
+        let request = AccessAsk::CreateUser {
             name,
             passwords,
             is_admin,
         };
-        self.ask_access(ask).await.map(drop)
+        self.call_access(request).await.map(drop)
     }
 
     /// Changes a user's password. The change takes effect for new connections.
@@ -51,8 +51,8 @@ impl Client {
         passwords: Vec<StoredPassword>,
     ) -> Result<(), ClientError> {
         let name = name.to_owned();
-        let ask = AccessAsk::ChangePassword { name, passwords };
-        self.ask_access(ask).await.map(drop)
+        let request = AccessAsk::ChangePassword { name, passwords };
+        self.call_access(request).await.map(drop)
     }
 
     /// Deletes a user and closes the user's connections. Access rules for the name are kept.
@@ -61,8 +61,8 @@ impl Client {
     /// `RESOURCE_NOT_FOUND`; `INVALID_REQUEST` for the last user.
     pub async fn delete_user(&self, name: &str) -> Result<(), ClientError> {
         let name = name.to_owned();
-        let ask = AccessAsk::DeleteUser { name };
-        self.ask_access(ask).await.map(drop)
+        let request = AccessAsk::DeleteUser { name };
+        self.call_access(request).await.map(drop)
     }
 
     /// Returns the access rules that match a filter.
@@ -70,7 +70,7 @@ impl Client {
     /// # Errors
     /// `INVALID_REQUEST`.
     pub async fn access_rules(&self, filter: RuleFilter) -> Result<Vec<AccessRule>, ClientError> {
-        match self.ask_access(AccessAsk::FindRules(filter)).await? {
+        match self.call_access(AccessAsk::FindRules(filter)).await? {
             AccessTold::Rules(rules) => Ok(rules),
             other => Err(unexpected(other)),
         }
@@ -86,8 +86,8 @@ impl Client {
         remove: Vec<RuleFilter>,
         add: Vec<AccessRule>,
     ) -> Result<Vec<Vec<AccessRule>>, ClientError> {
-        let ask = AccessAsk::ExchangeRules { remove, add };
-        match self.ask_access(ask).await? {
+        let request = AccessAsk::ExchangeRules { remove, add };
+        match self.call_access(request).await? {
             AccessTold::Removed(rules) => Ok(rules),
             other => Err(unexpected(other)),
         }
@@ -97,21 +97,21 @@ impl Client {
     ///
     /// # Errors
     /// `INVALID_REQUEST`.
-    pub async fn explain_access(&self, ask: AccessAsk) -> Result<Explained, ClientError> {
-        match self.ask_access(ask).await? {
+    pub async fn explain_access(&self, request: AccessAsk) -> Result<Explained, ClientError> {
+        match self.call_access(request).await? {
             AccessTold::Explained(explained) => Ok(explained),
             other => Err(unexpected(other)),
         }
     }
 
-    async fn ask_access(&self, ask: AccessAsk) -> Result<AccessTold, ClientError> {
-        match self.request(&Request::Access(Box::new(ask))).await? {
-            Response::Access(told) => Ok(*told),
+    async fn call_access(&self, request: AccessAsk) -> Result<AccessTold, ClientError> {
+        match self.request(&Request::Access(Box::new(request))).await? {
+            Response::Access(response) => Ok(*response),
             other => Err(control::unexpected(other)),
         }
     }
 }
 
-fn unexpected(told: AccessTold) -> ClientError {
-    control::unexpected(Response::Access(Box::new(told)))
+fn unexpected(response: AccessTold) -> ClientError {
+    control::unexpected(Response::Access(Box::new(response)))
 }

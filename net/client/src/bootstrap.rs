@@ -50,18 +50,18 @@ impl Bootstrap {
             reason,
         };
         // The system resolver blocks, and the runtime may have only one thread.
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let wanted = (self.host.clone(), self.port);
         let look_up = move || {
             let found = wanted.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
             // The caller may have stopped waiting.
-            let _ = tell.send(found);
+            let _ = sender.send(found);
         };
         std::thread::Builder::new()
             .name("resolver".to_owned())
             .spawn(look_up)
             .map_err(|error| unknown(error.to_string()))?;
-        let found = told
+        let found = receiver
             .await
             .map_err(|_| unknown("the resolver did not respond".to_owned()))?;
         let mut addresses = found.map_err(|error| unknown(error.to_string()))?;

@@ -50,7 +50,7 @@ pub struct Client {
 
 /// Maximum time that [`Client::close`] waits for connections to close. The close frame is sent in
 /// under a millisecond, and an exiting process does not need QUIC's draining period.
-const FAREWELL: Duration = Duration::from_millis(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// If a broker in a cluster is silent this long while a response is due, the client asks another
 /// broker for the current leader. This is several times the latency of a durable write, and short
@@ -83,7 +83,7 @@ impl Client {
                 link.closed().await;
             }
         };
-        self.shared().runtime.timeout(FAREWELL, gone).await;
+        self.shared().runtime.timeout(CLOSE_TIMEOUT, gone).await;
     }
 
     /// Returns a clone whose consumers, group members and raw consume streams use this isolation
@@ -181,7 +181,7 @@ impl Client {
         let topics: Option<Vec<String>> =
             topics.map(|names| names.iter().map(|&name| name.to_owned()).collect());
         let wants_all = topics.is_none();
-        match self.ask_metadata(&Request::Metadata { topics }).await {
+        match self.request_metadata(&Request::Metadata { topics }).await {
             Err(ClientError::Broker {
                 code: ErrorCode::MessageTooLarge,
                 ..
@@ -195,7 +195,9 @@ impl Client {
         loop {
             let after = topics.last().map(|last| last.name.clone());
             let after = after.unwrap_or_default();
-            let page = self.ask_metadata(&Request::MetadataAfter { after }).await?;
+            let page = self
+                .request_metadata(&Request::MetadataAfter { after })
+                .await?;
             if page.topics.is_empty() {
                 return Ok(Metadata { topics, ..page });
             }
@@ -203,7 +205,7 @@ impl Client {
         }
     }
 
-    async fn ask_metadata(&self, request: &Request) -> Result<Metadata, ClientError> {
+    async fn request_metadata(&self, request: &Request) -> Result<Metadata, ClientError> {
         match self.request(request).await? {
             Response::Metadata(metadata) => {
                 let reached = self.links.answered().addr();
@@ -225,7 +227,7 @@ impl Client {
         at: OffsetSpec,
     ) -> Result<FoundOffset, ClientError> {
         match self
-            .ask_leader(log, &Request::ListOffset { log, at })
+            .call_leader(log, &Request::ListOffset { log, at })
             .await?
         {
             Response::Offset {
@@ -247,7 +249,7 @@ impl Client {
     /// `UNKNOWN_TOPIC_ID`, `UNKNOWN_TOPIC_OR_PARTITION`.
     pub async fn describe_partition(&self, log: LogId) -> Result<PartitionState, ClientError> {
         let request = Request::DescribePartition { log };
-        match self.ask_leader(log, &request).await? {
+        match self.call_leader(log, &request).await? {
             Response::Partition(state) => Ok(state),
             other => Err(control::unexpected(other)),
         }
@@ -570,13 +572,13 @@ impl Client {
         }
     }
 
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn call_leader(
         &self,
         log: LogId,
         request: &Request,
     ) -> Result<Response, ClientError> {
-        let ask = |link: Arc<Link>| async move { control::request(&link, request).await };
-        self.at_leader(log, ask).await
+        let send = |link: Arc<Link>| async move { control::request(&link, request).await };
+        self.at_leader(log, send).await
     }
 
     /// Requests the metadata of a partition's topic. Returns whether the leader or

@@ -13,7 +13,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. These errors also apply to the methods below.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
-        match self.ask_cluster(ClusterAsk::Describe).await? {
+        match self.call_cluster(ClusterAsk::Describe).await? {
             ClusterTold::Described(described) => Ok(described),
             other => Err(control::unexpected(Response::Cluster(Box::new(other)))),
         }
@@ -24,8 +24,8 @@ impl Client {
     /// # Errors
     /// `NOT_CONTROLLER` while the quorum has no leader.
     pub async fn describe_voters(&self) -> Result<QuorumStanding, ClientError> {
-        match self.ask_cluster(ClusterAsk::Voters).await? {
-            ClusterTold::Voters(standing) => Ok(standing),
+        match self.call_cluster(ClusterAsk::Voters).await? {
+            ClusterTold::Voters(status) => Ok(status),
             other => Err(control::unexpected(Response::Cluster(Box::new(other)))),
         }
     }
@@ -36,7 +36,7 @@ impl Client {
     /// # Errors
     /// `INVALID_REQUEST` if the broker's version does not support the comparison.
     pub async fn compare_metadata(&self) -> Result<Vec<MetadataCopy>, ClientError> {
-        match self.ask_cluster(ClusterAsk::Compare).await? {
+        match self.call_cluster(ClusterAsk::Compare).await? {
             ClusterTold::Compared(copies) => Ok(copies),
             other => Err(control::unexpected(Response::Cluster(Box::new(other)))),
         }
@@ -48,8 +48,8 @@ impl Client {
     /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` if the broker is already a voter, is not
     /// serving or is being removed; `POLICY_VIOLATION` if it lags or another change is in progress.
     pub async fn add_voter(&self, broker: BrokerId) -> Result<(), ClientError> {
-        let ask = ClusterAsk::AddVoter { broker };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::AddVoter { broker };
+        self.call_cluster(request).await.map(drop)
     }
 
     /// Demotes a voter of the metadata quorum to a learner.
@@ -58,8 +58,8 @@ impl Client {
     /// `INVALID_REQUEST` if the broker is not a voter or is the last voter; `POLICY_VIOLATION` if
     /// too few other voters are alive or another change is in progress.
     pub async fn remove_voter(&self, broker: BrokerId) -> Result<(), ClientError> {
-        let ask = ClusterAsk::RemoveVoter { broker };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::RemoveVoter { broker };
+        self.call_cluster(request).await.map(drop)
     }
 
     /// Cordons or uncordons a broker. A cordoned broker is drained and receives no new replicas.
@@ -67,8 +67,8 @@ impl Client {
     /// # Errors
     /// `BROKER_ID_NOT_REGISTERED`.
     pub async fn cordon_broker(&self, broker: BrokerId, cordoned: bool) -> Result<(), ClientError> {
-        let ask = ClusterAsk::Cordon { broker, cordoned };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::Cordon { broker, cordoned };
+        self.call_cluster(request).await.map(drop)
     }
 
     /// Unregisters a stopped broker that holds no replicas.
@@ -76,8 +76,8 @@ impl Client {
     /// # Errors
     /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` if the broker is running or is not empty.
     pub async fn unregister_broker(&self, broker: BrokerId) -> Result<(), ClientError> {
-        let ask = ClusterAsk::Unregister { broker };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::Unregister { broker };
+        self.call_cluster(request).await.map(drop)
     }
 
     /// Starts reassigning a partition to these replicas, preferred leader first. `None` cancels a
@@ -107,8 +107,8 @@ impl Client {
         log: LogId,
         replicas: Option<Vec<BrokerId>>,
     ) -> Result<(), ClientError> {
-        let ask = ClusterAsk::Reassign { log, replicas };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::Reassign { log, replicas };
+        self.call_cluster(request).await.map(drop)
     }
 
     /// Starts moving a broker's replica to another of its data directories, given by its absolute
@@ -134,7 +134,7 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_TOPIC_ID`, or `INVALID_REQUEST` if the cluster does not support pins.
     pub async fn pin_topic(&self, topic: TopicId, pinned: bool) -> Result<(), ClientError> {
-        self.ask_cluster(ClusterAsk::Pin { topic, pinned })
+        self.call_cluster(ClusterAsk::Pin { topic, pinned })
             .await
             .map(drop)
     }
@@ -144,13 +144,13 @@ impl Client {
     /// # Errors
     /// `PREFERRED_LEADER_NOT_AVAILABLE`, `UNKNOWN_TOPIC_OR_PARTITION`.
     pub async fn elect_preferred(&self, logs: Vec<LogId>) -> Result<(), ClientError> {
-        let ask = ClusterAsk::ElectPreferred { logs };
-        self.ask_cluster(ask).await.map(drop)
+        let request = ClusterAsk::ElectPreferred { logs };
+        self.call_cluster(request).await.map(drop)
     }
 
-    async fn ask_cluster(&self, ask: ClusterAsk) -> Result<ClusterTold, ClientError> {
-        match self.request(&Request::Cluster(ask)).await? {
-            Response::Cluster(told) => Ok(*told),
+    async fn call_cluster(&self, request: ClusterAsk) -> Result<ClusterTold, ClientError> {
+        match self.request(&Request::Cluster(request)).await? {
+            Response::Cluster(response) => Ok(*response),
             other => Err(control::unexpected(other)),
         }
     }

@@ -127,7 +127,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
                 | QueueRequest::Reset { .. }
                 | QueueRequest::Redrive { .. }
         ),
-        Request::Access(ask) => match ask.as_ref() {
+        Request::Access(requested) => match requested.as_ref() {
             AccessAsk::ListUsers
             | AccessAsk::ChangePassword { .. }
             | AccessAsk::FindRules(_)

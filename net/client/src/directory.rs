@@ -46,12 +46,14 @@ impl Directory {
     /// Merges a metadata response from the broker at `reached`.
     pub(crate) fn learn(&mut self, metadata: &Metadata, reached: SocketAddr, hosts: &Hosts) {
         for broker in &metadata.brokers {
-            let said = broker
+            let address = broker
                 .address
                 .as_ref()
                 .and_then(|it| hosts.address(it, reached));
             let own = (broker.id == metadata.broker).then_some(reached);
-            let Some(addr) = own.or(said) else { continue };
+            let Some(addr) = own.or(address) else {
+                continue;
+            };
             let known = BrokerEntry {
                 addr,
                 host: broker.address.as_ref().map(|(host, _)| host.clone()),
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_where_it_was_reached_and_the_others_where_they_say() {
+    fn the_contacted_broker_keeps_its_address_and_others_use_advertised_ones() {
         let mut directory = Directory::default();
         directory.learn(
             &metadata(&[leader(Some(1), 1), leader(Some(2), 1)]),
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_does_not_count() {
+    fn older_metadata_is_ignored() {
         let mut directory = Directory::default();
         directory.learn(
             &metadata(&[leader(Some(2), 5)]),

@@ -125,17 +125,17 @@ fn with_pin(content: &str, broker: &str, fingerprint: &[u8; 32]) -> String {
 
 /// Replaces the file's content with the result of `edit`, unless that is `None`.
 fn change(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), ClientError> {
-    let trouble = |error: io::Error| ClientError::TrustFile {
+    let file_error = |error: io::Error| ClientError::TrustFile {
         file: file.to_owned(),
         reason: error.to_string(),
     };
     if let Some(directory) = file.parent().filter(|path| !path.as_os_str().is_empty()) {
-        fs::create_dir_all(directory).map_err(trouble)?;
+        fs::create_dir_all(directory).map_err(file_error)?;
     }
-    let lock = create(&beside(file, "lock")).map_err(trouble)?;
-    lock.lock().map_err(trouble)?;
+    let lock = create(&beside(file, "lock")).map_err(file_error)?;
+    lock.lock().map_err(file_error)?;
     match edit(&read(file)?) {
-        Some(content) => write(file, &content).map_err(trouble),
+        Some(content) => write(file, &content).map_err(file_error),
         None => Ok(()),
     }
 }

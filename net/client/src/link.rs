@@ -261,7 +261,10 @@ impl Link {
         let answered = self
             .remote
             .runtime
-            .timeout(options.connect_timeout, race(connecting, refused.told()))
+            .timeout(
+                options.connect_timeout,
+                race(connecting, refused.notified()),
+            )
             .await;
         let connection = match answered {
             Some(Either::Left(Ok(connection))) => connection,

@@ -180,14 +180,14 @@ async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link
         let addresses = match named.resolve().await {
             Ok(addresses) => addresses,
             Err(error) => {
-                failed = telling(failed, error);
+                failed = more_actionable(failed, error);
                 continue;
             }
         };
         for addr in addresses.into_iter().filter(|addr| !tried.contains(addr)) {
             match reach(shared, addr).await {
                 Ok(link) => return Ok(link),
-                Err(error) => failed = telling(failed, error),
+                Err(error) => failed = more_actionable(failed, error),
             }
         }
     }
@@ -195,7 +195,7 @@ async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link
 }
 
 /// Returns the more actionable of two errors, or the first if they are equally useful.
-fn telling(before: ClientError, now: ClientError) -> ClientError {
+fn more_actionable(before: ClientError, now: ClientError) -> ClientError {
     let is_silence = |error: &ClientError| {
         matches!(
             error,

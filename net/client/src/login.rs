@@ -52,21 +52,23 @@ pub(crate) async fn log_in(
 ) -> Result<(), ClientError> {
     let nonce = nonce()?;
     let first = format!("n={},r={nonce}", escaped(&credentials.user));
-    let told = match say(remote, connection, format!("{LOGIN_HEADER}{first}")).await {
-        Ok(told) => told,
+    let server_first = match send_login(remote, connection, format!("{LOGIN_HEADER}{first}")).await
+    {
+        Ok(server_first) => server_first,
         Err(ClientError::Broker { code, message }) if needs_none(code) => {
             tracing::debug!(message, "the broker does not require authentication");
             return Ok(());
         }
         Err(error) => return Err(error),
     };
-    let challenge_text = text(&told.message)?;
-    let (nonces, challenge) = challenge(told.mechanism, challenge_text).ok_or_else(unreadable)?;
+    let challenge_text = text(&server_first.message)?;
+    let (nonces, challenge) =
+        challenge(server_first.mechanism, challenge_text).ok_or_else(unreadable)?;
     if !nonces.starts_with(&nonce) || !ROUNDS.contains(&challenge.rounds.get()) {
         return Err(unreadable());
     }
     let keys = remote.login_keys.of(challenge, &credentials.password)?;
-    let functions = Functions::of(told.mechanism)?;
+    let functions = Functions::of(server_first.mechanism)?;
     let mut header = LOGIN_HEADER.as_bytes().to_vec();
     header.extend(key_of(connection)?);
     let last = format!("c={},r={nonces}", BASE64_STANDARD.encode(header));
@@ -76,7 +78,7 @@ pub(crate) async fn log_in(
     let pairs = signature.iter().zip(keys.client.expose());
     let proof: Vec<u8> = pairs.map(|(one, other)| one ^ other).collect();
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let answer = say(remote, connection, last)
+    let answer = send_login(remote, connection, last)
         .await
         .map_err(|error| with_hint(error, credentials))?;
     let expected = functions.hmac(keys.server.expose(), messages.as_bytes());
@@ -110,7 +112,7 @@ fn needs_none(code: ErrorCode) -> bool {
     )
 }
 
-async fn say(
+async fn send_login(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
     message: String,
@@ -147,8 +149,8 @@ fn escaped(name: &str) -> String {
 }
 
 /// Parses `r=nonces,s=salt,i=rounds`.
-fn challenge(mechanism: i8, told: &str) -> Option<(&str, Challenge)> {
-    let mut parts = told.split(',');
+fn challenge(mechanism: i8, server_first: &str) -> Option<(&str, Challenge)> {
+    let mut parts = server_first.split(',');
     let nonces = parts.next()?.strip_prefix("r=")?;
     let salt = parts.next()?.strip_prefix("s=")?;
     let rounds = parts.next()?.strip_prefix("i=")?;
@@ -254,14 +256,14 @@ mod tests {
     fn keys_are_computed_once_for_a_salt() {
         let known = KnownKeys::default();
         let password = Secret::from("pencil".to_owned());
-        let (_, asked) = challenge(1, "r=a,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096").unwrap();
-        let keys = known.of(asked.clone(), &password).unwrap();
+        let (_, parsed) = challenge(1, "r=a,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096").unwrap();
+        let keys = known.of(parsed.clone(), &password).unwrap();
         let messages = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let functions = Functions::of(1).unwrap();
         let signature = functions.hmac(keys.server.expose(), messages.as_bytes());
         let signature = BASE64_STANDARD.encode(signature);
         assert_eq!(signature, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
-        assert!(Arc::ptr_eq(&keys, &known.of(asked, &password).unwrap()));
+        assert!(Arc::ptr_eq(&keys, &known.of(parsed, &password).unwrap()));
     }
 }

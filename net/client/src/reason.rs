@@ -23,8 +23,8 @@ impl Client {
             format!("/troubles?format=message&topic={topic}&partition={partition}")
         };
         let (link, request) = (self.link(log), Request::Observe { path });
-        let asked = control::request(&link, &request);
-        match self.shared().runtime.timeout(REASON_TIMEOUT, asked).await {
+        let pending = control::request(&link, &request);
+        match self.shared().runtime.timeout(REASON_TIMEOUT, pending).await {
             Some(Ok(Response::Text(text))) => text.lines().next().map(str::to_owned),
             _ => None,
         }

@@ -34,7 +34,7 @@ impl UnreachableSender {
         UnreachableReceiver(self.0.subscribe())
     }
 
-    fn tell(&self) {
+    fn notify(&self) {
         self.0.send_replace(());
     }
 }
@@ -45,7 +45,7 @@ pub(crate) struct UnreachableReceiver(watch::Receiver<()>);
 
 impl UnreachableReceiver {
     /// Resolves on the next "port unreachable" error.
-    pub(crate) async fn told(&mut self) {
+    pub(crate) async fn notified(&mut self) {
         if self.0.changed().await.is_err() {
             // The endpoint is gone, so no error will follow.
             std::future::pending::<()>().await;
@@ -79,10 +79,10 @@ impl Socket {
         }))
     }
 
-    fn hear(&self, report: &io::Error) {
+    fn receive_errors(&self, report: &io::Error) {
         tracing::trace!(%report, "the socket reported an error for a datagram");
         if report.kind() == io::ErrorKind::ConnectionRefused {
-            self.refusals.tell();
+            self.refusals.notify();
         }
     }
 }
@@ -97,7 +97,7 @@ impl AsyncUdpSocket for Socket {
         if self.is_unanswered.swap(true, Ordering::Relaxed)
             && let Ok(Some(report)) = self.reports.take_error()
         {
-            self.hear(&report);
+            self.receive_errors(&report);
         }
         self.inner.try_send(transmit)
     }
@@ -113,7 +113,7 @@ impl AsyncUdpSocket for Socket {
             match self.inner.poll_recv(cx, buffers, metas) {
                 Poll::Ready(Err(report)) if reports < MAX_REPORTS => {
                     reports += 1;
-                    self.hear(&report);
+                    self.receive_errors(&report);
                 }
                 Poll::Ready(received) => {
                     self.is_unanswered.store(false, Ordering::Relaxed);

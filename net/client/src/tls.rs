@@ -61,19 +61,19 @@ impl Expected {
             },
             Trust::Fingerprint(fingerprint) => Self::Fingerprint(*fingerprint),
             Trust::File(file) => {
-                let trouble = |reason: String| ClientError::TrustFile {
+                let file_error = |reason: String| ClientError::TrustFile {
                     file: file.clone(),
                     reason,
                 };
                 let certificates = std::fs::read(file)
                     .map_err(|error| error.to_string())
                     .and_then(|content| certificates_in(&content))
-                    .map_err(trouble)?;
+                    .map_err(file_error)?;
                 let known = certificates.iter().map(certificate_fingerprint).collect();
                 let mut authorities = RootCertStore::empty();
                 for certificate in certificates.into_iter().filter(is_authority) {
                     let added = authorities.add(certificate);
-                    added.map_err(|error| trouble(error.to_string()))?;
+                    added.map_err(|error| file_error(error.to_string()))?;
                 }
                 Self::File(file.clone(), known, Arc::new(authorities))
             }
@@ -241,7 +241,7 @@ impl CertificateCheck {
     }
 
     /// Verifies the certificate, and returns the reason if it is rejected.
-    fn judge(
+    fn verify_certificate(
         &self,
         certificate: &CertificateDer<'_>,
         fingerprint: &[u8; 32],
@@ -323,7 +323,7 @@ impl ServerCertVerifier for CertificateCheck {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let fingerprint = certificate_fingerprint(end_entity);
-        let verdict = self.judge(end_entity, &fingerprint, intermediates, now);
+        let verdict = self.verify_certificate(end_entity, &fingerprint, intermediates, now);
         let is_trusted = verdict.is_ok();
         let seen = PresentedCertificate {
             fingerprint,

@@ -114,7 +114,7 @@ impl Client {
         before: Option<Offset>,
     ) -> Result<Offset, ClientError> {
         let request = Request::DeleteRecords { log, before };
-        match self.ask_leader(log, &request).await? {
+        match self.call_leader(log, &request).await? {
             Response::Offset { offset, .. } => Ok(offset),
             other => Err(control::unexpected(other)),
         }

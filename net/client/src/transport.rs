@@ -25,7 +25,7 @@ const KEEP_ALIVES_PER_TIMEOUT: u32 = 3;
 
 /// Keep-alive interval for brokers in a cluster. Detecting a failure early is worth the packets
 /// only if another broker can take over.
-pub(crate) const SIGN_OF_LIFE: Duration = Duration::from_millis(500);
+pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The initial round trip estimate. With the 333 ms of RFC 9002, one lost packet at the start costs
 /// a second, and brokers are usually close.
@@ -54,7 +54,7 @@ pub(crate) fn config(
         .unwrap_or_else(|_| IdleTimeout::from(VarInt::MAX));
     let keep_alive = options.idle_timeout / KEEP_ALIVES_PER_TIMEOUT;
     let keep_alive = match is_in_cluster {
-        true => keep_alive.min(SIGN_OF_LIFE),
+        true => keep_alive.min(KEEP_ALIVE_INTERVAL),
         false => keep_alive,
     };
     transport

@@ -59,7 +59,7 @@ impl Watch {
         runtime.spawn(async move {
             let ended = race(over, connection.closed());
             let gone = async {
-                match race(refused.told(), silence(&timers, &connection, &probe)).await {
+                match race(refused.notified(), silence(&timers, &connection, &probe)).await {
                     Either::Left(()) => "nothing is listening on the broker's port",
                     Either::Right(()) => "the broker is not responding",
                 }
@@ -118,7 +118,7 @@ struct TrafficCounters {
     /// Datagrams received.
     received: u64,
     /// Ack-eliciting frames sent.
-    asked: u64,
+    sent: u64,
 }
 
 impl TrafficCounters {
@@ -127,7 +127,7 @@ impl TrafficCounters {
         Self {
             received: stats.udp_rx.datagrams,
             // A loss probe is a PING or an IMMEDIATE_ACK.
-            asked: sent.stream
+            sent: sent.stream
                 + sent.ping
                 + sent.immediate_ack
                 + sent.max_data
@@ -146,10 +146,10 @@ struct SilenceDetector {
 }
 
 impl SilenceDetector {
-    fn is_silent(&mut self, now: Instant, heard: TrafficCounters, limit: Duration) -> bool {
+    fn is_silent(&mut self, now: Instant, counters: TrafficCounters, limit: Duration) -> bool {
         match self.last {
-            Some(last) if last.received == heard.received => {
-                if heard.asked > last.asked {
+            Some(last) if last.received == counters.received => {
+                if counters.sent > last.sent {
                     let since = *self.waits_since.get_or_insert(now);
                     return now.duration_since(since) >= limit;
                 }
@@ -157,7 +157,7 @@ impl SilenceDetector {
             }
             _ => {
                 *self = Self {
-                    last: Some(heard),
+                    last: Some(counters),
                     waits_since: None,
                 };
                 false
@@ -172,33 +172,33 @@ mod tests {
 
     /// Runs one check per second on (received, sent) counters and returns whether each found
     /// silence.
-    fn looks(all: &[(u64, u64)]) -> Vec<bool> {
+    fn run_checks(all: &[(u64, u64)]) -> Vec<bool> {
         let mut detector = SilenceDetector::default();
         let start = Instant::now();
-        let look = |(second, (received, asked)): (u64, &(u64, u64))| {
-            let heard = TrafficCounters {
+        let look = |(second, (received, sent)): (u64, &(u64, u64))| {
+            let counters = TrafficCounters {
                 received: *received,
-                asked: *asked,
+                sent: *sent,
             };
-            detector.is_silent(start + Duration::from_secs(second), heard, SILENCE)
+            detector.is_silent(start + Duration::from_secs(second), counters, SILENCE)
         };
         (0..).zip(all).map(look).collect()
     }
 
     #[test]
-    fn who_is_asked_and_says_nothing_is_silent() {
-        let silent = looks(&[(5, 5), (5, 6), (5, 7), (5, 7), (5, 8)]);
+    fn a_peer_that_does_not_respond_is_silent() {
+        let silent = run_checks(&[(5, 5), (5, 6), (5, 7), (5, 7), (5, 8)]);
         assert_eq!(silent, [false, false, false, true, true]);
     }
 
     #[test]
-    fn who_is_not_asked_may_say_nothing() {
-        assert!(!looks(&[(5, 5); 10]).contains(&true));
+    fn an_idle_peer_need_not_respond() {
+        assert!(!run_checks(&[(5, 5); 10]).contains(&true));
     }
 
     #[test]
-    fn an_answer_begins_anew() {
-        let silent = looks(&[
+    fn a_response_resets_the_timer() {
+        let silent = run_checks(&[
             (5, 5),
             (5, 6),
             (5, 6),

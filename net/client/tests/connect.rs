@@ -98,7 +98,7 @@ async fn a_pem_file_and_a_fingerprint_pin_too() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_an_error_that_says_what_was_tried() {
+async fn an_unreachable_broker_error_lists_the_attempts() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let options = ConnectOptions {
@@ -223,7 +223,7 @@ impl Authority {
 }
 
 #[tokio::test]
-async fn an_authority_vouches_for_brokers_and_hosts() {
+async fn a_certificate_authority_verifies_brokers_and_hosts() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ca.pem");
     let authority = Authority::new();
@@ -249,8 +249,8 @@ async fn an_authority_vouches_for_brokers_and_hosts() {
     let options = trusting(&broker, trust.clone());
     let named = format!("localhost:{}", broker.address.port());
     Client::connect_to(&named, options).await.unwrap();
-    let stranger = Authority::new().broker(peer, false);
-    let error = Client::connect(trusting(&stranger, trust))
+    let foreign = Authority::new().broker(peer, false);
+    let error = Client::connect(trusting(&foreign, trust))
         .await
         .unwrap_err();
     assert!(
@@ -268,12 +268,12 @@ async fn an_authority_vouches_for_brokers_and_hosts() {
 #[tokio::test]
 async fn the_first_broker_that_answers_is_taken() {
     let broker = FakeBroker::start(1);
-    let nobody = UdpSocket::bind("127.0.0.1:0")
+    let unused = UdpSocket::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
     let port = broker.address.port();
-    let brokers = format!("no-such-host.invalid:1, {nobody},localhost:{port}");
+    let brokers = format!("no-such-host.invalid:1, {unused},localhost:{port}");
     let client = Client::connect_to(&brokers, broker.options())
         .await
         .unwrap();

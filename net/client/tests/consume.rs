@@ -76,8 +76,8 @@ async fn records_that_compaction_has_taken_are_passed_over() {
             let stays = |offset: u64| at % 3 == 0 && at != last && offset.is_multiple_of(2);
             expected.extend(offsets.filter(|offset| stays(*offset)));
             let mut filter = FrameFilter::default();
-            let filtered = filter.filter(&frame, |records, judged| {
-                judged.extend(records.map(|record| stays(record.unwrap().offset.0)));
+            let filtered = filter.filter(&frame, |records, retained| {
+                retained.extend(records.map(|record| stays(record.unwrap().offset.0)));
                 Ok(())
             });
             let (filtered, mut left) = (filtered.unwrap(), Vec::new());
@@ -175,7 +175,7 @@ async fn a_damaged_frame_is_an_error_with_its_place() {
 /// An idle consumer buffers up to its limit, and flow control then stops the broker until the
 /// consumer polls again.
 #[tokio::test]
-async fn a_consumer_that_stands_still_reads_nothing() {
+async fn a_stalled_consumer_reads_nothing() {
     let broker = FakeBroker::start(1);
     let client = broker.client().await;
     let options = ProducerOptions {

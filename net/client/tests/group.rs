@@ -71,9 +71,9 @@ async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
 
 /// Polls, without receiving records, until the condition holds.
 async fn run_until(consumer: &mut GroupConsumer, mut holds: impl FnMut(&GroupConsumer) -> bool) {
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     while !holds(consumer) {
-        assert!(begun.elapsed() < TIMEOUT, "it never holds");
+        assert!(started_at.elapsed() < TIMEOUT, "it never holds");
         let nothing = tokio::time::timeout(Duration::from_millis(10), consumer.next()).await;
         assert!(nothing.is_err(), "{nothing:?}");
     }
@@ -85,9 +85,9 @@ fn numbers(consumer: &GroupConsumer) -> BTreeSet<u32> {
 }
 
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Vec<String>>>);
+struct RebalanceEvents(Arc<Mutex<Vec<String>>>);
 
-impl Told {
+impl RebalanceEvents {
     fn note(&self, what: &str, partitions: &[GroupPartition]) {
         let numbers: Vec<_> = partitions
             .iter()
@@ -102,7 +102,7 @@ impl Told {
     }
 }
 
-impl RebalanceListener for Told {
+impl RebalanceListener for RebalanceEvents {
     fn assigned(&mut self, partitions: &[GroupPartition]) {
         self.note("assigned", partitions);
     }
@@ -153,11 +153,11 @@ async fn a_member_reads_all_commits_when_it_is_closed_and_the_next_one_resumes()
 }
 
 #[tokio::test]
-async fn what_goes_to_another_member_is_processed_and_committed_before() {
+async fn revoked_partitions_are_processed_and_committed_first() {
     let broker = FakeBroker::start(4);
     fill(&broker, 4, 50).await;
-    let told = Told::default();
-    let mut first = member(&broker, options().listener(told.clone())).await;
+    let events = RebalanceEvents::default();
+    let mut first = member(&broker, options().listener(events.clone())).await;
     let mut seen: BTreeMap<(u32, u64), usize> = BTreeMap::new();
     for _ in 0..70 {
         let record = next(&mut first).await.record;
@@ -166,9 +166,9 @@ async fn what_goes_to_another_member_is_processed_and_committed_before() {
             .or_default() += 1;
     }
     let mut second = member(&broker, options()).await;
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     while seen.len() < 200 {
-        assert!(begun.elapsed() < TIMEOUT, "{} of 200", seen.len());
+        assert!(started_at.elapsed() < TIMEOUT, "{} of 200", seen.len());
         for consumer in [&mut first, &mut second] {
             let record = tokio::time::timeout(Duration::from_millis(5), consumer.next()).await;
             if let Ok(record) = record {
@@ -186,8 +186,12 @@ async fn what_goes_to_another_member_is_processed_and_committed_before() {
         seen.values().all(|&times| times == 1),
         "none was seen twice"
     );
-    assert_eq!(told.lines()[0], "assigned 0 1 2 3");
-    assert!(told.lines()[1].starts_with("revoked"), "{:?}", told.lines());
+    assert_eq!(events.lines()[0], "assigned 0 1 2 3");
+    assert!(
+        events.lines()[1].starts_with("revoked"),
+        "{:?}",
+        events.lines()
+    );
     first.close().await.unwrap();
     run_until(&mut second, |second| numbers(second).len() == 4).await;
     second.close().await.unwrap();
@@ -241,7 +245,7 @@ async fn offsets_are_committed_in_the_interval_although_nothing_comes() {
 }
 
 #[tokio::test]
-async fn a_manual_commit_commits_what_it_says_and_nothing_else_is_committed() {
+async fn a_manual_commit_commits_only_the_given_offsets() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 10).await;
     let mut consumer = member(&broker, options().commit(CommitMode::Manual)).await;
@@ -272,7 +276,7 @@ async fn a_manual_commit_commits_what_it_says_and_nothing_else_is_committed() {
 }
 
 #[tokio::test]
-async fn without_a_committed_offset_it_starts_where_the_options_say() {
+async fn without_a_committed_offset_the_options_set_the_start() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 5).await;
     let mut latest = member(&broker, options().offset_reset(OffsetReset::Latest)).await;
@@ -291,14 +295,14 @@ async fn without_a_committed_offset_it_starts_where_the_options_say() {
 async fn a_fenced_member_joins_again_and_reads_on_from_what_was_committed() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 20).await;
-    let told = Told::default();
-    let mut consumer = member(&broker, options().listener(told.clone())).await;
+    let events = RebalanceEvents::default();
+    let mut consumer = member(&broker, options().listener(events.clone())).await;
     assert_eq!(drain(&mut consumer).await.len(), 40);
     consumer.commit().await.unwrap();
     let id = consumer.member().to_owned();
     broker.state().group.fence(&id);
-    run_until(&mut consumer, |_| told.lines().len() == 3).await;
-    assert_eq!(told.lines(), ["assigned 0 1", "lost 0 1", "assigned 0 1"]);
+    run_until(&mut consumer, |_| events.lines().len() == 3).await;
+    assert_eq!(events.lines(), ["assigned 0 1", "lost 0 1", "assigned 0 1"]);
     fill(&broker, 2, 1).await;
     let mut offsets = [next(&mut consumer).await, next(&mut consumer).await];
     offsets.sort_by_key(|record| record.record.partition);
@@ -388,7 +392,7 @@ async fn an_application_that_never_comes_back_gives_its_partitions_to_the_others
 }
 
 #[tokio::test]
-async fn a_static_member_says_that_it_comes_back() {
+async fn a_static_member_leaves_temporarily() {
     let broker = FakeBroker::start(1);
     let consumer = member(&broker, options().instance("till-1")).await;
     let id = consumer.member().to_owned();

@@ -238,7 +238,7 @@ async fn without_acknowledgements_everything_arrives_before_the_end() {
 
 /// The runtime shuts down as at the end of `#[tokio::main]`, so no task can wait.
 #[test]
-fn what_is_dropped_at_the_end_of_a_program_is_sent() {
+fn records_dropped_at_program_exit_are_sent() {
     let elsewhere = tokio::runtime::Runtime::new().unwrap();
     let broker = elsewhere.block_on(async { FakeBroker::start(1) });
     let values = values(30);
@@ -258,26 +258,23 @@ fn what_is_dropped_at_the_end_of_a_program_is_sent() {
 }
 
 #[tokio::test]
-async fn what_is_refused_for_now_is_told_while_it_is_tried_again() {
+async fn retriable_errors_are_reported_during_retries() {
     let broker = FakeBroker::start(1);
     let client = broker.client().await;
     let producer = client.producer(options()).await.unwrap();
-    let mut troubles = producer.troubles();
+    let mut retried_errors = producer.troubles();
     let full = Fault::Refuse(ErrorCode::KafkaStorageError);
     broker.state().faults = [full, full].into();
     let delivery = producer.send(record("value")).await.unwrap();
-    let trouble = troubles.next().await;
-    assert_eq!(trouble.code(), ErrorCode::KafkaStorageError);
-    let (name, asked) = (
+    let error = retried_errors.next().await;
+    assert_eq!(error.code(), ErrorCode::KafkaStorageError);
+    let (name, path) = (
         format!("partition 0 of topic {TOPIC}"),
         format!("topic={TOPIC}&partition=0"),
     );
-    let trouble = trouble.to_string();
+    let error = error.to_string();
     // This broker echoes the request.
-    assert!(
-        trouble.contains(&name) && trouble.contains(&asked),
-        "{trouble}"
-    );
+    assert!(error.contains(&name) && error.contains(&path), "{error}");
     assert_eq!(delivery.await.unwrap().offset, Some(Offset(0)));
 }
 
@@ -372,7 +369,7 @@ async fn a_record_that_no_broker_would_take_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn an_unknown_topic_is_an_error_by_kafkas_name() {
+async fn an_unknown_topic_has_the_kafka_error_name() {
     let broker = FakeBroker::start(1);
     let client = broker.client().await;
     let error = client

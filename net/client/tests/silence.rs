@@ -146,7 +146,7 @@ async fn a_silent_broker_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_port_where_nobody_listens_any_more_is_noticed() {
+async fn a_closed_port_is_detected() {
     let broker = FakeBroker::start(1);
     let network = Network::before(broker.address).await;
     let client = connect(&broker, &network, NEVER).await;

@@ -53,16 +53,16 @@ macro_rules! blobs {
             /// See [`DecodeError`].
             pub fn decode(blob: Bytes) -> Result<(i16, Self), DecodeError> {
                 let mut r = Reader::new(blob.clone(), 0, false);
-                let said = i16::read(&mut r)?;
-                if said < 0 {
-                    return Err(r.fault(Fault::Version(said)));
+                let declared_version = i16::read(&mut r)?;
+                if declared_version < 0 {
+                    return Err(r.fault(Fault::Version(declared_version)));
                 }
-                let mut version = said.min(CONSUMER_PROTOCOL_MAX_VERSION);
+                let mut version = declared_version.min(CONSUMER_PROTOCOL_MAX_VERSION);
                 loop {
                     let mut r = Reader::new(blob.clone(), version, false);
                     r.skip(size_of::<i16>())?;
                     match Self::read(&mut r) {
-                        Ok(content) => return Ok((said, content)),
+                        Ok(content) => return Ok((declared_version, content)),
                         Err(DecodeError { fault: Fault::Truncated { .. }, .. }) if version > 0 => {
                             version -= 1;
                         }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_blob_is_an_error() {
+    fn an_invalid_blob_is_an_error() {
         for blob in [
             &b""[..],
             b"\0",

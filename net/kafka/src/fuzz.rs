@@ -154,14 +154,14 @@ mod tests {
         request(&bytes(
             "00310000000000070006636c69656e74000000010000000000000002000130c3b1534fc8fabb0201000a30f09f8088f09f908830ffffffff0000000007000600206161616161",
         ));
-        let mut told = bytes(
+        let mut encoded = bytes(
             "00000000000700000000ec3b0006c3a95a2e612200000001000000000000000200052e615a6130fffffffff4d14ecb000fc3a9e282acf09f9088f09f908830224049200000000000",
         );
         let mut apis = (0..).zip(ApiKey::ALL);
         let (position, _) = apis
             .find(|(_, api)| **api == ApiKey::DescribeClientQuotas)
             .expect("it is one of them");
-        told[0] = position;
-        response(&told);
+        encoded[0] = position;
+        response(&encoded);
     }
 }

@@ -73,10 +73,10 @@ pub enum Fault {
     #[error("{0} tagged fields are over the limit of {limit}", limit = MAX_TAGGED_FIELDS)]
     TooManyTaggedFields(usize),
     /// A tagged field's length differs from its declared length.
-    #[error("a tagged field declares {said} bytes but has {found}")]
+    #[error("a tagged field declares {declared_len} bytes but has {found}")]
     TaggedFieldLength {
         /// The declared length.
-        said: usize,
+        declared_len: usize,
         /// The actual length of the value.
         found: usize,
     },
@@ -271,11 +271,14 @@ impl Reader {
         Ok(())
     }
 
-    /// Checks that a tagged value that started at `began` was `said` bytes long.
-    pub(crate) fn tag_ends(&self, began: usize, said: usize) -> Result<(), DecodeError> {
+    /// Checks that a tagged value that started at `began` was `declared_len` bytes long.
+    pub(crate) fn tag_ends(&self, began: usize, declared_len: usize) -> Result<(), DecodeError> {
         let found = self.at - began;
-        if found != said {
-            return Err(self.fault(Fault::TaggedFieldLength { said, found }));
+        if found != declared_len {
+            return Err(self.fault(Fault::TaggedFieldLength {
+                declared_len,
+                found,
+            }));
         }
         Ok(())
     }

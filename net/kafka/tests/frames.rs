@@ -191,7 +191,7 @@ fn no_records_are_sent_as_empty_and_never_as_null() {
 }
 
 #[test]
-fn what_a_version_cannot_say_is_left_out_or_refused() {
+fn fields_that_a_version_lacks_are_omitted_or_refused() {
     // The current leader epoch and the throttle time may be left out; a static member may not.
     let request = Request::Heartbeat(HeartbeatRequest {
         group_instance_id: Some("one".into()),
@@ -242,7 +242,7 @@ fn what_a_version_cannot_say_is_left_out_or_refused() {
 }
 
 #[test]
-fn what_proves_who_a_client_is_has_no_text() {
+fn credentials_are_not_printed() {
     let secret = || SecretBytes::from(&b"pass"[..]);
     let login = SaslAuthenticateRequest {
         auth_bytes: secret(),

@@ -80,7 +80,7 @@ fn every_truncation_is_an_error() {
 }
 
 #[test]
-fn what_follows_a_request_is_passed_over_and_what_follows_a_response_is_an_error() {
+fn trailing_bytes_are_ignored_in_requests_and_refused_in_responses() {
     for (api, version, request, response) in frames() {
         let trailing = |frame: &Bytes| Bytes::from([frame, &[0][..]].concat());
         assert_eq!(decode_request(trailing(&request)), decode_request(request));
@@ -90,7 +90,7 @@ fn what_follows_a_request_is_passed_over_and_what_follows_a_response_is_an_error
 }
 
 #[test]
-fn librdkafka_asks_for_all_topics_with_three_bytes_too_many() {
+fn librdkafka_requests_all_topics_with_three_extra_bytes() {
     let frame = [
         &[0, 3, 0, 13, 0, 0, 0, 3, 0, 7][..],
         b"rdkafka",
@@ -220,7 +220,7 @@ fn tagged_fields_are_bounded_and_unknown_ones_are_passed_over() {
 }
 
 #[test]
-fn a_known_tagged_field_has_the_length_that_it_says() {
+fn a_known_tagged_field_has_its_declared_length() {
     let mut frame = Vec::new();
     frame.put_slice(&[0, 1, 0, 12, 0, 0, 0, 7, 0xff, 0xff, 0]);
     frame.put_slice(&[0; 4 * 4 + 1 + 4 + 4]);
@@ -228,7 +228,10 @@ fn a_known_tagged_field_has_the_length_that_it_says() {
     frame.put_slice(&[1, 1, 1, 1, 0, 5, 4, b'a', b'b', b'c', 0]);
     assert_eq!(
         fault_of(&frame.clone().into()),
-        Fault::TaggedFieldLength { said: 5, found: 4 }
+        Fault::TaggedFieldLength {
+            declared_len: 5,
+            found: 4
+        }
     );
     let at = frame.len() - 6;
     frame[at] = 4;

@@ -201,8 +201,8 @@ fn the_blobs_of_the_consumer_protocol() {
         let blob = subscription.encode(version).unwrap();
         let their = their::ConsumerProtocolSubscription::decode(&mut blob.slice(2..), version);
         let their = their.unwrap();
-        let (said, ours) = ConsumerProtocolSubscription::decode(blob.clone()).unwrap();
-        assert_eq!(said, version);
+        let (decoded_version, ours) = ConsumerProtocolSubscription::decode(blob.clone()).unwrap();
+        assert_eq!(decoded_version, version);
         assert_eq!(plain(&format!("{ours:?}")), plain(&format!("{their:?}")));
         let mut again = BytesMut::from(&version.to_be_bytes()[..]);
         their.encode(&mut again, version).unwrap();

@@ -179,7 +179,7 @@ fn slow_and_endless_responses_end() {
         })
     };
     let (head, drip) = ("HTTP/1.1 200 OK\r\n\r\n", Duration::from_millis(20));
-    let hasty = client(Duration::from_millis(200), &[]);
+    let short_timeout = client(Duration::from_millis(200), &[]);
     for (start, part, pause) in [
         ("", "", drip),
         ("HTTP/1.1 200 OK\r\nx: ", "y", drip),
@@ -191,7 +191,7 @@ fn slow_and_endless_responses_end() {
             drip,
         ),
     ] {
-        let error = hasty
+        let error = short_timeout
             .get(&endless(start, part, pause), 1 << 20)
             .unwrap_err();
         assert!(

@@ -54,7 +54,12 @@ pub(super) enum Address {
 
 impl ConnectionLimits {
     /// Decides on an attempt. `connections` includes the `handshakes` in progress.
-    pub(super) fn judge(&self, address: Address, handshakes: usize, connections: usize) -> Verdict {
+    pub(super) fn decide(
+        &self,
+        address: Address,
+        handshakes: usize,
+        connections: usize,
+    ) -> Verdict {
         if handshakes >= self.handshakes {
             Verdict::Postpone
         } else if address == Address::Claimed && handshakes >= self.retry_above {
@@ -93,8 +98,8 @@ mod tests {
             (Claimed, 4, 10, Verdict::Postpone),
         ];
         for (address, handshakes, connections, verdict) in table {
-            let judged = LIMITS.judge(address, handshakes, connections);
-            assert_eq!(judged, verdict, "{address:?} {handshakes} {connections}");
+            let result = LIMITS.decide(address, handshakes, connections);
+            assert_eq!(result, verdict, "{address:?} {handshakes} {connections}");
         }
     }
 }

@@ -182,7 +182,7 @@ impl ShardEndpoint {
             #[cfg(feature = "simulated")]
             Carrier::Simulated(simulated) => {
                 simulated.close(reason.as_bytes());
-                super::simulated::farewell().await;
+                super::simulated::close_delay().await;
             }
         }
     }
@@ -266,14 +266,14 @@ impl Shared {
         spawn(Class::Foreground, named(Work::Quic, future)).detach();
     }
 
-    fn judge(&self, incoming: &Incoming, connections: usize) -> Verdict {
+    fn decide(&self, incoming: &Incoming, connections: usize) -> Verdict {
         let address = match incoming.remote_address_validated() {
             true => Address::Proved,
             false => Address::Claimed,
         };
         self.limits
             .get()
-            .judge(address, self.counters.handshakes.get(), connections)
+            .decide(address, self.counters.handshakes.get(), connections)
     }
 
     /// Completes a handshake, then queues the connection or rejects it.
@@ -327,7 +327,7 @@ impl Shared {
 /// Admits or rejects connection attempts until the endpoint is closed.
 async fn admit(shared: Rc<Shared>, quic: Quic) {
     while let Some(incoming) = quic.endpoint.accept().await {
-        match shared.judge(&incoming, quic.endpoint.open_connections()) {
+        match shared.decide(&incoming, quic.endpoint.open_connections()) {
             Verdict::Postpone => {
                 add(&shared.counters.postponed, 1);
                 incoming.ignore();

@@ -83,6 +83,6 @@ impl ShardEndpoint {
 }
 
 /// Simulates the delay of closing connections, without waiting for the peers.
-pub(super) async fn farewell() {
+pub(super) async fn close_delay() {
     sleep(std::time::Duration::from_millis(5)).await;
 }

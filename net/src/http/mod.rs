@@ -318,7 +318,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         if let Some(cookie) = head.headers.get_mut(COOKIE) {
             cookie.set_sensitive(true);
         }
-        let asked = HttpRequest {
+        let requested = HttpRequest {
             method: head.method,
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
@@ -330,7 +330,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             body,
             headers: head.headers,
         };
-        (self.handler)(asked).await.into_response()
+        (self.handler)(requested).await.into_response()
     }
 
     fn not_taken(&self, request: &Request<Incoming>) -> Option<Reply> {

@@ -14,8 +14,8 @@ mod receive;
 mod send_turns;
 mod socket;
 mod spin;
-mod stint;
 mod thread_bound;
+mod time_slice;
 mod timer;
 mod wait_estimate;
 
@@ -25,8 +25,8 @@ pub(crate) use counters::add;
 pub use millrace_runtime::PREEMPTION_TIMER;
 pub(crate) use socket::{PeerAddresses, ShardSocket};
 pub use spin::Spinner;
-pub use stint::Stint;
 pub(crate) use thread_bound::ThreadBound;
+pub use time_slice::TimeSlice;
 pub use wait_estimate::WaitEstimate;
 
 use crate::task_watch::{Work, named};

@@ -3,7 +3,7 @@
 //! Receiving takes datagrams forwarded by other shards first, then reads the socket. A datagram
 //! whose connection id belongs to another shard is forwarded there and removed from the batch.
 //!
-//! Receiving yields after each [`Stint`], because a constantly readable socket would keep the
+//! Receiving yields after each [`TimeSlice`], because a constantly readable socket would keep the
 //! executor from its rings and so starve disk writes. Sending is limited by [`SendTurns`].
 //!
 //! A send that finds the buffer full is retried after [`SEND_RETRY`]. glommio can wait for a
@@ -16,8 +16,8 @@ use super::counters::{DatagramCounters, add};
 use super::receive::receive;
 use super::send_turns::{SendTurns, Sender};
 use super::spin::Spinner;
-use super::stint::Stint;
 use super::thread_bound::ThreadBound;
+use super::time_slice::TimeSlice;
 use super::wait_estimate::WaitEstimate;
 use crate::steering::Route;
 use futures_lite::ready;
@@ -41,9 +41,9 @@ use std::time::{Duration, Instant};
 /// endpoint.
 pub(super) const RECEIVE_BATCH: usize = 16;
 
-/// Bytes that are received before yielding, however long that takes. A [`Stint`] includes the time
-/// of other tasks, so a busy shard would otherwise read one batch per turn, and heartbeats would
-/// wait in the socket behind a growing backlog of acknowledgements.
+/// Bytes that are received before yielding, however long that takes. A [`TimeSlice`] includes the
+/// time of other tasks, so a busy shard would otherwise read one batch per turn, and heartbeats
+/// would wait in the socket behind a growing backlog of acknowledgements.
 const MIN_RECEIVED_PER_TURN: usize = 512 << 10;
 
 /// The fixed cost of a message, in bytes.
@@ -79,7 +79,7 @@ struct Inner {
     state: UdpSocketState,
     /// The event to wait for before the next receive.
     waiting: RefCell<Option<Waiting>>,
-    stint: RefCell<Stint>,
+    time_slice: RefCell<TimeSlice>,
     /// The cost of the messages received since the last yield or wait.
     received: Cell<usize>,
     send_turns: Rc<SendTurns>,
@@ -130,7 +130,7 @@ impl ShardSocket {
             peer_addresses,
             state,
             waiting: RefCell::default(),
-            stint: RefCell::default(),
+            time_slice: RefCell::default(),
             received: Cell::default(),
             send_turns: Rc::default(),
             route,
@@ -211,9 +211,9 @@ impl Inner {
         metas: &mut [RecvMeta],
     ) -> Poll<usize> {
         let is_listener = self.peer_addresses == PeerAddresses::Plain;
-        let mut stint = self.stint.borrow_mut();
+        let mut time_slice = self.time_slice.borrow_mut();
         if !(1..MIN_RECEIVED_PER_TURN).contains(&self.received.get())
-            && stint.poll_go_on(cx).is_pending()
+            && time_slice.poll_go_on(cx).is_pending()
         {
             if is_listener {
                 arrivals::next_turn();
@@ -230,7 +230,7 @@ impl Inner {
             }
             if let Some(what) = &mut *waiting {
                 if what.poll(cx).is_pending() {
-                    stint.pause();
+                    time_slice.pause();
                     self.received.set(0);
                     return Poll::Pending;
                 }

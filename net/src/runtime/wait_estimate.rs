@@ -62,13 +62,13 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_soon_is_waited_for_a_little_longer_than_it_takes() {
+    fn short_waits_spin_slightly_longer_than_they_take() {
         let time = after([150; 64]).unwrap();
         assert!((200 * MICRO..=225 * MICRO).contains(&time), "{time:?}");
     }
 
     #[test]
-    fn what_takes_long_is_slept_through_until_it_comes_soon_again() {
+    fn long_waits_sleep_until_they_become_short_again() {
         assert_eq!(after([3000; 64]), None);
         assert!(after([3000; 64].into_iter().chain([120; 16])).is_some());
     }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_spin_waits_for_nothing() {
+    fn the_estimate_is_zero_without_spinning() {
         let wait_estimate = WaitEstimate::new(Duration::ZERO);
         wait_estimate.took(100 * MICRO);
         assert_eq!(wait_estimate.next(), Some(Duration::ZERO));

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_leave_a_train_of_datagrams() {
+    fn foreign_datagrams_are_split_from_a_train() {
         let (peers, incoming) = peers();
         let counters = DatagramCounters::default();
         let cids = [1, 2, 3, 4, 5];
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_datagram_of_quic_is_dropped() {
+    fn non_quic_datagrams_are_dropped() {
         let (peers, incoming) = peers();
         let counters = DatagramCounters::default();
         assert_eq!(peers.keep_own(&mut [], &meta(0, 0), &counters), 0);

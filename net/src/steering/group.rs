@@ -99,7 +99,7 @@ pub fn bind_group(
     let steering = steer(&sockets[0], shards, options);
     let buffers = granted(&sockets).map_err(fail)?;
     Ok(SocketGroup {
-        addr: first.told,
+        addr: first.advertised,
         sockets,
         steering,
         buffers,
@@ -145,9 +145,9 @@ fn open(addr: SocketAddr, options: &SocketOptions) -> io::Result<Socket> {
 
 /// Requests a buffer of `bytes`, above the system limit if the process is privileged. A failure
 /// leaves the buffer unchanged, which [`granted`] then reports.
-fn enlarge(socket: &Socket, force: libc::c_int, ask: libc::c_int, bytes: usize) {
+fn enlarge(socket: &Socket, force: libc::c_int, set_option: libc::c_int, bytes: usize) {
     let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-    for option in [force, ask] {
+    for option in [force, set_option] {
         // SAFETY: the kernel reads one `c_int` from a live local.
         let outcome = unsafe {
             libc::setsockopt(

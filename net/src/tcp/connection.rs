@@ -3,7 +3,7 @@
 use super::rope::Rope;
 use super::socket::{TcpPath, TcpSocket};
 use super::tls::TlsLayer;
-use crate::runtime::{Spinner, Stint};
+use crate::runtime::{Spinner, TimeSlice};
 use crate::tls::TcpIdentity;
 use bytes::BytesMut;
 use millrace_runtime::{readable, sleep};
@@ -77,9 +77,9 @@ impl TcpAcceptor {
                 return TcpConnection::join(socket, self.spinner);
             }
         };
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         loop {
-            stint.go_on().await;
+            time_slice.go_on().await;
             match listener.accept() {
                 // Skip a connection that was reset before it was accepted, for example by a port
                 // scanner.
@@ -88,7 +88,7 @@ impl TcpAcceptor {
                     Err(_) => continue,
                 },
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    stint.awaiting(readable(listener.as_raw_fd())).await;
+                    time_slice.awaiting(readable(listener.as_raw_fd())).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -181,12 +181,12 @@ impl TcpConnection {
         self.socket.try_clone()
     }
 
-    /// Starts TLS. `begun` holds the bytes already read from the client.
+    /// Starts TLS. `prefix` holds the bytes already read from the client.
     ///
     /// # Errors
     /// The identity cannot be used.
-    pub fn begin_tls(&self, identity: &TcpIdentity, begun: BytesMut) -> io::Result<()> {
-        let layer = TlsLayer::begin(identity, begun)?;
+    pub fn begin_tls(&self, identity: &TcpIdentity, prefix: BytesMut) -> io::Result<()> {
+        let layer = TlsLayer::begin(identity, prefix)?;
         self.tls.replace(Some(layer));
         Ok(())
     }
@@ -318,7 +318,7 @@ impl TcpConnection {
 
     /// Records that a message of `len` bytes was read. After a short message the executor spins,
     /// because more is likely to follow soon.
-    pub fn heard(&self, len: usize) {
+    pub fn note_read(&self, len: usize) {
         self.is_bulk.set(!Spinner::is_worth_it(len));
         self.was_active(len);
     }
@@ -329,7 +329,7 @@ impl TcpConnection {
     /// If called outside a runtime.
     pub async fn readable(&self) {
         self.read_by(1);
-        self.news().await;
+        self.read_ready().await;
     }
 
     /// Like `readable`, for a caller that needs `wanted` more bytes. Returns when all or a large
@@ -343,12 +343,12 @@ impl TcpConnection {
             ..SHORT_READ => self.read_by(1),
             missing => self.read_by(missing.min(LONG_READ)),
         }
-        self.news().await;
+        self.read_ready().await;
     }
 
     /// Waits until a read can make progress. The socket may never become readable while the TLS
     /// layer holds the client's last bytes, or handshake messages that the client waits for.
-    async fn news(&self) {
+    async fn read_ready(&self) {
         let tls = |check: fn(&TlsLayer) -> bool| self.tls.borrow().as_ref().is_some_and(check);
         if tls(TlsLayer::is_readable) {
             return;
@@ -394,7 +394,7 @@ impl TcpConnection {
     /// The connection is broken.
     pub async fn write(&self, rope: &mut Rope, len: usize) -> io::Result<()> {
         let until = rope.len().saturating_sub(len);
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         let mut blocked_at = None;
         while rope.len() > until {
             if !self.try_write_all(rope)? {
@@ -403,7 +403,7 @@ impl TcpConnection {
                 }
                 self.socket.writable().await;
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         Ok(())
     }
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_reset_before_it_is_accepted_is_passed_over() {
+    fn a_connection_reset_before_accept_is_skipped() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let leaving = TcpStream::connect(address).unwrap();

@@ -62,7 +62,7 @@ fn bind(addr: SocketAddr, shards: ShardCount, families: Families) -> Result<TcpG
         socket.listen(BACKLOG).map_err(fail)?;
     }
     Ok(TcpGroup {
-        addr: first.told,
+        addr: first.advertised,
         listeners: sockets.into_iter().map(TcpListener::from).collect(),
     })
 }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_leaves_in_order_whatever_the_steps() {
+    fn bytes_leave_in_order_with_any_write_size() {
         let all: Vec<u8> = (0..=255).collect();
         for step in 1..40 {
             let mut rope = Rope::default();

@@ -15,7 +15,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::UnixTime;
 
 use super::credentials::Credentials;
-use super::shown::{Credential, CurrentCredential};
+use super::current::{Credential, CurrentCredential};
 use super::validity::check_time;
 use super::{Fingerprint, KeySource, TlsError, generated};
 

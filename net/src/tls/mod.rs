@@ -15,6 +15,7 @@
 
 mod clients;
 mod credentials;
+mod current;
 mod derived;
 mod generated;
 mod identity;
@@ -22,7 +23,6 @@ mod keys;
 mod options;
 mod over_tcp;
 mod peers;
-mod shown;
 mod signatures;
 mod store;
 mod suites;

@@ -22,9 +22,9 @@ use rustls::{AlertDescription, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::credentials::{Credentials, read_chain};
+use super::current::Credential;
 use super::derived::DerivedCertificates;
 use super::identity::provider;
-use super::shown::Credential;
 use super::{KeySource, ServerIdentity, TlsError};
 use crate::transport::Connection;
 

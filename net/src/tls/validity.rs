@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_an_error() {
+    fn an_invalid_certificate_is_an_error() {
         for bytes in [
             &[][..],
             &[0x30, 0x00],

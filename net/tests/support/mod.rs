@@ -103,7 +103,7 @@ pub struct Broker {
     addr: SocketAddr,
     trust: PathBuf,
     own_data_dir: Option<tempfile::TempDir>,
-    asks: Vec<flume::Sender<flume::Sender<Counts>>>,
+    count_requests: Vec<flume::Sender<flume::Sender<Counts>>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -130,12 +130,12 @@ impl Broker {
             addr,
             trust: data_dir.join("tls/cert.pem"),
             own_data_dir: None,
-            asks: Vec::new(),
+            count_requests: Vec::new(),
             threads: Vec::new(),
         };
         let forwardings = Forwarding::between(shards(options.shards));
         for (socket, forwarding) in sockets.into_iter().zip(forwardings) {
-            let (ask, asked) = flume::unbounded();
+            let (sender, receiver) = flume::unbounded();
             let identity = identity.clone();
             let thread = start("shard", move || async move {
                 let endpoint = ShardEndpoint::start(EndpointOptions {
@@ -146,9 +146,9 @@ impl Broker {
                     limits: options.limits,
                     spin: options.spin,
                 });
-                serve(endpoint.unwrap(), asked).await;
+                serve(endpoint.unwrap(), receiver).await;
             });
-            broker.asks.push(ask);
+            broker.count_requests.push(sender);
             broker.threads.push(thread_of(thread));
         }
         broker
@@ -165,12 +165,12 @@ impl Broker {
 
     pub fn counts(&self, shard: usize) -> Counts {
         let (answer, answered) = flume::bounded(1);
-        self.asks[shard].send(answer).unwrap();
+        self.count_requests[shard].send(answer).unwrap();
         answered.recv().unwrap()
     }
 
     fn end(&mut self) {
-        self.asks.clear();
+        self.count_requests.clear();
         for thread in self.threads.drain(..) {
             thread.join().unwrap();
         }
@@ -188,14 +188,14 @@ fn thread_of(shard: Running<()>) -> JoinHandle<()> {
 }
 
 /// Echoes streams and reports counters until the request channel closes.
-async fn serve(endpoint: ShardEndpoint, asked: flume::Receiver<flume::Sender<Counts>>) {
+async fn serve(endpoint: ShardEndpoint, requests: flume::Receiver<flume::Sender<Counts>>) {
     let accepting = endpoint.clone();
     let _accepting = spawn(Class::Foreground, async move {
         while let Some(connection) = accepting.accept().await {
             spawn(Class::Foreground, echo(connection.into())).detach();
         }
     });
-    while let Ok(answer) = asked.recv_async().await {
+    while let Ok(answer) = requests.recv_async().await {
         answer.send(counts(&endpoint)).ok();
     }
     endpoint
@@ -349,10 +349,10 @@ pub fn chunks(total: usize, chunk: usize) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Retries `ask` until it returns a value, and panics if it never does.
-pub fn until<T>(mut ask: impl FnMut() -> Option<T>) -> T {
+/// Retries `send` until it returns a value, and panics if it never does.
+pub fn until<T>(mut send: impl FnMut() -> Option<T>) -> T {
     for _ in 0..30_000 {
-        if let Some(answer) = ask() {
+        if let Some(answer) = send() {
             return answer;
         }
         std::thread::sleep(Duration::from_millis(10));

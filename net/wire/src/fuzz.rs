@@ -134,7 +134,7 @@ pub fn records(data: &[u8]) {
     };
     let piece = usize::from(first % 64) + 1;
     record_stream::<FollowerRecord>(data, piece, |_| 0);
-    record_stream::<LeaderRecord>(data, piece, |record| record.said.run_len());
+    record_stream::<LeaderRecord>(data, piece, |record| record.body.run_len());
 }
 
 fn record_stream<R>(data: &[u8], piece: usize, run_len: impl Fn(&R) -> usize)

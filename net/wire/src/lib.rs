@@ -95,7 +95,7 @@ pub use queues::*;
 pub use quorum::{FOUNDING_LEN, QuorumOpen, QuorumReader, put_quorum_message};
 pub use record::{Record, RecordReader};
 pub use replica::{
-    FollowerRecord, FollowerSaid, LeaderRecord, LeaderSaid, MAX_RUN_LEN, ReplicaMark, ReplicaOpen,
+    FollowerBody, FollowerRecord, LeaderBody, LeaderRecord, MAX_RUN_LEN, ReplicaMark, ReplicaOpen,
     ReplicaOpened, ReplicaPosition, ReplicaRoute, Subscription,
 };
 pub use transactions::*;

@@ -66,7 +66,7 @@ macro_rules! records {
 
 records! {
     FollowerRecord = ArchivedFollowerRecord, |_| Ok(());
-    LeaderRecord = ArchivedLeaderRecord, |record| match record.said.run_len() {
+    LeaderRecord = ArchivedLeaderRecord, |record| match record.body.run_len() {
         len if len > MAX_RUN_LEN => Err(DecodeError::RunLength(len)),
         _ => Ok(()),
     };
@@ -106,7 +106,7 @@ impl RecordReader {
         R::from_bytes(bytes).map(Some)
     }
 
-    /// Takes the [`crate::LeaderSaid::run_len`] bytes of frames that follow a record, as slices
+    /// Takes the [`crate::LeaderBody::run_len`] bytes of frames that follow a record, as slices
     /// that cover exactly those bytes. Returns `None` if more bytes are needed. Use the partition's
     /// [`crate::FrameReader`] to split them into frames.
     pub fn take_run(&mut self, len: usize) -> Option<Vec<Bytes>> {

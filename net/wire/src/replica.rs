@@ -3,7 +3,7 @@
 //! A stream connects a follower shard to a leader shard and carries any partitions that they have
 //! in common. It opens with [`ReplicaOpen`], which holds the initial subscriptions, and the leader
 //! responds with [`ReplicaOpened`]. Both sides then send fixed-length *records* without a preface:
-//! [`FollowerRecord`]s and [`LeaderRecord`]s. A [`LeaderSaid::Frames`] record is followed by the
+//! [`FollowerRecord`]s and [`LeaderRecord`]s. A [`LeaderBody::Frames`] record is followed by the
 //! frames, in their on-disk format.
 //!
 //! Each record is an rkyv archive and is validated before use. Its session number counts the
@@ -38,7 +38,7 @@ pub struct ReplicaOpen {
     pub broker_epoch: BrokerEpoch,
     /// The follower's shard.
     pub shard: ShardId,
-    /// The initial subscriptions. More may follow as [`FollowerSaid::Subscribe`].
+    /// The initial subscriptions. More may follow as [`FollowerBody::Subscribe`].
     pub partitions: Vec<Subscription>,
 }
 
@@ -87,12 +87,12 @@ pub struct FollowerRecord {
     /// The follower's current leader epoch.
     pub epoch: LeaderEpoch,
     /// The message.
-    pub said: FollowerSaid,
+    pub body: FollowerBody,
 }
 
 /// The content of a [`FollowerRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
-pub enum FollowerSaid {
+pub enum FollowerBody {
     /// Starts a new subscription at this position.
     Subscribe(ReplicaPosition),
     /// Reports that everything below this offset is durable.
@@ -109,12 +109,12 @@ pub struct LeaderRecord {
     /// The session number of the subscription that this responds to.
     pub session: u64,
     /// The message.
-    pub said: LeaderSaid,
+    pub body: LeaderBody,
 }
 
 /// The content of a [`LeaderRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
-pub enum LeaderSaid {
+pub enum LeaderBody {
     /// Consecutive whole frames follow this record.
     Frames {
         /// Their total length, at most [`MAX_RUN_LEN`].
@@ -169,7 +169,7 @@ pub struct ReplicaMark {
     pub end: Offset,
 }
 
-impl LeaderSaid {
+impl LeaderBody {
     /// Creates the rejection of a subscription.
     #[must_use]
     pub fn refused(code: ErrorCode) -> Self {

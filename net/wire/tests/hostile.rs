@@ -13,7 +13,7 @@ use std::num::Wrapping;
 use bytes::{Bytes, BytesMut};
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Timestamp};
 use millrace_wire::{
-    ChunkQueue, DecodeError, FollowerRecord, FrameReadError, FrameReader, LeaderRecord, LeaderSaid,
+    ChunkQueue, DecodeError, FollowerRecord, FrameReadError, FrameReader, LeaderBody, LeaderRecord,
     MAX_MESSAGE_LEN, MAX_RUN_LEN, Message, MessageReader, PREFACE_LEN, Preface, PrefaceError,
     QuorumReader, Record, RecordReader, ReplicaMark, Request, Response, StreamKind, decode, encode,
     fuzz, put_quorum_message,
@@ -159,7 +159,7 @@ fn a_frame_of_another_log_or_too_long_is_refused() {
 }
 
 #[test]
-fn another_version_is_told_from_garbage() {
+fn another_version_is_distinguished_from_garbage() {
     let mut bytes = encode(StreamKind::Control, &Request::Metrics)
         .unwrap()
         .to_vec();
@@ -220,14 +220,14 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
         log_start: Default::default(),
         end: Default::default(),
     };
-    let said = LeaderSaid::Frames {
+    let body = LeaderBody::Frames {
         len: u32::try_from(frame.len()).unwrap(),
         mark,
     };
-    let records = [said, LeaderSaid::Watermark(mark)].map(|said| LeaderRecord {
+    let records = [body, LeaderBody::Watermark(mark)].map(|body| LeaderRecord {
         log,
         session: 1,
-        said,
+        body,
     });
     let mut stream = BytesMut::new();
     records[0].put(&mut stream);
@@ -249,7 +249,7 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
                 let Some(record) = reader.next_record::<LeaderRecord>().unwrap() else {
                     break;
                 };
-                run = Some(record.said.run_len());
+                run = Some(record.body.run_len());
                 found.push(record);
             }
         }
@@ -271,7 +271,7 @@ fn a_run_of_frames_over_the_limit_is_refused() {
     let record = LeaderRecord {
         log: samples::log(),
         session: 1,
-        said: LeaderSaid::Frames {
+        body: LeaderBody::Frames {
             len: u32::try_from(MAX_RUN_LEN).unwrap() + 1,
             mark,
         },

@@ -26,7 +26,7 @@ impl Cluster {
         epoch: BrokerEpoch,
         partitions: &[AlterPartition],
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         let mut changes = Vec::new();
         let mut outcomes = Vec::with_capacity(partitions.len());
         for alter in partitions {
@@ -65,7 +65,7 @@ impl Cluster {
         epoch: BrokerEpoch,
         partitions: &[Resignation],
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         let mut changes = Vec::new();
         let mut outcomes = Vec::with_capacity(partitions.len());
         for resignation in partitions {
@@ -110,7 +110,11 @@ impl Cluster {
     }
 
     /// Checks that the broker is registered with this epoch.
-    pub(super) fn check_life(&self, broker: BrokerId, epoch: BrokerEpoch) -> Result<(), Refusal> {
+    pub(super) fn check_broker_epoch(
+        &self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) -> Result<(), Refusal> {
         match self.broker(broker) {
             None => refuse(
                 ErrorCode::BrokerIdNotRegistered,

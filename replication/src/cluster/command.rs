@@ -29,7 +29,7 @@ const FIRST_VERSION: u16 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Command {
     /// Founds the cluster. This is the first command.
-    Found {
+    CreateCluster {
         /// The randomly generated cluster ID.
         cluster: ClusterId,
         /// The initial feature level.

@@ -52,7 +52,7 @@ impl Cluster {
                 Arc::make_mut(&mut self.configs).insert(owner, merged);
             }
         }
-        Ok(self.heed_configs(changed, &before))
+        Ok(self.apply_config_changes(changed, &before))
     }
 
     pub(super) fn alter_named_configs(
@@ -81,11 +81,11 @@ impl Cluster {
         if !owner.is_of_all_brokers() {
             return Ok(Applied::done(vec![changed]));
         }
-        Ok(self.heed_configs(changed, &before))
+        Ok(self.apply_config_changes(changed, &before))
     }
 
     /// Applies the consequences of changed settings to the partitions.
-    fn heed_configs(&mut self, changed: Changed, before: &Self) -> Applied {
+    fn apply_config_changes(&mut self, changed: Changed, before: &Self) -> Applied {
         let topics: Vec<TopicId> = match changed {
             Changed::TopicConfigs(id) => vec![id],
             _ => self.topics.keys().copied().collect(),
@@ -270,7 +270,7 @@ mod tests {
         let mut image = Cluster::default();
         let cluster = ClusterId([1; 16]);
         let commands = [
-            Command::Found { cluster, level },
+            Command::CreateCluster { cluster, level },
             Command::Register(Registration {
                 cluster,
                 id: BrokerId(1),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_for_all_brokers_wins_over_their_configurations_until_it_is_taken_back() {
+    fn cluster_defaults_override_broker_configurations_until_deleted() {
         let mut cluster = cluster(FEATURE_LEVELS.most);
         let configured = Command::AlterConfigs {
             owner: ConfigOwner::AllBrokers,
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_would_not_understand_are_not_told() {
+    fn settings_are_not_sent_to_brokers_that_do_not_support_them() {
         let cluster = cluster(NAMED_SETTINGS - 1);
         let request = set(
             NamedOwner::group("g"),

@@ -77,7 +77,11 @@ impl Cluster {
 
     /// Returns whether `incarnation` is the broker's registered incarnation.
     #[must_use]
-    pub fn is_life_of(&self, id: BrokerId, incarnation: millrace_model::IncarnationId) -> bool {
+    pub fn is_incarnation_of(
+        &self,
+        id: BrokerId,
+        incarnation: millrace_model::IncarnationId,
+    ) -> bool {
         self.broker(id)
             .is_some_and(|broker| broker.incarnation == incarnation)
     }

@@ -310,7 +310,7 @@ mod tests {
 
     fn founded(by: Founding) -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::Found {
+        let found = Command::CreateCluster {
             cluster: ClusterId([7; 16]),
             level: 2,
         };

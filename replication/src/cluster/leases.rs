@@ -108,7 +108,7 @@ struct Lease {
     /// The start of the current series of timely heartbeats.
     held_since: Timestamp,
     /// The last proposal. It is not repeated before `patient_until`, because it may be in flight.
-    asked: Option<LeaseProposal>,
+    proposed: Option<LeaseProposal>,
     patient_until: Timestamp,
     /// The time at which the broker's shutdown was announced.
     leaving_since: Option<Timestamp>,
@@ -258,7 +258,7 @@ impl Leases {
             lease.held_since = now;
         }
         lease.until = until;
-        let ask = match (state, heartbeat.wants_to_stop) {
+        let proposal = match (state, heartbeat.wants_to_stop) {
             (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => {
                 if is_flapping
                     && now < later(lease.held_since, probation_ms)
@@ -278,7 +278,7 @@ impl Leases {
             }
             _ => return,
         };
-        self.propose(now, broker, ask, effects);
+        self.propose(now, broker, proposal, effects);
     }
 
     fn report(
@@ -292,8 +292,9 @@ impl Leases {
             return;
         };
         let epoch = known.epoch;
-        let was_told = |told: &Report| told.epoch == epoch;
-        if known.state == BrokerState::Fenced || self.reports.get(&broker).is_some_and(was_told) {
+        let was_reported = |previous: &Report| previous.epoch == epoch;
+        if known.state == BrokerState::Fenced || self.reports.get(&broker).is_some_and(was_reported)
+        {
             return;
         }
         let believed_until = later(now, self.settings.session_timeout_ms / 2);
@@ -307,7 +308,7 @@ impl Leases {
     }
 
     fn is_believed_gone(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
-        let is_it = |told: &Report| told.epoch == epoch && now < told.believed_until;
+        let is_it = |report: &Report| report.epoch == epoch && now < report.believed_until;
         self.reports.get(&broker).is_some_and(is_it)
     }
 
@@ -344,9 +345,9 @@ impl Leases {
                 .broker(*broker)
                 .is_some_and(|known| known.epoch == it.epoch)
         });
-        self.reports.retain(|broker, told| {
+        self.reports.retain(|broker, report| {
             let known = cluster.broker(*broker);
-            known.is_some_and(|known| known.epoch == told.epoch)
+            known.is_some_and(|known| known.epoch == report.epoch)
         });
         for broker in cluster.brokers().filter(|broker| serves(broker)) {
             self.lease(now, broker.id, broker.epoch);
@@ -358,7 +359,7 @@ impl Leases {
             epoch,
             until: later(now, self.settings.session_timeout_ms),
             held_since: now,
-            asked: None,
+            proposed: None,
             patient_until: now,
             leaving_since: None,
         };
@@ -373,24 +374,24 @@ impl Leases {
         &mut self,
         now: Timestamp,
         broker: BrokerId,
-        ask: LeaseProposal,
+        proposal: LeaseProposal,
         effects: &mut Vec<LeaseEffect>,
     ) {
         let Some(lease) = self.leases.get_mut(&broker) else {
             return;
         };
-        if lease.asked == Some(ask) && now < lease.patient_until {
+        if lease.proposed == Some(proposal) && now < lease.patient_until {
             return;
         }
-        lease.asked = Some(ask);
+        lease.proposed = Some(proposal);
         lease.patient_until = later(now, self.settings.session_timeout_ms / 2);
-        if ask == LeaseProposal::AnnounceShutdown {
+        if proposal == LeaseProposal::AnnounceShutdown {
             lease.leaving_since = Some(now);
         }
         let epoch = lease.epoch;
-        effects.push(LeaseEffect::Propose(ask.command(broker, epoch)));
+        effects.push(LeaseEffect::Propose(proposal.command(broker, epoch)));
         let probation_ms = self.probation_ms();
-        match (ask, self.fencings.get_mut(&broker)) {
+        match (proposal, self.fencings.get_mut(&broker)) {
             (LeaseProposal::Unfence, Some(fencings)) => fencings.unfenced_at = Some(now),
             (LeaseProposal::Fence, Some(fencings)) => match fencings.unfenced_at.take() {
                 Some(at) if now < later(at, probation_ms) => fencings.relapses += 1,

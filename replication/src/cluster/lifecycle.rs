@@ -46,7 +46,7 @@ impl Cluster {
             .map_or(BrokerEpoch(index.0), |known| known.epoch);
         let mut changes = vec![Changed::Broker(id)];
         if again.is_none() {
-            changes.extend(self.begin_life(registration));
+            changes.extend(self.begin_incarnation(registration));
         }
         let known = self.broker(id);
         let broker = Broker {
@@ -69,7 +69,7 @@ impl Cluster {
     /// sets. After an unclean shutdown it stays eligible only for topics whose records are durable
     /// before they are acknowledged. If it has lost its logs, it also stops being the last known
     /// leader of partitions that have other replicas.
-    fn begin_life(&mut self, registration: &Registration) -> Vec<Changed> {
+    fn begin_incarnation(&mut self, registration: &Registration) -> Vec<Changed> {
         let id = registration.id;
         let was_clean = |known: &Broker| registration.clean_from == Some(known.epoch);
         let is_clean = self.broker(id).is_some_and(was_clean);
@@ -85,12 +85,12 @@ impl Cluster {
         changes.extend(
             self.complete_changes(ElectionPolicy::Stay, |log, partition| {
                 let keeps = knows_logs && has_logs && !caching.contains(&log.topic);
-                let is_struck = partition.eligible.contains(&id) && !keeps;
+                let is_removed = partition.eligible.contains(&id) && !keeps;
                 let has_others = partition.replicas.len() > 1;
                 let was_last = partition.last_leader == Some(id) && has_others;
                 let is_forgotten = was_last && knows_logs && !has_logs;
-                (is_struck || is_forgotten).then(|| Partition {
-                    eligible: match is_struck {
+                (is_removed || is_forgotten).then(|| Partition {
+                    eligible: match is_removed {
                         true => without(&partition.eligible, &[id]),
                         false => partition.eligible.clone(),
                     },
@@ -155,7 +155,7 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         if self.is_in(broker, BrokerState::ShuttingDown) {
             return Ok(Applied::done(Vec::new()));
         }
@@ -174,7 +174,7 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         let mut changes = self.enter_state(broker, BrokerState::Fenced);
         changes.extend(self.leave_in_sync_sets(broker));
         Ok(Applied::done(changes))
@@ -185,13 +185,13 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         if self.is_in(broker, BrokerState::Fenced) {
             return Ok(Applied::done(Vec::new()));
         }
         let mut changes = self.enter_state(broker, BrokerState::ShuttingDown);
-        let is_news = !changes.is_empty();
-        if is_news && self.feature_level >= ANNOUNCED_SHUTDOWNS && !self.may_stop(broker) {
+        let is_new = !changes.is_empty();
+        if is_new && self.feature_level >= ANNOUNCED_SHUTDOWNS && !self.may_stop(broker) {
             return Ok(Applied::done(changes));
         }
         let active: BTreeSet<BrokerId> = self
@@ -276,7 +276,7 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         let count = PRODUCER_ID_BLOCK;
         let Some(next) = self.next_producer_id.checked_add(i64::from(count)) else {
             let message = "producer IDs are exhausted";

@@ -91,8 +91,8 @@ pub use founding::{CLAIM_LEN, FOUNDING_SETTING, Founding, FoundingClaim, Metadat
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
-    Ask, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerAnswer, PeerCodecError, PeerCondition,
-    PeerRequest,
+    Introduction, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerAnswer, PeerCodecError,
+    PeerCondition, PeerRequest,
 };
 pub use plan::ClusterRequest;
 pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};
@@ -214,14 +214,14 @@ impl Cluster {
             "commands must be applied once and in order"
         );
         self.applied = index;
-        if self.id.is_none() && !matches!(command, Command::Found { .. }) {
+        if self.id.is_none() && !matches!(command, Command::CreateCluster { .. }) {
             return refuse(
                 ErrorCode::InvalidRequest,
                 "the cluster has not been created yet",
             );
         }
         match command {
-            Command::Found { cluster, level } => self.found(*cluster, *level),
+            Command::CreateCluster { cluster, level } => self.found(*cluster, *level),
             Command::Adopt {
                 broker,
                 epoch,

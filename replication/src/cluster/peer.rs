@@ -25,7 +25,7 @@ pub const MAX_PEER_ADDRESSES: usize = MAX_BROKERS;
 
 /// A requested metadata change.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum Ask {
+pub enum MetadataChange {
     /// A request that the leader plans against its own state.
     Request(ClusterRequest),
     /// A command to propose as is.
@@ -64,16 +64,16 @@ pub struct PeerCondition {
     /// Index of the last metadata entry that the responding broker has applied.
     pub applied: u64,
     /// Whether the requesting broker is fenced as of that entry.
-    pub is_asker_fenced: bool,
+    pub is_requester_fenced: bool,
 }
 
 /// A request from one controller to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
     /// A metadata change.
-    Ask {
+    MetadataChange {
         /// The change.
-        ask: Ask,
+        change: MetadataChange,
         /// Whether this retries an attempt whose outcome is unknown.
         again: bool,
     },
@@ -139,8 +139,8 @@ pub enum PeerCodecError {
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 enum RequestBody {
-    Ask {
-        ask: Ask,
+    MetadataChange {
+        change: MetadataChange,
         again: bool,
     },
     Heartbeat {
@@ -205,7 +205,7 @@ impl PeerRequest {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = match self.clone() {
-            Self::Ask { ask, again } => RequestBody::Ask { ask, again },
+            Self::MetadataChange { change, again } => RequestBody::MetadataChange { change, again },
             Self::Heartbeat(Heartbeat {
                 broker,
                 epoch,
@@ -235,7 +235,7 @@ impl PeerRequest {
         let body = decode(REQUEST_MAGIC, VERSION, bytes)?;
         let body = rkyv::from_bytes::<RequestBody, rancor::Error>(&body)?;
         Ok(match body {
-            RequestBody::Ask { ask, again } => Self::Ask { ask, again },
+            RequestBody::MetadataChange { change, again } => Self::MetadataChange { change, again },
             RequestBody::Heartbeat {
                 broker,
                 epoch,
@@ -395,12 +395,12 @@ mod tests {
             epoch: BrokerEpoch(9),
         };
         vec![
-            PeerRequest::Ask {
-                ask: Ask::Request(create),
+            PeerRequest::MetadataChange {
+                change: MetadataChange::Request(create),
                 again: true,
             },
-            PeerRequest::Ask {
-                ask: Ask::Command(unfence),
+            PeerRequest::MetadataChange {
+                change: MetadataChange::Command(unfence),
                 again: false,
             },
             PeerRequest::Heartbeat(Heartbeat {
@@ -410,8 +410,8 @@ mod tests {
                 wants_to_stop: true,
             }),
             PeerRequest::Status,
-            PeerRequest::Ask {
-                ask: Ask::Voters(VoterChange::Remove(BrokerId(2))),
+            PeerRequest::MetadataChange {
+                change: MetadataChange::Voters(VoterChange::Remove(BrokerId(2))),
                 again: false,
             },
             PeerRequest::Introduce,
@@ -451,7 +451,7 @@ mod tests {
             Ok(CommandResult::Partitions(outcomes)),
             Err(Refusal::new(ErrorCode::TopicAlreadyExists, "it exists")),
         ];
-        let told = outcomes.into_iter().map(|outcome| PeerAnswer::Outcome {
+        let responses = outcomes.into_iter().map(|outcome| PeerAnswer::Outcome {
             at: Index(5),
             outcome,
         });
@@ -486,14 +486,15 @@ mod tests {
         let condition = PeerAnswer::Condition(PeerCondition {
             disk: DiskReport::default(),
             applied: 9,
-            is_asker_fenced: true,
+            is_requester_fenced: true,
         });
-        told.chain([beat, report, introduction, compared, condition])
+        responses
+            .chain([beat, report, introduction, compared, condition])
             .collect()
     }
 
     #[test]
-    fn what_is_said_arrives() {
+    fn messages_round_trip() {
         for request in requests() {
             let bytes = request.to_bytes();
             assert_eq!(PeerRequest::from_bytes(&bytes), Ok(request));
@@ -505,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_stranger_never_panic() {
+    fn arbitrary_bytes_never_panic() {
         let mut random = fastrand::Rng::with_seed(3);
         let requests = requests().into_iter().map(|it| it.to_bytes());
         let answers = answers().into_iter().map(|it| it.to_bytes());

@@ -222,7 +222,7 @@ fn place_one(
             .map(|load| load.rack.clone())
             .collect();
         let is_first = chosen.is_empty();
-        let burden = |load: &&mut Load| {
+        let load_of = |load: &&mut Load| {
             // A broker without a rack counts as a separate rack.
             let shared = racks
                 .iter()
@@ -238,7 +238,7 @@ fn place_one(
         let free = loads
             .iter_mut()
             .filter(|load| !chosen.contains(&load.broker));
-        let Some(best) = free.min_by_key(burden) else {
+        let Some(best) = free.min_by_key(load_of) else {
             break;
         };
         best.replicas += 1;
@@ -254,12 +254,12 @@ fn place_one(
 /// Moves the broker that leads the least to the front. If all are active, that is the one chosen
 /// first.
 fn put_leader_first(loads: &mut [Load], log: LogId, chosen: &mut [BrokerId]) {
-    let burden = |broker: BrokerId| {
+    let load_of = |broker: BrokerId| {
         let load = loads.iter().find(|load| load.broker == broker)?;
         Some(load.leader_rank(log))
     };
     let places = 0..chosen.len();
-    let Some(first) = places.min_by_key(|place| burden(chosen[*place])) else {
+    let Some(first) = places.min_by_key(|place| load_of(chosen[*place])) else {
         return;
     };
     chosen[..=first].rotate_right(1);

@@ -341,7 +341,7 @@ mod tests {
         let (cluster, broker) = (ClusterId([7; 16]), BrokerId(1));
         let mut state = Cluster::default();
         let commands = [
-            Command::Found {
+            Command::CreateCluster {
                 cluster,
                 level: FEATURE_LEVELS.most,
             },
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn names_collide_for_those_who_come_later_only() {
+    fn only_the_later_of_two_colliding_names_is_refused() {
         let mut state = cluster();
         // An earlier version allowed such names.
         for name in ["a.b_c", "a_b_c."] {

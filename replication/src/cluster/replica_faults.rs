@@ -92,7 +92,7 @@ impl Cluster {
         report: ReplicaReport,
         partitions: &[LogId],
     ) -> Result<Applied, Refusal> {
-        self.check_life(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         if self.feature_level < TIERED_STORAGE {
             let message = format!("offline replicas require millrace.version={TIERED_STORAGE}");
             return refuse(ErrorCode::UnsupportedVersion, message);

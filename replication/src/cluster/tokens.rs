@@ -189,7 +189,10 @@ mod tests {
     fn founded(level: u16) -> Cluster {
         let (mut state, cluster) = (Cluster::default(), ClusterId([1; 16]));
         state
-            .apply(state.applied.next(), &Command::Found { cluster, level })
+            .apply(
+                state.applied.next(),
+                &Command::CreateCluster { cluster, level },
+            )
             .unwrap();
         state
     }

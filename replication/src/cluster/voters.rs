@@ -140,7 +140,7 @@ impl Voters {
     /// # Errors
     /// The reason why the change is not allowed. The quorum's own checks (a change in progress, a
     /// lagging learner, an unavailable majority) are not repeated here.
-    pub fn judge(
+    pub fn step_for(
         &mut self,
         now: Timestamp,
         cluster: &Cluster,
@@ -195,7 +195,7 @@ impl Voters {
         if let Some(id) = leaving.min_by_key(|id| (Some(*id) == me, *id)) {
             return match Some(id) == me {
                 true => view
-                    .heir(|id| !self.goes(view, id))
+                    .successor(|id| !self.goes(view, id))
                     .map(VoterStep::HandOver),
                 false => Some(VoterStep::Change(view.off(id))),
             };
@@ -252,15 +252,15 @@ impl View<'_> {
         if Some(id) == self.leader() {
             return 0;
         }
-        let heard = self.peer(id).map_or(self.now, |peer| peer.heard);
-        u64::try_from(self.now.0.saturating_sub(heard.0)).unwrap_or(0)
+        let last_contact = self.peer(id).map_or(self.now, |peer| peer.last_contact);
+        u64::try_from(self.now.0.saturating_sub(last_contact.0)).unwrap_or(0)
     }
 
     /// Rule 1.
     fn learners(&self) -> Option<VoterStep> {
         let membership = &self.status.membership;
-        let struck_off = |id: &&BrokerId| self.cluster.broker(**id).is_none();
-        if let Some(id) = membership.learners.iter().find(struck_off) {
+        let is_unregistered = |id: &&BrokerId| self.cluster.broker(**id).is_none();
+        if let Some(id) = membership.learners.iter().find(is_unregistered) {
             return Some(VoterStep::Change(MembershipChange::Remove(*id)));
         }
         if membership.members().count() >= MAX_MEMBERS {
@@ -299,7 +299,7 @@ impl View<'_> {
     }
 
     /// Returns the next leader: the most up-to-date of the other live voters.
-    fn heir(&self, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
+    fn successor(&self, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let voters = self.status.membership.voters.iter().copied();
         let others = voters.filter(|id| Some(*id) != self.leader() && may(*id));
         let alive = others.filter(|id| self.silence_ms(*id) <= VOTER_ALIVE_MS);
@@ -347,8 +347,8 @@ impl View<'_> {
         if Some(broker) != self.leader() {
             return Ok(VoterStep::Change(self.off(broker)));
         }
-        match self.heir(|_| true) {
-            Some(heir) => Ok(VoterStep::HandOver(heir)),
+        match self.successor(|_| true) {
+            Some(successor) => Ok(VoterStep::HandOver(successor)),
             None => refuse(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} leads the quorum, and no other voter is alive"),

@@ -65,7 +65,7 @@ pub struct Follower {
     /// The latest watermark from the leader.
     mark: Option<Watermark>,
     /// The last requested log start offset.
-    asked_start: Offset,
+    requested_start: Offset,
     /// Number of consecutive failures.
     failures: u32,
     class: PullClass,
@@ -103,7 +103,7 @@ impl Follower {
             state: State::Settling,
             high_watermark: start.high_watermark.min(ends.durable),
             mark: None,
-            asked_start: ends.start,
+            requested_start: ends.start,
             failures: 0,
             class: PullClass::Live,
             log,
@@ -180,7 +180,7 @@ impl Follower {
     /// This keeps everything that the leader has readable here too.
     #[must_use]
     pub fn keeps_from(&self) -> Offset {
-        self.asked_start.max(self.log.ends().start)
+        self.requested_start.max(self.log.ends().start)
     }
 
     /// Returns the follower's priority class.
@@ -250,11 +250,11 @@ impl Follower {
             self.unsubscribe(effects);
             self.pause(now);
         }
-        let (reported, is_news) = match is_planted(Planted::ReportAccepted) {
+        let (reported, is_new) = match is_planted(Planted::ReportAccepted) {
             true => (ends.accepted, ends != before),
             false => (ends.durable, ends.durable != before.durable),
         };
-        if self.state == State::Pulling && is_news {
+        if self.state == State::Pulling && is_new {
             self.pull(effects, |session, epoch| FollowerMessage::Progress {
                 session,
                 epoch,
@@ -271,7 +271,7 @@ impl Follower {
         let accepted = match message {
             LeaderMessage::Frames(header) => self.frames(&header, effects),
             LeaderMessage::Watermark(mark) => {
-                self.heard(mark, effects);
+                self.handle_watermark(mark, effects);
                 true
             }
             LeaderMessage::Diverging { epoch, end } => self.diverging(epoch, end, effects),
@@ -300,7 +300,7 @@ impl Follower {
         }
         self.log.accepted(header.end, &header.epochs);
         effects.push(Effect::Append);
-        self.heard(header.watermark, effects);
+        self.handle_watermark(header.watermark, effects);
         true
     }
 
@@ -345,7 +345,7 @@ impl Follower {
             return;
         }
         self.log.set_ends(ends);
-        self.asked_start = ends.start;
+        self.requested_start = ends.start;
         self.mark = None;
         self.know(self.high_watermark.min(ends.durable), effects);
         self.state = State::Settling;
@@ -389,7 +389,7 @@ impl Follower {
     }
 
     /// Handles a watermark, which implies that the leader has verified that the logs match.
-    fn heard(&mut self, mark: Watermark, effects: &mut Vec<Effect>) {
+    fn handle_watermark(&mut self, mark: Watermark, effects: &mut Vec<Effect>) {
         self.state = State::Pulling;
         self.failures = 0;
         let newer = |before: Watermark| Watermark {
@@ -422,8 +422,8 @@ impl Follower {
         };
         self.know(mark.high_watermark.min(ends.durable), effects);
         let start = mark.log_start.min(self.high_watermark);
-        if start > ends.start.max(self.asked_start) {
-            self.asked_start = start;
+        if start > ends.start.max(self.requested_start) {
+            self.requested_start = start;
             effects.push(Effect::SetLogStart(start));
         }
     }

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outdated_proposal_counts_until_the_metadata_tells() {
+    fn an_outdated_proposal_counts_until_the_metadata_arrives() {
         let mut machine = in_sync(&[1, 2]);
         let id = machine.propose(set(&[1]));
         machine.answered(id, &AlterAnswer::Outdated, Timestamp(0), &SETTINGS);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_apart() {
+    fn errors_are_distinguished() {
         let answer = AlterAnswer::from_error;
         assert_eq!(
             answer(ErrorCode::IneligibleReplica),

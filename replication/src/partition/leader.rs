@@ -38,7 +38,7 @@ pub struct Leadership {
     /// The committed in-sync set, including the leader.
     pub in_sync: InSyncState,
     /// The known broker states.
-    pub standings: BTreeMap<BrokerId, BrokerStatus>,
+    pub broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
     /// The last known high watermark.
     pub high_watermark: Offset,
 }
@@ -109,7 +109,7 @@ pub enum LeaderInput {
     /// The partition's state has changed within the same leader epoch.
     Assigned(Assignment),
     /// The broker states have changed.
-    Standings(BTreeMap<BrokerId, BrokerStatus>),
+    BrokerStatuses(BTreeMap<BrokerId, BrokerStatus>),
     /// `min.insync.replicas` changed.
     MinInSync(u32),
     /// Time has passed.
@@ -146,7 +146,7 @@ pub struct Leader {
     log: LogView,
     members: BTreeMap<BrokerId, Member>,
     /// The known broker states, including brokers that may become replicas.
-    standings: BTreeMap<BrokerId, BrokerStatus>,
+    broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
     in_sync: InSync,
     high_watermark: Offset,
     /// See [`LeaderInput::CompactedEnd`].
@@ -184,15 +184,15 @@ impl Leader {
             ends.all_accepted_counts(),
             "an epoch must begin at the durable end of the log"
         );
-        let standing = |replica| leadership.standings.get(replica).copied();
+        let status_of = |replica| leadership.broker_statuses.get(replica).copied();
         let others = replicas.iter().filter(|replica| **replica != broker);
         let grace_ms = settings.disconnect_timeout_ms;
         Self {
             members: others
-                .map(|replica| (*replica, Member::new(standing(replica), now, grace_ms)))
+                .map(|replica| (*replica, Member::new(status_of(replica), now, grace_ms)))
                 .collect(),
             broker,
-            standings: leadership.standings,
+            broker_statuses: leadership.broker_statuses,
             broker_epoch: leadership.broker_epoch,
             epoch: leadership.epoch,
             epoch_start: ends.durable,
@@ -220,7 +220,7 @@ impl Leader {
                 partition_epoch: PartitionEpoch::default(),
             },
             replicas,
-            standings: BTreeMap::new(),
+            broker_statuses: BTreeMap::new(),
             high_watermark: end,
         };
         let ends = LogEnds {
@@ -271,7 +271,7 @@ impl Leader {
                 }
             }
             LeaderInput::Assigned(assignment) => self.assigned(now, assignment, effects),
-            LeaderInput::Standings(standings) => self.stand(standings),
+            LeaderInput::BrokerStatuses(broker_statuses) => self.stand(broker_statuses),
             LeaderInput::MinInSync(min) => self.settings.min_in_sync = min,
             LeaderInput::Tick => self.propose_leaving(now, effects),
         }

@@ -28,7 +28,7 @@ pub(super) struct Member {
     caught_up: Timestamp,
     /// The leader's end offset and the time at the follower's last report.
     last_report: Option<(Offset, Timestamp)>,
-    pub(super) standing: Option<BrokerStatus>,
+    pub(super) status: Option<BrokerStatus>,
     sender: Option<Sender>,
     /// The last time at which the follower had a session.
     connected: Timestamp,
@@ -43,7 +43,7 @@ struct Sender {
     /// Whether frames are being sent.
     busy: bool,
     /// The last watermark sent.
-    told: Option<Watermark>,
+    sent_watermark: Option<Watermark>,
 }
 
 /// The next thing to send to a follower.
@@ -58,13 +58,13 @@ pub(super) enum Sending {
 impl Member {
     /// Creates the state of a new follower, which is assumed to be caught up. It has `grace_ms` to
     /// learn of this leader before it counts as disconnected.
-    pub(super) fn new(standing: Option<BrokerStatus>, now: Timestamp, grace_ms: i64) -> Self {
+    pub(super) fn new(status: Option<BrokerStatus>, now: Timestamp, grace_ms: i64) -> Self {
         Self {
             session: None,
             end: None,
             caught_up: now,
             last_report: None,
-            standing,
+            status,
             sender: None,
             lossy_until: None,
             connected: Timestamp(now.0.saturating_add(grace_ms)),
@@ -73,7 +73,7 @@ impl Member {
 
     /// Returns whether the session belongs to an outdated broker epoch.
     pub(super) fn is_past(&self, session: SessionId) -> bool {
-        let registered = self.standing.map(|standing| standing.broker_epoch);
+        let registered = self.status.map(|status| status.broker_epoch);
         registered.is_some_and(|broker_epoch| session.broker_epoch < broker_epoch)
     }
 
@@ -89,7 +89,7 @@ impl Member {
         self.sender = Some(Sender {
             next: end,
             busy: false,
-            told: None,
+            sent_watermark: None,
         });
     }
 
@@ -164,13 +164,13 @@ impl Member {
         }
         if sender.next < mark.end {
             sender.busy = true;
-            sender.told = Some(mark);
+            sender.sent_watermark = Some(mark);
             return Some(Sending::Frames(session, sender.next));
         }
-        if sender.told == Some(mark) {
+        if sender.sent_watermark == Some(mark) {
             return None;
         }
-        sender.told = Some(mark);
+        sender.sent_watermark = Some(mark);
         Some(Sending::Watermark(session))
     }
 
@@ -178,9 +178,9 @@ impl Member {
     /// in which it subscribed (KIP-903), it has a session, and it has reached `least`.
     pub(super) fn may_join(&self, least: Offset) -> bool {
         let broker_epoch = self.session.map(|session| session.broker_epoch);
-        let eligible = self.standing.is_some_and(|standing| {
-            standing.eligible && Some(standing.broker_epoch) == broker_epoch
-        });
+        let eligible = self
+            .status
+            .is_some_and(|status| status.eligible && Some(status.broker_epoch) == broker_epoch);
         eligible && self.is_connected() && self.end.is_some_and(|end| end >= least)
     }
 
@@ -202,7 +202,7 @@ impl Member {
 
     /// Returns whether the follower's disk or link has a fault.
     pub(super) fn has_fault(&self) -> bool {
-        self.lossy_until.is_some() || self.standing.is_some_and(|it| it.has_disk_fault)
+        self.lossy_until.is_some() || self.status.is_some_and(|it| it.has_disk_fault)
     }
 
     /// Returns the follower's durable end offset, or zero if it is unknown.
@@ -218,7 +218,7 @@ impl Member {
     /// Returns the broker epoch of the latest subscription, or else the registered one.
     pub(super) fn broker_epoch(&self) -> BrokerEpoch {
         let subscribed = self.session.map(|session| session.broker_epoch);
-        let registered = self.standing.map(|standing| standing.broker_epoch);
+        let registered = self.status.map(|status| status.broker_epoch);
         subscribed.or(registered).unwrap_or_default()
     }
 

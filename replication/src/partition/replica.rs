@@ -49,7 +49,7 @@ pub enum Input {
     /// registered.
     Assigned(Assignment),
     /// The broker states in the metadata.
-    Standings(BTreeMap<BrokerId, BrokerStatus>),
+    BrokerStatuses(BTreeMap<BrokerId, BrokerStatus>),
     /// The log's end offsets have changed.
     Log(LogEnds),
     /// A truncation or reset is durable, and these are the new end offsets.
@@ -123,7 +123,7 @@ pub struct Replica {
     role: Role,
     /// The latest partition state from the metadata.
     assignment: Option<Assignment>,
-    standings: BTreeMap<BrokerId, BrokerStatus>,
+    broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
     high_watermark: Offset,
     settings: ReplicaSettings,
     failed: bool,
@@ -154,7 +154,7 @@ impl Replica {
                 awaits: Awaits::Nothing,
             }),
             assignment: None,
-            standings: BTreeMap::new(),
+            broker_statuses: BTreeMap::new(),
             settings,
             failed: false,
             is_suspended: false,
@@ -179,9 +179,9 @@ impl Replica {
         let is_tick = matches!(input, Input::Tick);
         match input {
             Input::Assigned(assignment) => self.assigned(now, assignment, effects),
-            Input::Standings(standings) => {
-                self.standings.clone_from(&standings);
-                self.lead(now, LeaderInput::Standings(standings), effects);
+            Input::BrokerStatuses(broker_statuses) => {
+                self.broker_statuses.clone_from(&broker_statuses);
+                self.lead(now, LeaderInput::BrokerStatuses(broker_statuses), effects);
             }
             Input::Log(ends) => self.log_changed(now, ends, effects),
             Input::Cut(ends) => self.was_cut(now, ends, effects),
@@ -191,7 +191,7 @@ impl Replica {
             Input::LogFailed => self.fail(effects),
             Input::Repaired(log) => self.repaired(log),
             Input::FromFollower { from, message } => {
-                self.hear_follower(now, from, message, effects);
+                self.handle_follower_message(now, from, message, effects);
             }
             Input::Leader(input) => self.lead(now, input, effects),
             Input::Follower(input) => self.follow(now, input, effects),
@@ -388,7 +388,7 @@ impl Replica {
             epoch,
             replicas: assignment.replicas.clone(),
             in_sync: assignment.in_sync_state(),
-            standings: self.standings.clone(),
+            broker_statuses: self.broker_statuses.clone(),
             high_watermark: known,
         };
         let mut leader = Leader::new(leadership, log, self.settings.clone(), now);
@@ -486,7 +486,7 @@ impl Replica {
         }
     }
 
-    fn hear_follower(
+    fn handle_follower_message(
         &mut self,
         now: Timestamp,
         from: BrokerId,

@@ -160,9 +160,9 @@ impl Quorum {
     }
 
     /// Records contact with the leader of the current term.
-    pub(super) fn hear_leader(&mut self, now: Timestamp, leader: BrokerId) {
+    pub(super) fn note_leader_contact(&mut self, now: Timestamp, leader: BrokerId) {
         self.follow(now, Some(leader));
-        self.loyal_until = later(now, self.settings.election_timeout_ms);
+        self.leader_live_until = later(now, self.settings.election_timeout_ms);
     }
 
     /// Handles a report that the leader's process has exited: this node stops supporting the leader
@@ -176,14 +176,14 @@ impl Quorum {
             return;
         }
         self.role = Role::follower(None);
-        self.loyal_until = now;
+        self.leader_live_until = now;
         let longest = self.settings.election_timeout_ms / 4;
         self.election_deadline = later(now, self.random.u64(0..=longest));
     }
 
     /// Returns whether this node is the leader or has recently heard from one.
-    pub(super) fn is_loyal(&self, now: Timestamp) -> bool {
-        matches!(self.role, Role::Leader(_)) || now < self.loyal_until
+    pub(super) fn has_live_leader(&self, now: Timestamp) -> bool {
+        matches!(self.role, Role::Leader(_)) || now < self.leader_live_until
     }
 
     pub(super) fn on_pre_vote(
@@ -193,7 +193,7 @@ impl Quorum {
         last: (Term, Index),
         effects: &mut Vec<Effect>,
     ) {
-        if self.is_loyal(now) {
+        if self.has_live_leader(now) {
             return;
         }
         let granted = message.term > self.hard.term && self.is_up_to_date(last);

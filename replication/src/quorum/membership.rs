@@ -154,8 +154,8 @@ impl Quorum {
         if changed.voters == self.log.membership().voters {
             return Ok(());
         }
-        let heard = |voter: &&BrokerId| self.hears(now, leader, **voter);
-        let alive = changed.voters.iter().filter(heard).count();
+        let is_in_contact = |voter: &&BrokerId| self.is_in_contact(now, leader, **voter);
+        let alive = changed.voters.iter().filter(is_in_contact).count();
         match changed.is_majority(alive) {
             true => Ok(()),
             false => Err(Refused::MajorityAway {

@@ -126,7 +126,7 @@ pub struct Quorum {
     grace_ms: u64,
     /// Until this time, the node supports the leader that it last heard from and ignores
     /// candidates.
-    loyal_until: Timestamp,
+    leader_live_until: Timestamp,
     /// See [`Quorum::await_all_voters`].
     unanimity: Option<Unanimity>,
     incoming: Option<Incoming>,
@@ -134,7 +134,7 @@ pub struct Quorum {
     restoring: Option<(WriteId, Snapshot)>,
     /// A local snapshot that is being written.
     compacting: Option<(WriteId, Snapshot)>,
-    snapshot_asked_at: Index,
+    snapshot_requested_at: Index,
     /// This node's unresolved proposals.
     proposals: BTreeMap<(Index, Term), ProposalId>,
     /// The term and leader that were last reported to the caller.
@@ -184,12 +184,12 @@ impl Quorum {
             applied: base,
             election_deadline: now,
             grace_ms: 0,
-            loyal_until: now,
+            leader_live_until: now,
             unanimity: None,
             incoming: None,
             restoring: None,
             compacting: None,
-            snapshot_asked_at: base,
+            snapshot_requested_at: base,
             proposals: BTreeMap::new(),
             announced: (recovered.hard_state.term, None),
             writes: Writes::default(),
@@ -329,7 +329,7 @@ impl Quorum {
         if let Some((_, snapshot)) = self.restoring.take_if(|(id, _)| *id <= write) {
             self.applied = snapshot.meta.index;
             self.commit = self.commit.max(self.applied);
-            self.snapshot_asked_at = self.applied;
+            self.snapshot_requested_at = self.applied;
             self.drop_proposals_to(self.applied, effects);
             effects.push(Effect::Restore(snapshot));
         }

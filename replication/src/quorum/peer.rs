@@ -11,7 +11,7 @@ pub(super) enum Mode {
     /// Searching for the index at which the logs match, one message at a time.
     Probe {
         /// Whether a probe is in flight.
-        asked: bool,
+        is_in_flight: bool,
     },
     /// The logs match up to `matched`, and entries are pipelined.
     Stream,
@@ -22,7 +22,7 @@ pub(super) enum Mode {
         /// Bytes that the member has received.
         received: u64,
         /// Whether a chunk is in flight.
-        asked: bool,
+        is_in_flight: bool,
     },
 }
 
@@ -34,9 +34,9 @@ pub(super) struct Peer {
     pub(super) next: Index,
     pub(super) mode: Mode,
     /// The last commit index sent to the member.
-    pub(super) told: Index,
+    pub(super) sent_commit: Index,
     /// Time of the last contact in this term.
-    pub(super) heard: Timestamp,
+    pub(super) last_contact: Timestamp,
     /// Whether the latest response lacks entries that the member had acknowledged.
     pub(super) has_lost_entries: bool,
 }
@@ -46,9 +46,11 @@ impl Peer {
         Self {
             matched: Index::ZERO,
             next,
-            mode: Mode::Probe { asked: false },
-            told: Index::ZERO,
-            heard: now,
+            mode: Mode::Probe {
+                is_in_flight: false,
+            },
+            sent_commit: Index::ZERO,
+            last_contact: now,
             has_lost_entries: false,
         }
     }
@@ -76,14 +78,16 @@ impl Peer {
             return;
         }
         self.next = hint.next().min(previous).max(self.matched.next());
-        self.mode = Mode::Probe { asked: false };
+        self.mode = Mode::Probe {
+            is_in_flight: false,
+        };
     }
 
     /// Restarts replication from `hint` after the member has lost acknowledged entries. This is
     /// only for a learner that returns with an empty disk, because a voter's acknowledgements count
     /// towards commits.
-    pub(super) fn begin_anew(&mut self, hint: Index) {
-        *self = Self::new(hint.next(), self.heard);
+    pub(super) fn restart_from(&mut self, hint: Index) {
+        *self = Self::new(hint.next(), self.last_contact);
     }
 
     pub(super) fn window_is_open(&self) -> bool {
@@ -91,9 +95,11 @@ impl Peer {
     }
 
     /// Allows the outstanding probe or chunk to be resent, in case its response was lost.
-    pub(super) fn ask_again(&mut self) {
+    pub(super) fn allow_resend(&mut self) {
         match &mut self.mode {
-            Mode::Probe { asked } | Mode::Snapshot { asked, .. } => *asked = false,
+            Mode::Probe { is_in_flight } | Mode::Snapshot { is_in_flight, .. } => {
+                *is_in_flight = false
+            }
             Mode::Stream => {}
         }
     }

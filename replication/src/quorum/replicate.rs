@@ -26,9 +26,9 @@ impl Quorum {
     }
 
     /// Returns whether the leader has heard from this member within the election timeout.
-    pub(super) fn hears(&self, now: Timestamp, leader: &Leader, member: BrokerId) -> bool {
+    pub(super) fn is_in_contact(&self, now: Timestamp, leader: &Leader, member: BrokerId) -> bool {
         let timeout_ms = self.settings.election_timeout_ms + self.grace_ms;
-        let recently = |peer: &Peer| later(peer.heard, timeout_ms) >= now;
+        let recently = |peer: &Peer| later(peer.last_contact, timeout_ms) >= now;
         member == self.id || leader.peers.get(&member).is_some_and(recently)
     }
 
@@ -38,8 +38,8 @@ impl Quorum {
         };
         if now >= leader.quorum_until {
             let membership = self.log.membership();
-            let heard = |voter: &&BrokerId| self.hears(now, leader, **voter);
-            if !membership.is_majority(membership.voters.iter().filter(heard).count()) {
+            let is_in_contact = |voter: &&BrokerId| self.is_in_contact(now, leader, **voter);
+            if !membership.is_majority(membership.voters.iter().filter(is_in_contact).count()) {
                 self.follow(now, None);
                 return;
             }
@@ -55,7 +55,7 @@ impl Quorum {
         }
         leader.heartbeat_at = later(now, self.settings.heartbeat_interval_ms);
         for peer in leader.peers.values_mut() {
-            peer.ask_again();
+            peer.allow_resend();
         }
         let streams =
             |(id, peer): (&BrokerId, &Peer)| matches!(peer.mode, Mode::Stream).then_some(*id);
@@ -83,14 +83,19 @@ impl Quorum {
         };
         let peer = &peers[&to];
         match peer.mode {
-            Mode::Probe { asked: false } => self.send_append(to, MAX_MESSAGE_ENTRIES, effects),
+            Mode::Probe {
+                is_in_flight: false,
+            } => self.send_append(to, MAX_MESSAGE_ENTRIES, effects),
             Mode::Stream if peer.next <= self.log.last_index() && peer.window_is_open() => {
                 self.send_append(to, MAX_MESSAGE_ENTRIES, effects)
             }
-            Mode::Stream if peer.told < self.commit.min(peer.next.before()) => {
+            Mode::Stream if peer.sent_commit < self.commit.min(peer.next.before()) => {
                 self.send_append(to, 0, effects)
             }
-            Mode::Snapshot { asked: false, .. } => self.send_snapshot_part(to, effects),
+            Mode::Snapshot {
+                is_in_flight: false,
+                ..
+            } => self.send_snapshot_part(to, effects),
             _ => return false,
         }
         true
@@ -109,15 +114,15 @@ impl Quorum {
             peer.mode = Mode::Snapshot {
                 index: self.log.snapshot().meta.index,
                 received: 0,
-                asked: false,
+                is_in_flight: false,
             };
             return;
         };
         let entries = self.log.entries_from(peer.next, most, MESSAGE_PAYLOAD);
         let end = Index(previous.0 + entries.len() as u64);
-        peer.told = peer.told.max(self.commit.min(end));
+        peer.sent_commit = peer.sent_commit.max(self.commit.min(end));
         match &mut peer.mode {
-            Mode::Probe { asked } => *asked = true,
+            Mode::Probe { is_in_flight } => *is_in_flight = true,
             _ => peer.next = end.next(),
         }
         let body = Body::Append {
@@ -139,7 +144,7 @@ impl Quorum {
         entries: Vec<Entry>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
-        self.hear_leader(now, from);
+        self.note_leader_contact(now, from);
         let is_heartbeat = entries.is_empty();
         let (previous, previous_term) = previous;
         let end = Index(previous.0 + entries.len() as u64);
@@ -189,7 +194,7 @@ impl Quorum {
         let Some(peer) = leader.peers.get_mut(&from) else {
             return Ok(());
         };
-        peer.heard = now;
+        peer.last_contact = now;
         match answer {
             Appended::Matched(index) if index > self.log.last_index() => {
                 return Err(Violation::BeyondLog(index));
@@ -206,7 +211,7 @@ impl Quorum {
                 let votes = self.log.membership().voters.contains(&from);
                 peer.has_lost_entries = hint < peer.matched;
                 match hint < peer.matched && !votes {
-                    true => peer.begin_anew(agreed),
+                    true => peer.restart_from(agreed),
                     false => peer.refuse(previous, agreed),
                 }
             }
@@ -272,8 +277,8 @@ impl Quorum {
             }
             effects.push(Effect::Committed { entry, proposal });
         }
-        if self.applied.0 - self.snapshot_asked_at.0 >= self.settings.entries_per_snapshot {
-            self.snapshot_asked_at = self.applied;
+        if self.applied.0 - self.snapshot_requested_at.0 >= self.settings.entries_per_snapshot {
+            self.snapshot_requested_at = self.applied;
             effects.push(Effect::SnapshotWanted {
                 index: self.applied,
             });

@@ -61,7 +61,7 @@ impl Quorum {
         let Mode::Snapshot {
             index,
             received,
-            asked,
+            is_in_flight,
         } = &mut peer.mode
         else {
             return;
@@ -70,7 +70,7 @@ impl Quorum {
         if *index != snapshot.meta.index {
             (*index, *received) = (snapshot.meta.index, 0);
         }
-        *asked = true;
+        *is_in_flight = true;
         let total = snapshot.data.len();
         let start = usize::try_from(*received).map_or(total, |start| start.min(total));
         let data = snapshot
@@ -95,7 +95,7 @@ impl Quorum {
         offset: u64,
         data: &Bytes,
     ) {
-        self.hear_leader(now, from);
+        self.note_leader_contact(now, from);
         let index = meta.index;
         if self.log.term_at(index) == Some(meta.term) {
             // The log already has the snapshot's entries, which are therefore committed.
@@ -150,18 +150,18 @@ impl Quorum {
         let Some(peer) = peers.get_mut(&from) else {
             return Ok(());
         };
-        peer.heard = now;
+        peer.last_contact = now;
         if let Mode::Snapshot {
             index,
             received,
-            asked,
+            is_in_flight,
         } = &mut peer.mode
             && *index == answered
         {
             if has > self.log.snapshot().data.len() as u64 {
                 return Err(Violation::BeyondSnapshot(has));
             }
-            (*received, *asked) = (has, false);
+            (*received, *is_in_flight) = (has, false);
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ impl QuorumStatus {
         let member = |id: BrokerId, votes| {
             let peer = self.peers.iter().find(|peer| peer.id == id);
             let (matched, silent) = match peer {
-                Some(peer) => (peer.matched, now.0.saturating_sub(peer.heard.0)),
+                Some(peer) => (peer.matched, now.0.saturating_sub(peer.last_contact.0)),
                 None if id == node => (self.last, 0),
                 None => (Index::ZERO, i64::MAX),
             };
@@ -107,7 +107,7 @@ pub struct PeerStatus {
     /// The index up to which the member has stored the leader's log.
     pub matched: Index,
     /// Time of the last contact.
-    pub heard: Timestamp,
+    pub last_contact: Timestamp,
     /// Whether the latest response lacks entries that the member had acknowledged. Either it has
     /// lost its disk or the response is stale.
     pub has_lost_entries: bool,
@@ -124,7 +124,7 @@ impl Quorum {
                 let peer = |(&id, peer): (&BrokerId, &super::peer::Peer)| PeerStatus {
                     id,
                     matched: peer.matched,
-                    heard: peer.heard,
+                    last_contact: peer.last_contact,
                     has_lost_entries: peer.has_lost_entries,
                 };
                 (RoleName::Leader, leader.peers.iter().map(peer).collect())

@@ -86,7 +86,7 @@ impl Quorum {
             if let Body::Vote {
                 transfer: false, ..
             } = message.body
-                && self.is_loyal(now)
+                && self.has_live_leader(now)
             {
                 return Ok(());
             }
@@ -256,14 +256,14 @@ fn check_membership(membership: &Membership) -> Result<(), Violation> {
     let is_sound = !voters.is_empty()
         && voters.is_disjoint(learners)
         && voters.len() + learners.len() <= MAX_MEMBERS
-        && !has_nobody(voters)
-        && !has_nobody(learners);
+        && !has_no_members(voters)
+        && !has_no_members(learners);
     match is_sound {
         true => Ok(()),
         false => Err(Violation::Membership),
     }
 }
 
-fn has_nobody(members: &BTreeSet<BrokerId>) -> bool {
+fn has_no_members(members: &BTreeSet<BrokerId>) -> bool {
     members.contains(&NO_BROKER)
 }

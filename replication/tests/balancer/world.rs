@@ -42,7 +42,7 @@ impl World {
             round_seconds: 5,
             ..Self::default()
         };
-        world.apply(&Command::Found {
+        world.apply(&Command::CreateCluster {
             cluster: CLUSTER,
             level: FEATURE_LEVELS.most,
         });

@@ -162,7 +162,7 @@ impl Checker {
     }
 
     /// Checks an end offset that the leader of this epoch reported to a consumer.
-    pub(crate) fn told_end(&mut self, epoch: u32, end: u64) -> Checked {
+    pub(crate) fn check_reported_end(&mut self, epoch: u32, end: u64) -> Checked {
         let lowest = self.shown.entry(epoch).or_insert(end);
         *lowest = end.min(*lowest);
         for (earlier, watermark) in self.watermarks.range(..epoch) {

@@ -27,14 +27,14 @@ struct Broker {
 pub(crate) struct Image {
     pub(crate) version: u64,
     pub(crate) assignment: Assignment,
-    pub(crate) standings: BTreeMap<BrokerId, BrokerStatus>,
+    pub(crate) broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Controller {
     pub(crate) version: u64,
     brokers: Vec<Broker>,
-    last_life: u64,
+    last_broker_epoch: u64,
     pub(crate) in_sync: BTreeSet<u32>,
     pub(crate) eligible: BTreeSet<u32>,
     last_leader: Option<u32>,
@@ -54,7 +54,7 @@ impl Controller {
         Self {
             version: 1,
             brokers: vec![broker; brokers as usize],
-            last_life: 0,
+            last_broker_epoch: 0,
             in_sync: (0..brokers).collect(),
             eligible: BTreeSet::new(),
             last_leader: None,
@@ -68,7 +68,7 @@ impl Controller {
     pub(crate) fn image(&self) -> Image {
         let brokers = |set: &BTreeSet<u32>| set.iter().copied().map(BrokerId).collect();
         let everyone: BTreeSet<u32> = (0..).take(self.brokers.len()).collect();
-        let standing = |broker: &Broker| BrokerStatus {
+        let status_of = |broker: &Broker| BrokerStatus {
             broker_epoch: BrokerEpoch(broker.broker_epoch),
             eligible: !broker.fenced,
             has_disk_fault: false,
@@ -82,9 +82,9 @@ impl Controller {
                 replicas: brokers(&everyone),
                 in_sync: brokers(&self.in_sync),
             },
-            standings: (0..)
+            broker_statuses: (0..)
                 .map(BrokerId)
-                .zip(self.brokers.iter().map(standing))
+                .zip(self.brokers.iter().map(status_of))
                 .collect(),
         }
     }
@@ -101,11 +101,11 @@ impl Controller {
                 self.leave(id);
                 self.eligible.remove(&id);
             }
-            self.last_life += 1;
+            self.last_broker_epoch += 1;
             self.version += 1;
             self.brokers[id as usize] = Broker {
                 boot,
-                broker_epoch: self.last_life,
+                broker_epoch: self.last_broker_epoch,
                 registered_at: self.version,
                 fenced: true,
                 last_seen: now,
@@ -115,13 +115,13 @@ impl Controller {
     }
 
     /// Handles a heartbeat, which reports the broker's metadata progress.
-    pub(crate) fn heartbeat(&mut self, id: u32, broker_epoch: u64, heard: u64, now: i64) {
+    pub(crate) fn heartbeat(&mut self, id: u32, broker_epoch: u64, seen_version: u64, now: i64) {
         let broker = &mut self.brokers[id as usize];
         if broker.broker_epoch != broker_epoch {
             return;
         }
         broker.last_seen = now;
-        if broker.fenced && heard >= broker.registered_at {
+        if broker.fenced && seen_version >= broker.registered_at {
             broker.fenced = false;
             self.version += 1;
             if self.leader.is_none() {

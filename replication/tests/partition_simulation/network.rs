@@ -10,7 +10,7 @@ pub(crate) const CONTROLLER: Address = u32::MAX;
 
 /// The current network conditions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Weather {
+pub(crate) struct NetworkConditions {
     pub(crate) max_delay_ms: i64,
     /// The loss rate per thousand messages.
     pub(crate) loss: u32,
@@ -19,7 +19,7 @@ pub(crate) struct Weather {
 }
 
 /// A quiet network.
-pub(crate) const CALM: Weather = Weather {
+pub(crate) const QUIET: NetworkConditions = NetworkConditions {
     max_delay_ms: 3,
     loss: 0,
     double: 0,
@@ -29,7 +29,7 @@ pub(crate) const CALM: Weather = Weather {
 #[derive(Debug)]
 pub(crate) struct Network {
     random: fastrand::Rng,
-    pub(crate) weather: Weather,
+    pub(crate) conditions: NetworkConditions,
     /// The blocked directions.
     pub(crate) cut: BTreeSet<(Address, Address)>,
     /// The arrival time of the last message in each direction.
@@ -43,7 +43,7 @@ impl Network {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: fastrand::Rng::with_seed(seed),
-            weather: CALM,
+            conditions: QUIET,
             cut: BTreeSet::new(),
             last: BTreeMap::new(),
             lost: 0,
@@ -54,24 +54,24 @@ impl Network {
 
     /// Returns zero, one or two arrival times for a message that is sent now.
     pub(crate) fn arrivals(&mut self, from: Address, to: Address, now: i64) -> Vec<i64> {
-        let weather = self.weather;
-        if self.cut.contains(&(from, to)) || self.roll(weather.loss) {
+        let conditions = self.conditions;
+        if self.cut.contains(&(from, to)) || self.roll(conditions.loss) {
             self.lost += 1;
             return Vec::new();
         }
-        let delay = self.random.i64(1..=weather.max_delay_ms);
+        let delay = self.random.i64(1..=conditions.max_delay_ms);
         let last = self.last.entry((from, to)).or_insert(0);
         let mut at = now + delay;
-        if self.random.u32(0..1000) < weather.reorder {
+        if self.random.u32(0..1000) < conditions.reorder {
             self.reordered += 1;
         } else {
             at = at.max(*last);
             *last = at;
         }
         let mut arrivals = vec![at];
-        if self.roll(weather.double) {
+        if self.roll(conditions.double) {
             self.doubled += 1;
-            arrivals.push(at + self.random.i64(0..=weather.max_delay_ms * 3));
+            arrivals.push(at + self.random.i64(0..=conditions.max_delay_ms * 3));
         }
         arrivals
     }

@@ -27,7 +27,7 @@ pub(crate) struct Node {
     pub(crate) skew_ms: i64,
     /// The broker epoch, once registered.
     pub(crate) broker_epoch: Option<u64>,
-    pub(crate) heard: u64,
+    pub(crate) seen_version: u64,
     pub(crate) replica: Option<Replica>,
     pub(crate) waiting: Vec<Waiting>,
     /// The end offset and number of the write in flight.
@@ -55,7 +55,7 @@ impl Node {
             paused_until: 0,
             skew_ms,
             broker_epoch: None,
-            heard: 0,
+            seen_version: 0,
             replica: None,
             waiting: Vec::new(),
             writing: None,
@@ -84,7 +84,7 @@ impl Node {
         self.clean = clean;
         self.boot += 1;
         self.broker_epoch = None;
-        self.heard = 0;
+        self.seen_version = 0;
         self.replica = None;
         self.waiting.clear();
         self.writing = None;
@@ -95,9 +95,14 @@ impl Node {
     }
 
     /// Starts the replica after registration.
-    pub(crate) fn begin(&mut self, broker_epoch: u64, heard: u64, settings: ReplicaSettings) {
+    pub(crate) fn begin(
+        &mut self,
+        broker_epoch: u64,
+        seen_version: u64,
+        settings: ReplicaSettings,
+    ) {
         self.broker_epoch = Some(broker_epoch);
-        self.heard = heard;
+        self.seen_version = seen_version;
         let identity = (BrokerId(self.id), BrokerEpoch(broker_epoch).into());
         self.replica = Some(Replica::new(
             identity.0,

@@ -14,7 +14,7 @@ use super::checker::{Checked, Checker, Violation, ensure};
 use super::controller::{Controller, Image};
 use super::faults::{CHOICES, Counts, Fault};
 use super::log::{Record, runs};
-use super::network::{Address, CALM, CONTROLLER, Network, Weather};
+use super::network::{Address, CONTROLLER, Network, NetworkConditions, QUIET};
 use super::node::{Node, Waiting};
 
 /// The duration of the fault phase.
@@ -47,7 +47,7 @@ enum Payload {
     },
     Heartbeat {
         broker_epoch: u64,
-        heard: u64,
+        seen_version: u64,
     },
     Image(Image),
     Alter {
@@ -108,11 +108,11 @@ enum Event {
     Consume,
     Fault,
     Restart(u32),
-    Mend {
+    HealLink {
         from: Address,
         to: Address,
     },
-    Calm,
+    EndFaults,
     Heal,
 }
 
@@ -283,10 +283,10 @@ impl World {
                 self.note(|| format!("broker {node} starts"));
                 self.node(node).up = true;
             }
-            Event::Mend { from, to } => {
+            Event::HealLink { from, to } => {
                 self.network.cut.remove(&(from, to));
             }
-            Event::Calm => self.network.weather = CALM,
+            Event::EndFaults => self.network.conditions = QUIET,
             Event::Heal => self.heal(),
             // Events of an earlier incarnation.
             Event::Written { .. }
@@ -574,7 +574,7 @@ impl World {
             let payload = match node.broker_epoch {
                 Some(broker_epoch) => Payload::Heartbeat {
                     broker_epoch,
-                    heard: node.heard,
+                    seen_version: node.seen_version,
                 },
                 None => Payload::Register {
                     boot: node.boot,
@@ -636,7 +636,7 @@ impl World {
 
     fn deliver(&mut self, from: Address, to: Address, payload: Payload) -> Checked {
         if to == CONTROLLER {
-            self.tell_controller(from, payload);
+            self.notify_controller(from, payload);
             return Ok(());
         }
         let node = &mut self.nodes[to as usize];
@@ -653,13 +653,14 @@ impl World {
                 node.begin(broker_epoch, 0, self.settings.clone());
             }
             Payload::Image(image) => {
-                let known = node.broker_epoch.zip(image.standings.get(&BrokerId(to)));
-                let mine = known.is_some_and(|(broker_epoch, standing)| {
-                    standing.broker_epoch.0 == broker_epoch
-                });
-                if mine && image.version > node.heard {
-                    node.heard = image.version;
-                    self.input(to, Input::Standings(image.standings))?;
+                let known = node
+                    .broker_epoch
+                    .zip(image.broker_statuses.get(&BrokerId(to)));
+                let mine = known
+                    .is_some_and(|(broker_epoch, status)| status.broker_epoch.0 == broker_epoch);
+                if mine && image.version > node.seen_version {
+                    node.seen_version = image.version;
+                    self.input(to, Input::BrokerStatuses(image.broker_statuses))?;
                     self.input(to, Input::Assigned(image.assignment))?;
                 }
             }
@@ -691,7 +692,7 @@ impl World {
         Ok(())
     }
 
-    fn tell_controller(&mut self, from: u32, payload: Payload) {
+    fn notify_controller(&mut self, from: u32, payload: Payload) {
         match payload {
             Payload::Register { boot, clean } => {
                 let registered = self.controller.register(from, boot, clean, self.now);
@@ -705,11 +706,11 @@ impl World {
             }
             Payload::Heartbeat {
                 broker_epoch,
-                heard,
+                seen_version,
             } => {
                 self.controller
-                    .heartbeat(from, broker_epoch, heard, self.now);
-                if heard < self.controller.version {
+                    .heartbeat(from, broker_epoch, seen_version, self.now);
+                if seen_version < self.controller.version {
                     let image = self.controller.image();
                     self.send(CONTROLLER, from, &Payload::Image(image));
                 }
@@ -812,7 +813,7 @@ impl World {
             .and_then(|replica| replica.as_leader())
             .expect("it was chosen");
         if let Some(Offset(end)) = leader.visible_end() {
-            self.checker.told_end(leader.epoch().0, end)?;
+            self.checker.check_reported_end(leader.epoch().0, end)?;
         }
         let end = leader.high_watermark().0;
         let from = self.position.max(node.log.start());
@@ -854,13 +855,13 @@ impl World {
             Fault::SlowDisk => self.node(id).disk_ms = self.random_disk_ms(),
             Fault::FullDisk => self.node(id).disk_full_until = until,
             Fault::Storm => {
-                self.network.weather = Weather {
+                self.network.conditions = NetworkConditions {
                     max_delay_ms: self.random.i64(5..120),
                     loss: self.random.u32(0..60),
                     double: self.random.u32(0..200),
                     reorder: self.random.u32(0..100),
                 };
-                self.schedule(until, Event::Calm);
+                self.schedule(until, Event::EndFaults);
             }
             Fault::MovedLeader => {
                 self.controller.move_leader();
@@ -911,7 +912,7 @@ impl World {
             .flatten()
         {
             self.network.cut.insert((from, to));
-            self.schedule(until, Event::Mend { from, to });
+            self.schedule(until, Event::HealLink { from, to });
         }
     }
 
@@ -933,7 +934,7 @@ impl World {
 
     fn heal(&mut self) {
         self.note(|| "all faults end".to_owned());
-        self.network.weather = CALM;
+        self.network.conditions = QUIET;
         self.network.cut.clear();
         for node in &mut self.nodes {
             node.up = true;

@@ -14,7 +14,7 @@ pub(crate) const BROKERS: u32 = 5;
 /// Generates the next command from this image.
 pub(crate) fn command(image: &Cluster, random: &mut fastrand::Rng) -> Command {
     if image.id().is_none() {
-        return Command::Found {
+        return Command::CreateCluster {
             cluster: CLUSTER,
             level: 1,
         };

@@ -57,8 +57,8 @@ fn members_come_and_go() {
 }
 
 #[test]
-fn voters_are_judged() {
-    all_hold(|_| Plan::nodes(3).with_voters_judged(2), 3_000..3_120);
+fn voters_change_automatically() {
+    all_hold(|_| Plan::nodes(3).with_automatic_voters(2), 3_000..3_120);
 }
 
 #[test]
@@ -156,7 +156,7 @@ mod planted {
 
     #[test]
     fn a_leaver_that_votes_is_caught() {
-        let plan = Plan::nodes(3).with_voters_judged(2);
+        let plan = Plan::nodes(3).with_automatic_voters(2);
         planted_is_caught(Planted::LeaverVotes, plan, 300);
     }
 

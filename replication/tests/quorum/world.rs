@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     voters: u32,
     spares: u32,
     /// Whether the leader changes the membership automatically and brokers are decommissioned.
-    judged: bool,
+    has_automatic_voters: bool,
     broken: Option<Broken>,
 }
 
@@ -41,7 +41,7 @@ impl Plan {
         Self {
             voters,
             spares: 0,
-            judged: false,
+            has_automatic_voters: false,
             broken: None,
         }
     }
@@ -50,10 +50,10 @@ impl Plan {
         Self { spares, ..self }
     }
 
-    pub(crate) fn with_voters_judged(self, spares: u32) -> Self {
+    pub(crate) fn with_automatic_voters(self, spares: u32) -> Self {
         Self {
             spares,
-            judged: true,
+            has_automatic_voters: true,
             ..self
         }
     }
@@ -89,7 +89,7 @@ struct Node {
     disk: Disk,
     /// `None` while the node is down.
     quorum: Option<Quorum>,
-    life: u64,
+    incarnation: u64,
     image: Cluster,
     tick_at: Option<i64>,
     written_at: i64,
@@ -124,7 +124,7 @@ impl World {
         world.run_until(FAULTY_MS)?;
         world.heal()?;
         world.run_until(FAULTY_MS + HEALING_MS)?;
-        if world.plan.judged {
+        if world.plan.has_automatic_voters {
             world.settle_voters()?;
         }
         world.settle()?;
@@ -176,7 +176,7 @@ impl World {
             let node = Node {
                 disk: Disk::holding(recovered.clone()),
                 quorum: None,
-                life: 0,
+                incarnation: 0,
                 image: Cluster::default(),
                 tick_at: None,
                 written_at: 0,
@@ -215,9 +215,9 @@ impl World {
                 let message = Message::from_bytes(&bytes.into()).expect("it was encoded here");
                 self.input(to, Input::Message(message))
             }
-            Event::Written(id, life) => {
+            Event::Written(id, incarnation) => {
                 let node = self.node(id);
-                if node.life != life {
+                if node.incarnation != incarnation {
                     return Ok(());
                 }
                 match node.disk.complete() {
@@ -225,10 +225,10 @@ impl World {
                     None => Ok(()),
                 }
             }
-            Event::Tick(id, life) => {
+            Event::Tick(id, incarnation) => {
                 let now = self.now;
                 let node = self.node(id);
-                if node.life != life || node.tick_at != Some(now) {
+                if node.incarnation != incarnation || node.tick_at != Some(now) {
                     return Ok(());
                 }
                 node.tick_at = None;
@@ -290,8 +290,8 @@ impl World {
             .is_none_or(|planned| planned > at || planned < now)
         {
             node.tick_at = Some(at);
-            let life = node.life;
-            self.after(at - now, Event::Tick(id, life));
+            let incarnation = node.incarnation;
+            self.after(at - now, Event::Tick(id, incarnation));
         }
     }
 
@@ -308,8 +308,8 @@ impl World {
                 node.disk.submit(write);
                 // Writes complete in order, regardless of their delays.
                 node.written_at = node.written_at.max(now + delay);
-                let (at, life) = (node.written_at, node.life);
-                self.after(at - now, Event::Written(id, life));
+                let (at, incarnation) = (node.written_at, node.incarnation);
+                self.after(at - now, Event::Written(id, incarnation));
                 if self.plan.broken == Some(Broken::PersistsLater) {
                     self.inbox.push_back((id, Input::Persisted(number)));
                 }
@@ -430,7 +430,7 @@ impl World {
         self.crashes += 1;
         let node = self.node(id);
         node.quorum = None;
-        node.life += 1;
+        node.incarnation += 1;
         self.after(down_for, Event::Restart(id));
     }
 
@@ -482,22 +482,22 @@ impl World {
         let Some(leader) = self.leader() else {
             return Ok(());
         };
-        if self.plan.judged {
-            return self.judge_members(leader);
+        if self.plan.has_automatic_voters {
+            return self.adjust_members(leader);
         }
-        let whom = self.pick();
+        let target = self.pick();
         let change = match self.random.u32(..6) {
-            0..=1 => MembershipChange::AddLearner(whom),
-            2..=3 => MembershipChange::Promote(whom),
-            4 => MembershipChange::Demote(whom),
-            _ => MembershipChange::Remove(whom),
+            0..=1 => MembershipChange::AddLearner(target),
+            2..=3 => MembershipChange::Promote(target),
+            4 => MembershipChange::Demote(target),
+            _ => MembershipChange::Remove(target),
         };
         let id = self.number();
         self.input(leader, Input::ChangeMembership { id, change })
     }
 
     /// Runs the leader's automatic membership changes.
-    fn judge_members(&mut self, leader: BrokerId) -> Result<(), String> {
+    fn adjust_members(&mut self, leader: BrokerId) -> Result<(), String> {
         let node = &self.nodes[&leader];
         let status = node.quorum.as_ref().expect("it leads").status();
         let voters = Voters::new(VoterSettings::default());
@@ -515,7 +515,7 @@ impl World {
     fn settle_voters(&mut self) -> Result<(), String> {
         for _ in 0..40 {
             if let Some(leader) = self.leader() {
-                self.judge_members(leader)?;
+                self.adjust_members(leader)?;
             }
             self.run_until(self.now + 100)?;
         }
@@ -555,7 +555,7 @@ impl World {
         // Use a possibly stale image.
         let seen = self.pick();
         let image = self.node(seen).image.clone();
-        let command = match self.plan.judged && self.random.u32(..12) == 0 {
+        let command = match self.plan.has_automatic_voters && self.random.u32(..12) == 0 {
             true => load::cordon(&mut self.random),
             false => load::command(&image, &mut self.random),
         };

@@ -81,7 +81,7 @@ impl Machine {
         let before = self.state.clone();
         let index = Index(self.state.applied().0 + 1);
         match self.state.apply(index, command) {
-            Ok(applied) => self.told(&applied),
+            Ok(applied) => self.format_changes(&applied),
             Err(refusal) => {
                 let same = before.topics().eq(self.state.topics())
                     && before.brokers().eq(self.state.brokers());
@@ -91,7 +91,7 @@ impl Machine {
         }
     }
 
-    fn told(&self, applied: &Applied) -> Vec<String> {
+    fn format_changes(&self, applied: &Applied) -> Vec<String> {
         let mut lines = match &applied.answer {
             CommandResult::Done => Vec::new(),
             CommandResult::Partitions(outcomes) => {
@@ -128,22 +128,22 @@ impl Machine {
     fn command(&mut self, words: &[&str]) -> Result<Command, millrace_replication::Refusal> {
         let rest = words.get(2..).unwrap_or_default();
         Ok(match *words {
-            ["found"] => Command::Found {
+            ["found"] => Command::CreateCluster {
                 cluster: ClusterId([1; 16]),
                 level: 1,
             },
             ["register", broker, ..] => Command::Register(registration(id(broker), rest)),
             ["unfence", broker] => Command::Unfence {
                 broker: id(broker),
-                epoch: self.life(id(broker)),
+                epoch: self.broker_epoch(id(broker)),
             },
             ["fence", broker] => Command::Fence {
                 broker: id(broker),
-                epoch: self.life(id(broker)),
+                epoch: self.broker_epoch(id(broker)),
             },
             ["stop", broker] => Command::BeginShutdown {
                 broker: id(broker),
-                epoch: self.life(id(broker)),
+                epoch: self.broker_epoch(id(broker)),
             },
             [word @ ("cordon" | "uncordon"), broker] => Command::Cordon {
                 broker: id(broker),
@@ -208,7 +208,7 @@ impl Machine {
             ["lost", log, broker] => self.report(ReplicaReport::Lost, log, broker),
             ["producer-ids", broker] => Command::AllocateProducerIds {
                 broker: id(broker),
-                epoch: self.life(id(broker)),
+                epoch: self.broker_epoch(id(broker)),
             },
             ["level", level] => Command::SetFeatureLevel {
                 level: level.parse().unwrap(),
@@ -244,15 +244,15 @@ impl Machine {
         let now = self.state.partition(log).cloned().unwrap_or_default();
         let broker = value(words, "by").map_or(now.leader.unwrap_or_default(), id);
         let number = |name: &str| value(words, name).map(|text| text.parse::<u32>().unwrap());
-        let life = value(words, "life").map(|text| {
+        let broker_epoch = value(words, "life").map(|text| {
             let (broker, epoch) = text.split_once(':').unwrap();
             (id(broker), BrokerEpoch(epoch.parse().unwrap()))
         });
         let member = |broker: BrokerId| InSyncMember {
             broker,
-            epoch: match life {
+            epoch: match broker_epoch {
                 Some((other, epoch)) if other == broker => epoch,
-                _ => self.life(broker),
+                _ => self.broker_epoch(broker),
             },
         };
         let in_sync = brokers(value(words, "isr").unwrap());
@@ -262,7 +262,7 @@ impl Machine {
         };
         Command::AlterPartitions {
             broker,
-            epoch: self.life(broker),
+            epoch: self.broker_epoch(broker),
             partitions: vec![AlterPartition {
                 log,
                 leader_epoch: number("leader-epoch").map_or(now.leader_epoch, LeaderEpoch),
@@ -279,7 +279,7 @@ impl Machine {
         let epoch = value(words, "leader-epoch").map(|text| LeaderEpoch(text.parse().unwrap()));
         Command::ResignLeaders {
             broker,
-            epoch: self.life(broker),
+            epoch: self.broker_epoch(broker),
             partitions: vec![Resignation {
                 log,
                 leader_epoch: epoch.unwrap_or(now.leader_epoch),
@@ -291,12 +291,12 @@ impl Machine {
         Command::ReportReplicas {
             report,
             broker: id(broker),
-            epoch: self.life(id(broker)),
+            epoch: self.broker_epoch(id(broker)),
             partitions: vec![self.log(partition)],
         }
     }
 
-    fn life(&self, broker: BrokerId) -> BrokerEpoch {
+    fn broker_epoch(&self, broker: BrokerId) -> BrokerEpoch {
         let known = self.state.broker(broker);
         known.map_or(BrokerEpoch(0), |known| known.epoch)
     }

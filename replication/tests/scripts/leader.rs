@@ -30,7 +30,7 @@ pub(crate) struct Machine {
     replicas: BTreeSet<BrokerId>,
     /// The last session of each follower.
     sessions: BTreeMap<BrokerId, SessionId>,
-    standings: BTreeMap<BrokerId, BrokerStatus>,
+    broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
     now: Timestamp,
 }
 
@@ -69,12 +69,12 @@ impl Machine {
         self.replicas = brokers(value(words, "replicas").unwrap());
         self.sessions.clear();
         self.now = Timestamp(0);
-        let standing = BrokerStatus {
+        let status = BrokerStatus {
             broker_epoch: BrokerEpoch(1),
             eligible: true,
             has_disk_fault: false,
         };
-        self.standings = self.replicas.iter().map(|id| (*id, standing)).collect();
+        self.broker_statuses = self.replicas.iter().map(|id| (*id, status)).collect();
         let leadership = Leadership {
             broker: BrokerId(1),
             broker_epoch: BrokerEpoch(1),
@@ -84,7 +84,7 @@ impl Machine {
                 in_sync: brokers(value(words, "isr").unwrap()),
                 partition_epoch: PartitionEpoch(0),
             },
-            standings: self.standings.clone(),
+            broker_statuses: self.broker_statuses.clone(),
             high_watermark: Offset(number("hw")),
         };
         let settings = ReplicaSettings {
@@ -164,14 +164,14 @@ impl Machine {
                 ),
             },
             ["stand", broker, ..] => {
-                let standing = BrokerStatus {
+                let status = BrokerStatus {
                     broker_epoch: BrokerEpoch(number(value(words, "life").unwrap())),
                     eligible: !words.contains(&"fenced"),
                     has_disk_fault: words.contains(&"disk-fault"),
                 };
-                self.standings
-                    .insert(BrokerId(broker.parse().unwrap()), standing);
-                LeaderInput::Standings(self.standings.clone())
+                self.broker_statuses
+                    .insert(BrokerId(broker.parse().unwrap()), status);
+                LeaderInput::BrokerStatuses(self.broker_statuses.clone())
             }
             ["lossy", broker, ..] => LeaderInput::LossyLink(BrokerId(broker.parse().unwrap())),
             ["tick", now] => {

@@ -19,7 +19,7 @@ use millrace_replication::partition::{
 use super::leader::{brokers, show_message};
 use super::{Scripted, value};
 
-const LIFE: BrokerEpoch = BrokerEpoch(7);
+const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(7);
 
 #[derive(Default)]
 pub(crate) struct Machine {
@@ -96,7 +96,12 @@ impl Machine {
             subscribe_timeout_ms: 100,
             catch_up_lag: 100,
         };
-        self.replica = Some(Replica::new(BrokerId(2), LIFE.into(), log, settings));
+        self.replica = Some(Replica::new(
+            BrokerId(2),
+            BROKER_EPOCH.into(),
+            log,
+            settings,
+        ));
     }
 
     fn input(&mut self, words: &[&str]) -> Input {
@@ -133,7 +138,7 @@ impl Machine {
         };
         let number = named("session").unwrap_or(self.session);
         let session = SessionId {
-            broker_epoch: LIFE,
+            broker_epoch: BROKER_EPOCH,
             number,
         };
         Input::Follower(FollowerInput::Message { session, message })
@@ -167,7 +172,7 @@ impl Machine {
                 accepted: Offset(number(end)),
             }),
             ["lost"] => Input::Follower(FollowerInput::StreamLost(SessionId {
-                broker_epoch: LIFE,
+                broker_epoch: BROKER_EPOCH,
                 number: self.session,
             })),
             ["resubscribe"] => Input::Follower(FollowerInput::Resubscribe),

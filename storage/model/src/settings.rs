@@ -166,8 +166,8 @@ impl TopicSettings {
     }
 
     fn reported(&self, setting: &SettingDefinition) -> String {
-        let asked = self.asked.get(setting.name);
-        asked.cloned().unwrap_or_else(|| (setting.show)(self))
+        let requested = self.asked.get(setting.name);
+        requested.cloned().unwrap_or_else(|| (setting.show)(self))
     }
 
     /// Returns the name and value of every setting, sorted by name.

@@ -50,7 +50,7 @@ fn checking_assigning_and_reading_a_frame_allocates_nothing() {
 }
 
 #[test]
-fn what_a_header_declares_is_not_allocated() {
+fn declared_lengths_are_not_allocated() {
     // A block of 6 bytes that declares 2^29.
     let xerial = b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x06";
     let snappy = [&xerial[..], &[0x80, 0x80, 0x80, 0x80, 0x02, 0]].concat();

@@ -21,11 +21,11 @@ fn stored(records: &[Owned], spec: &BatchSpec, base: u64) -> Vec<u8> {
 
 /// Keeps the records whose offsets match the predicate.
 fn filter(by: &mut FrameFilter, frame: &Frame<'_>, stays: impl Fn(u64) -> bool) -> Filtered {
-    let judged = by.filter(frame, |records, judged| {
-        judged.extend(records.map(|record| stays(record.unwrap().offset.0)));
+    let retained = by.filter(frame, |records, retained| {
+        retained.extend(records.map(|record| stays(record.unwrap().offset.0)));
         Ok(())
     });
-    judged.unwrap()
+    retained.unwrap()
 }
 
 fn check(bytes: &[u8]) -> Frame<'_> {
@@ -33,7 +33,7 @@ fn check(bytes: &[u8]) -> Frame<'_> {
 }
 
 #[test]
-fn what_stays_is_as_it_was() {
+fn retained_records_are_unchanged() {
     let (mut rng, mut by) = (Rng::with_seed(1), FrameFilter::default());
     for compression in Compression::ALL {
         for _ in 0..50 {
@@ -71,7 +71,7 @@ fn what_stays_is_as_it_was() {
 }
 
 #[test]
-fn what_does_not_compress_is_stored_as_it_is() {
+fn incompressible_records_are_stored_uncompressed() {
     let mut records = random_records(&mut Rng::with_seed(2), false);
     records.truncate(2);
     records[0].value = Some(b"v".to_vec());

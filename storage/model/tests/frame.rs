@@ -20,7 +20,7 @@ fn stored(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
 }
 
 #[test]
-fn frames_read_back_whatever_the_compression() {
+fn frames_read_back_with_any_compression() {
     for compression in Compression::ALL {
         for seed in 0..100 {
             let mut rng = Rng::with_seed(seed);
@@ -74,7 +74,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn every_truncation_is_refused_and_says_what_is_needed() {
+fn every_truncation_is_refused_with_the_needed_length() {
     let bytes = stored(
         &random_records(&mut Rng::with_seed(4), true),
         &BatchSpec::default(),
@@ -117,7 +117,7 @@ fn a_stored_frame_names_its_offset_and_epoch_twice() {
 }
 
 #[test]
-fn a_produced_frame_stands_alone() {
+fn a_produced_frame_is_self_contained() {
     let records = random_records(&mut Rng::with_seed(7), true);
     let mut bytes = frame_of(&records, &BatchSpec::default());
     let frame_len = bytes.len();

@@ -13,8 +13,8 @@ use support::{batch_of, fill, random_records, random_spec};
 const ROUNDS: usize = 30_000;
 
 fn rounds() -> usize {
-    let asked = std::env::var("MILLRACE_FUZZ_ROUNDS").ok();
-    asked.map_or(ROUNDS, |rounds| rounds.parse().unwrap())
+    let from_env = std::env::var("MILLRACE_FUZZ_ROUNDS").ok();
+    from_env.map_or(ROUNDS, |rounds| rounds.parse().unwrap())
 }
 
 /// Flips, overwrites, cuts, repeats or exchanges a few bytes.

@@ -56,7 +56,7 @@ fn a_good_batch_is_taken() {
 }
 
 #[test]
-fn attributes_of_brokers_and_of_nobody_are_refused() {
+fn broker_only_and_unknown_attributes_are_refused() {
     for bit in 4..16 {
         let attributes: u16 = 1 << bit;
         let error = refusal(ATTRIBUTES, &attributes.to_be_bytes());
@@ -177,7 +177,7 @@ fn timestamps_keep_within_their_bounds() {
 }
 
 #[test]
-fn the_largest_timestamp_is_that_of_the_records_whatever_the_header_says() {
+fn the_max_timestamp_comes_from_the_records_not_the_header() {
     let seed = LOG.checksum_seed();
     let right = batch_at(&[NOW.0 - 5, NOW.0 + 60, NOW.0]);
     let stored = |batch: &[u8]| {
@@ -201,15 +201,15 @@ fn the_largest_timestamp_is_that_of_the_records_whatever_the_header_says() {
 }
 
 #[test]
-fn who_claims_to_tell_the_time_of_the_append_is_told_as_kafka_does() {
+fn a_client_that_claims_log_append_time_gets_the_kafka_error() {
     let claims = |timestamps: &[i64]| patched(batch_at(timestamps), ATTRIBUTES, &[0, 8]);
-    let broker_tells = ProduceLimits {
+    let log_append_time = ProduceLimits {
         timestamp_type: TimestampType::LogAppendTime,
         ..limits()
     };
     let code = |batch: &[u8], limits| produce(batch, limits).unwrap_err().code();
     let dated = claims(&[NOW.0]);
-    assert_eq!(code(&dated, &broker_tells), ErrorCode::InvalidTimestamp);
+    assert_eq!(code(&dated, &log_append_time), ErrorCode::InvalidTimestamp);
     assert_eq!(code(&claims(&[-1]), &limits()), ErrorCode::InvalidTimestamp);
     let (seed, mut room) = (LOG.checksum_seed(), room_for(&dated));
     let frame = ProducedFrame::check_batch(&mut room, dated.len(), seed, &limits(), NOW);

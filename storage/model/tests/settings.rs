@@ -141,7 +141,7 @@ fn delays_are_limited_to_a_year_and_exclude_write_caching() {
 }
 
 #[test]
-fn overrides_stand_on_the_given_defaults() {
+fn overrides_apply_over_the_given_defaults() {
     let defaults = resolve(&[("retention.ms", "5"), ("segment.ms", "6")]).unwrap();
     let overrides = [("retention.ms".to_owned(), "7".to_owned())];
     let settings = TopicSettings::resolve(&defaults, &overrides).unwrap();
@@ -149,7 +149,7 @@ fn overrides_stand_on_the_given_defaults() {
 }
 
 #[test]
-fn refusals_say_what_would_be_right() {
+fn refusals_describe_valid_values() {
     let refused = [
         (
             "retention.mz",
@@ -261,7 +261,7 @@ fn a_record_may_be_compacted_when_it_has_to_be() {
 
 #[test]
 fn values_are_kept_as_kafka_writes_them() {
-    for (name, typed, told) in [
+    for (name, typed, expected) in [
         ("retention.ms", "7 days", "604800000"),
         ("retention.bytes", " 1GB", "1073741824"),
         ("retention.bytes", "-5", "-5"),
@@ -280,18 +280,21 @@ fn values_are_kept_as_kafka_writes_them() {
     ] {
         assert_eq!(
             TopicSettings::canonical(name, typed).unwrap(),
-            told,
+            expected,
             "{typed}"
         );
         let settings = resolve(&[(name, typed)]).unwrap();
         let shown = settings.entries();
-        assert!(shown.contains(&(name, told.to_owned())), "{name}={typed}");
+        assert!(
+            shown.contains(&(name, expected.to_owned())),
+            "{name}={typed}"
+        );
     }
     assert!(TopicSettings::canonical("retention.hours", "1").is_err());
 }
 
 #[test]
-fn what_is_set_back_is_no_longer_told() {
+fn a_reset_setting_is_no_longer_listed() {
     let mut settings = resolve(&[("segment.bytes", "1000"), ("preallocate", "true")]).unwrap();
     settings.set("segment.bytes", "128MiB").unwrap();
     settings.set("preallocate", "false").unwrap();

@@ -88,43 +88,43 @@ fn transactional(producer: Option<ProducerStamp>) -> Vec<u8> {
 }
 
 /// Validates a batch with and without a frame. The results must match.
-fn judge(batch: &[u8], transactions: Transactions) -> Result<(), ProduceError> {
+fn validate(batch: &[u8], transactions: Transactions) -> Result<(), ProduceError> {
     let (seed, limits) = (
         LOG.checksum_seed(),
         TopicSettings::default().produce_limits(),
     );
     let mut frame = frame_for_batch(LOG, batch).unwrap();
-    let judged = ProducedFrame::check_with(&mut frame, seed, &limits, NOW, transactions);
-    let judged = judged.map(|_| ());
+    let result = ProducedFrame::check_with(&mut frame, seed, &limits, NOW, transactions);
+    let result = result.map(|_| ());
     let mut room = vec![0; frame_len_for(batch.len()).unwrap()];
     room[FRAME_HEADER_LEN..][..batch.len()].copy_from_slice(batch);
     let len = batch.len();
     let alone = ProducedFrame::check_batch_with(&mut room, len, seed, &limits, NOW, transactions);
-    assert_eq!(alone.map(|_| ()), judged);
-    judged
+    assert_eq!(alone.map(|_| ()), result);
+    result
 }
 
 #[test]
-fn transactional_batches_are_taken_by_who_serves_them() {
+fn transactional_batches_are_accepted_where_transactions_are_enabled() {
     let stamp = ProducerStamp {
         id: ProducerId(5),
         epoch: ProducerEpoch(0),
         base_sequence: Sequence(0),
     };
     let batch = transactional(Some(stamp));
-    assert_eq!(judge(&batch, Transactions::Served), Ok(()));
-    let refused = judge(&batch, Transactions::Refused).unwrap_err();
+    assert_eq!(validate(&batch, Transactions::Served), Ok(()));
+    let refused = validate(&batch, Transactions::Refused).unwrap_err();
     assert!(matches!(refused, ProduceError::Attribute(_)), "{refused}");
     let plain = batch_of(
         &random_records(&mut fastrand::Rng::with_seed(4), true),
         &BatchSpec::default(),
     );
-    assert_eq!(judge(&plain, Transactions::Served), Ok(()));
+    assert_eq!(validate(&plain, Transactions::Served), Ok(()));
 }
 
 #[test]
-fn nobody_ends_a_transaction_without_a_producer() {
-    let refused = judge(&transactional(None), Transactions::Served).unwrap_err();
+fn a_marker_needs_a_producer() {
+    let refused = validate(&transactional(None), Transactions::Served).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::InvalidRecord);
     assert!(
         matches!(refused, ProduceError::Producer { .. }),
@@ -140,6 +140,6 @@ fn a_client_sends_no_marker() {
         NOW,
         LOG.checksum_seed(),
     );
-    let refused = judge(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Served);
+    let refused = validate(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Served);
     assert_eq!(refused, Err(ProduceError::Attribute("control")));
 }

@@ -6,28 +6,28 @@
 //! | `plan` | chooses which segments to compact, and when |
 //! | `keys` | maps each key to its latest offset |
 //! | `key_scan` | fills that map from frames |
-//! | `judge` | decides which records to retain |
+//! | `record_filter` | decides which records to retain |
 //! | `transactions` | tracks aborted records and the markers that are still needed |
-//! | `sieve` | filters one frame |
+//! | `frame_cleaner` | filters one frame |
 //! | `rewriter` | builds a segment from the retained frames |
 //! | `ranges` | applies the same rules to frames that are stored outside the log |
 
-mod judge;
+mod frame_cleaner;
 mod key_scan;
 mod keys;
 mod plan;
 mod ranges;
+mod record_filter;
 mod rewriter;
-mod sieve;
 mod transactions;
 
-pub(crate) use judge::RecordFilter;
+pub(crate) use frame_cleaner::{FilteredFrame, FrameCleaner};
 pub(crate) use key_scan::KeyMapBuilder;
 pub(crate) use keys::NewestOffsets;
 pub(crate) use plan::{Scope, SegmentInfo, next_look, scope};
 pub use ranges::{CleanedRange, RangeCleaner, RangeScan, TombstoneRules};
+pub(crate) use record_filter::RecordFilter;
 pub(crate) use rewriter::{NewestBatches, RewriteContext, Rewriter};
-pub(crate) use sieve::{FilteredFrame, FrameCleaner};
 pub(crate) use transactions::{Aborted, Unfinished};
 
 use std::cmp::Ordering;

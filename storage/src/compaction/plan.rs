@@ -99,14 +99,14 @@ pub(crate) fn next_look(
         Timestamp(time.0.saturating_add(ms))
     };
     let dirty = segments.filter(|segment| segment.sealed && !segment.is_clean());
-    let looks = dirty.flat_map(|segment| {
+    let due_times = dirty.flat_map(|segment| {
         let young_until = after(segment.youngest, settings.min_compaction_lag_ms);
         [
             young_until,
             after(segment.created, settings.max_compaction_lag_ms),
         ]
     });
-    looks.filter(|at| *at > now).min()
+    due_times.filter(|at| *at > now).min()
 }
 
 impl Scope {
@@ -146,7 +146,11 @@ mod tests {
         (0..count).map(segment).collect()
     }
 
-    fn judge(log: Vec<SegmentInfo>, settings: &TopicSettings, bounds: (u64, u64)) -> Option<Scope> {
+    fn evaluate(
+        log: Vec<SegmentInfo>,
+        settings: &TopicSettings,
+        bounds: (u64, u64),
+    ) -> Option<Scope> {
         let (start, compact_below) = bounds;
         let (start, compact_below) = (Offset(start), Offset(compact_below));
         scope(
@@ -159,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_committed_and_not_deleted_is_in_scope() {
+    fn sealed_committed_undeleted_segments_are_in_scope() {
         let settings = TopicSettings::default();
-        let range = |bounds| judge(log(5, 0), &settings, bounds).map(|scope| scope.segments);
+        let range = |bounds| evaluate(log(5, 0), &settings, bounds).map(|scope| scope.segments);
         assert_eq!(range((0, 1000)), Some(0..4));
         assert_eq!(range((10, 1000)), Some(1..4));
         assert_eq!(range((9, 29)), Some(0..2));
@@ -171,13 +175,13 @@ mod tests {
     #[test]
     fn the_dirty_part_follows_the_clean_one() {
         let settings = TopicSettings::default();
-        let scope = judge(log(5, 25), &settings, (0, 1000)).unwrap();
+        let scope = evaluate(log(5, 25), &settings, (0, 1000)).unwrap();
         assert_eq!((scope.segments.clone(), scope.clean), (0..4, 2));
         assert_eq!(scope.dirty_from, Offset(25), "a pass ended inside of it");
         assert_eq!((scope.due.clean_bytes, scope.due.dirty_bytes), (200, 200));
         assert!(!scope.is_due(&settings));
-        assert!(judge(log(5, 15), &settings, (0, 1000)).is_some_and(|s| s.is_due(&settings)));
-        assert_eq!(judge(log(5, 40), &settings, (0, 1000)), None);
+        assert!(evaluate(log(5, 15), &settings, (0, 1000)).is_some_and(|s| s.is_due(&settings)));
+        assert_eq!(evaluate(log(5, 40), &settings, (0, 1000)), None);
     }
 
     #[test]
@@ -186,7 +190,7 @@ mod tests {
             min_compaction_lag_ms: 85,
             ..TopicSettings::default()
         };
-        let scope = judge(log(5, 0), &settings, (0, 1000)).unwrap();
+        let scope = evaluate(log(5, 0), &settings, (0, 1000)).unwrap();
         assert_eq!(scope.segments, 0..2);
     }
 
@@ -197,7 +201,7 @@ mod tests {
                 max_compaction_lag_ms,
                 ..TopicSettings::default()
             };
-            let scope = judge(log(5, 30), &settings, (0, 1000)).unwrap();
+            let scope = evaluate(log(5, 30), &settings, (0, 1000)).unwrap();
             (scope.due.max_lag, scope.is_due(&settings))
         };
         assert_eq!(due(71), (false, false));

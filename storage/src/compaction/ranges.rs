@@ -78,7 +78,7 @@ impl RangeScan {
     #[must_use]
     pub fn finish(self, rules: TombstoneRules) -> RangeCleaner {
         RangeCleaner(FrameCleaner {
-            judge: RecordFilter {
+            record_filter: RecordFilter {
                 newest: self.keys.newest,
                 covered_to: self.end,
                 tombstones_from: rules.kept_from,

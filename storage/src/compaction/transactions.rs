@@ -41,10 +41,10 @@ impl Aborted {
         if !header.attributes.is_transactional() || header.attributes.is_control() {
             return None;
         }
-        let begun = |aborted: &AbortedTransaction| {
+        let key = |aborted: &AbortedTransaction| {
             (aborted.producer, aborted.first) <= (header.producer_id, base)
         };
-        let behind = self.by_producer.partition_point(begun);
+        let behind = self.by_producer.partition_point(key);
         let last = behind.checked_sub(1).map(|last| self.by_producer[last]);
         last.filter(|last| last.producer == header.producer_id && base < last.marker)
     }

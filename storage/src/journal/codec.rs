@@ -302,8 +302,8 @@ impl JournalWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalRun {
     pub(crate) log: LogId,
-    /// The log's life (its journal generation); see [`crate::start_file`]. Never 0.
-    pub(crate) life: u32,
+    /// The log's journal generation; see [`crate::start_file`]. Never 0.
+    pub(crate) generation: u32,
     /// Offset of the first record.
     pub(crate) base: Offset,
     /// Offset after the last record.
@@ -319,7 +319,7 @@ impl JournalRun {
         let mut out = [0; HEADER_LEN];
         out[8..24].copy_from_slice(&self.log.topic.0);
         out[24..28].copy_from_slice(&self.log.partition.0.to_le_bytes());
-        out[28..32].copy_from_slice(&self.life.to_le_bytes());
+        out[28..32].copy_from_slice(&self.generation.to_le_bytes());
         out[32..40].copy_from_slice(&self.base.0.to_le_bytes());
         out[40..48].copy_from_slice(&self.next.0.to_le_bytes());
         out[48..56].copy_from_slice(&self.in_log.0.to_le_bytes());
@@ -337,11 +337,11 @@ impl JournalRun {
             topic: TopicId(topic),
             partition: PartitionId(from.u32()?),
         };
-        let life = from.u32()?;
+        let generation = from.u32()?;
         let (base, next) = (Offset(from.u64()?), Offset(from.u64()?));
         let in_log = Offset(from.u64()?);
         let len = from.u32()? as usize;
-        let is_sound = life != 0 && in_log <= base && base < next;
+        let is_sound = generation != 0 && in_log <= base && base < next;
         if !is_sound || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
             return Err(DecodeError::Content("invalid run header"));
         }
@@ -350,7 +350,7 @@ impl JournalRun {
         }
         let run = Self {
             log,
-            life,
+            generation,
             base,
             next,
             in_log,
@@ -388,7 +388,7 @@ mod tests {
                 topic: TopicId([9; 16]),
                 partition: PartitionId(3),
             },
-            life: 7,
+            generation: 7,
             base: Offset(10),
             next: Offset(12),
             in_log: Offset(8),

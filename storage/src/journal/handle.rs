@@ -152,9 +152,10 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
-    pub(crate) fn opened(&self, id: LogId, life: u32, in_log: Offset) -> Arc<LogProgress> {
-        let mark = self.core.queue().held.opened(id, life, in_log);
+    /// Records that the log `id` is open in `generation`, with everything below `in_log` in its
+    /// files.
+    pub(crate) fn opened(&self, id: LogId, generation: u32, in_log: Offset) -> Arc<LogProgress> {
+        let mark = self.core.queue().held.opened(id, generation, in_log);
         self.logs.borrow_mut().insert(id, Arc::clone(&mark));
         mark
     }
@@ -184,7 +185,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Whether the log has needed runs from any life.
+    /// Whether the log has needed runs from any generation.
     pub(crate) fn has(&self, id: LogId) -> bool {
         self.core.queue().held.has(id)
     }
@@ -216,11 +217,11 @@ impl<D: Disk> Journal<D> {
         self.core.queue().held.last_generation(id)
     }
 
-    /// Returns the runs of a log in `life`, sorted by offset.
-    pub(crate) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
+    /// Returns the runs of a log in `generation`, sorted by offset.
+    pub(crate) fn runs_of(&self, id: LogId, generation: u32) -> Vec<FoundRun> {
         // The search blocks other shards, and a log without an entry has no runs.
         match self.logs.borrow().contains_key(&id) {
-            true => self.core.queue().held.runs_of(id, life),
+            true => self.core.queue().held.runs_of(id, generation),
             false => Vec::new(),
         }
     }

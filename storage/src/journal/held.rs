@@ -1,7 +1,7 @@
 //! Tracks the journal runs that logs may still need, oldest first. Does no I/O.
 //!
 //! **Invariant:** a run is needed until it is durable in its log's own files, or the log has begun
-//! another life.
+//! another generation.
 //!
 //! A run is *stuck* if its log is closed or broken and therefore cannot flush it. A stuck run is
 //! rewritten at the journal's head when its chunk is due for reuse ([`super::carry`]).
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The life of a log that has not been opened. All of its runs are needed.
+/// The generation of a log that has not been opened. All of its runs are needed.
 const UNOPENED: u64 = u64::MAX;
 
 /// The capacity that a log's list of runs keeps after a flush.
@@ -24,11 +24,11 @@ const KEPT_RUNS: usize = 16;
 
 /// A log's progress, which determines which of its runs are still needed.
 ///
-/// Only the log's shard changes it. It holds the journal's lock to change the life or to add a
-/// reader. For all other changes, an outdated value only keeps a run in its place for longer.
+/// Only the log's shard changes it. It holds the journal's lock to change the generation or to add
+/// a reader. For all other changes, an outdated value only keeps a run in its place for longer.
 #[derive(Debug)]
 pub(crate) struct LogProgress {
-    life: AtomicU64,
+    generation: AtomicU64,
     in_log: AtomicU64,
     is_stuck: AtomicBool,
     /// The number of tasks that are reading the log's runs in place.
@@ -41,7 +41,7 @@ pub(crate) struct LogProgress {
 
 #[derive(Debug)]
 struct RunSize {
-    life: u32,
+    generation: u32,
     len: u32,
     next: Offset,
 }
@@ -51,7 +51,7 @@ impl LogProgress {
     pub(crate) fn reached(&self, end: Offset) {
         self.in_log.store(end.0, SeqCst);
         let mut runs = self.runs();
-        runs.retain(|run| self.needs(run.life, run.next));
+        runs.retain(|run| self.needs(run.generation, run.next));
         runs.shrink_to(KEPT_RUNS);
     }
 
@@ -63,8 +63,17 @@ impl LogProgress {
 
     /// Counts a new run of the log.
     pub(super) fn hold(&self, found: &FoundRun) {
-        let (JournalRun { life, next, .. }, len) = (found.run, found.len() as u32);
-        self.runs().push(RunSize { life, len, next });
+        let (
+            JournalRun {
+                generation, next, ..
+            },
+            len,
+        ) = (found.run, found.len() as u32);
+        self.runs().push(RunSize {
+            generation,
+            len,
+            next,
+        });
     }
 
     /// Returns the size of the needed frames in bytes.
@@ -74,12 +83,12 @@ impl LogProgress {
 
     /// Whether the log was opened since the journal was.
     pub(super) fn was_opened(&self) -> bool {
-        self.life.load(SeqCst) != UNOPENED
+        self.generation.load(SeqCst) != UNOPENED
     }
 
-    fn needs(&self, life: u32, next: Offset) -> bool {
-        let own = self.life.load(SeqCst);
-        own == UNOPENED || own == u64::from(life) && self.in_log.load(SeqCst) < next.0
+    fn needs(&self, generation: u32, next: Offset) -> bool {
+        let own = self.generation.load(SeqCst);
+        own == UNOPENED || own == u64::from(generation) && self.in_log.load(SeqCst) < next.0
     }
 
     fn runs(&self) -> MutexGuard<'_, Vec<RunSize>> {
@@ -110,7 +119,7 @@ struct PendingWrite {
 impl PendingWrite {
     fn needed(&self) -> impl Iterator<Item = &HeldRun> {
         let runs = self.runs.iter();
-        runs.filter(|(run, mark)| mark.needs(run.run.life, run.run.next))
+        runs.filter(|(run, mark)| mark.needs(run.run.generation, run.run.next))
     }
 
     /// Returns the blocks required to rewrite the needed runs of this write.
@@ -155,7 +164,7 @@ impl PendingRuns {
     fn mark(&mut self, id: LogId) -> Arc<LogProgress> {
         let mark = self.marks.entry(id).or_insert_with(|| {
             Arc::new(LogProgress {
-                life: AtomicU64::new(UNOPENED),
+                generation: AtomicU64::new(UNOPENED),
                 in_log: AtomicU64::new(0),
                 is_stuck: AtomicBool::new(true),
                 readers: AtomicU32::new(0),
@@ -173,10 +182,16 @@ impl PendingRuns {
         Reading(mark)
     }
 
-    /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
-    pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Arc<LogProgress> {
+    /// Records that the log `id` is open in `generation`, with everything below `in_log` in its
+    /// files.
+    pub(super) fn opened(
+        &mut self,
+        id: LogId,
+        generation: u32,
+        in_log: Offset,
+    ) -> Arc<LogProgress> {
         let mark = self.mark(id);
-        mark.life.store(life.into(), SeqCst);
+        mark.generation.store(generation.into(), SeqCst);
         mark.reached(in_log);
         mark.is_stuck.store(false, SeqCst);
         mark
@@ -191,7 +206,7 @@ impl PendingRuns {
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
         if let Some(mark) = self.marks.remove(&id) {
-            mark.life.store(0, SeqCst);
+            mark.generation.store(0, SeqCst);
         }
     }
 
@@ -288,7 +303,7 @@ impl PendingRuns {
         distinct(of_chunk.map(|(_, run)| run.run.log), count)
     }
 
-    /// Whether the log has needed runs from any life.
+    /// Whether the log has needed runs from any generation.
     pub(super) fn has(&self, id: LogId) -> bool {
         self.needed().any(|(_, run)| run.run.log == id)
     }
@@ -297,15 +312,15 @@ impl PendingRuns {
     pub(super) fn last_generation(&self, id: LogId) -> Option<u32> {
         self.needed()
             .filter(|(_, it)| it.run.log == id)
-            .map(|(_, it)| it.run.life)
+            .map(|(_, it)| it.run.generation)
             .max()
     }
 
-    /// Returns the runs of a log in `life`, sorted by offset.
-    pub(super) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
+    /// Returns the runs of a log in `generation`, sorted by offset.
+    pub(super) fn runs_of(&self, id: LogId, generation: u32) -> Vec<FoundRun> {
         let runs = self.writes.iter().flat_map(|write| &write.runs);
         let runs = runs.map(|(run, _)| run);
-        let of_it = runs.filter(|run| run.run.log == id && run.run.life == life);
+        let of_it = runs.filter(|run| run.run.log == id && run.run.generation == generation);
         let mut runs: Vec<FoundRun> = of_it.cloned().collect();
         runs.sort_by_key(|run| run.run.base);
         runs
@@ -317,8 +332,9 @@ impl PendingRuns {
 fn drop_carried(found: &mut [FoundWrite]) {
     let mut later = BTreeSet::new();
     for write in found.iter_mut().rev() {
-        let is_last =
-            |FoundRun { run, .. }: &FoundRun| later.insert((run.log, run.life, run.base, run.next));
+        let is_last = |FoundRun { run, .. }: &FoundRun| {
+            later.insert((run.log, run.generation, run.base, run.next))
+        };
         write.runs.retain(is_last);
     }
 }

@@ -250,7 +250,7 @@ async fn bring_in<D: Disk>(
     )
     .await;
     let (log, _) = opened.map_err(|OpenError::Disk(error)| error)?;
-    let brought = log.vouch().await;
+    let brought = log.confirm_last_write().await;
     match log.latched() {
         Some(Latch::Damaged { .. }) => match log.keep_hole().await? {
             true => Ok(DrainOutcome::Hole),

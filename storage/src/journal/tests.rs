@@ -54,7 +54,7 @@ impl Model {
             run_at.push(bytes.len());
             let run = JournalRun {
                 log,
-                life: 1,
+                generation: 1,
                 base,
                 next: base.plus(1),
                 in_log: Offset(0),
@@ -178,7 +178,7 @@ impl Model {
 }
 
 #[test]
-fn what_is_needed_is_found_however_often_the_power_goes() {
+fn needed_runs_survive_repeated_power_loss() {
     let mut laps = 0;
     for seed in 0..400 {
         let mut model = Model::new(seed);
@@ -198,8 +198,8 @@ fn what_is_needed_is_found_however_often_the_power_goes() {
 }
 
 #[test]
-fn damage_to_a_write_with_others_behind_it_is_told() {
-    let (mut told, mut harmed) = (0, 0);
+fn damage_before_the_last_write_is_reported() {
+    let (mut reported, mut harmed) = (0, 0);
     for seed in 0..300 {
         let mut model = Model::new(seed);
         for _ in 0..model.rng.u32(3..40) {
@@ -214,7 +214,7 @@ fn damage_to_a_write_with_others_behind_it_is_told() {
         model.file[at] ^= 1;
         let (_, found) = read_image(&model.file).expect("the label holds");
         harmed += 1;
-        told += u32::from(found.is_damaged);
+        reported += u32::from(found.is_damaged);
         assert!(
             found
                 .writes
@@ -228,8 +228,8 @@ fn damage_to_a_write_with_others_behind_it_is_told() {
         );
     }
     assert!(
-        harmed > 50 && told == harmed,
-        "{told} of {harmed} were told"
+        harmed > 50 && reported == harmed,
+        "{reported} of {harmed} were told"
     );
 }
 

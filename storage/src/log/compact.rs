@@ -171,7 +171,7 @@ impl<D: Disk> Log<D> {
         let closing = self.closing_of(last).await?;
         let producers = producers::decode(&closing.producers).unwrap_or_default();
         let tombstones_from = self.shared.tombstones_from.get();
-        let judge = RecordFilter {
+        let record_filter = RecordFilter {
             newest,
             covered_to,
             tombstones_from,
@@ -180,7 +180,7 @@ impl<D: Disk> Log<D> {
         };
         let mut work = Work {
             sieve: FrameProcessor::new(FrameCleaner {
-                judge,
+                record_filter,
                 filter: FrameFilter::default(),
                 seed: self.shared.id.checksum_seed(),
                 aborted: Arc::clone(&aborted),

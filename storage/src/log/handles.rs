@@ -58,7 +58,12 @@ impl<D: Disk> Log<D> {
         // The file may be in the middle of being removed or replaced. Wait until the log start
         // offset or the segment list reflects the outcome.
         let is_missing = opened.as_ref().is_err_and(DiskError::is_not_found);
-        while self.shared.state.borrow().is_in_doubt(key.base, is_missing) {
+        while self
+            .shared
+            .state
+            .borrow()
+            .is_being_replaced(key.base, is_missing)
+        {
             self.changed().await;
         }
         if self.is_current(key) {

@@ -66,7 +66,7 @@ impl<D: Disk> Log<D> {
         let journal = self.shared.storage.journal();
         let journal = journal.expect("a hole implies that the log has a journal");
         let mut bytes: Vec<u8> = Vec::new();
-        for found in journal.runs_of(self.shared.id, self.life()) {
+        for found in journal.runs_of(self.shared.id, self.generation()) {
             let (page, range) = journal.read(&found.frames).await?;
             let whole = Run {
                 range,

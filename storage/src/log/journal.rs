@@ -3,8 +3,8 @@
 //! The frames stay in the append buffer until they are written to the log itself, just as without a
 //! journal.
 //!
-//! **Invariant:** frames handed to the journal are never rolled back within one life of the log,
-//! because the write may be complete on disk.
+//! **Invariant:** frames handed to the journal are never rolled back within one generation of the
+//! log, because the write may be complete on disk.
 //! **Invariant:** everything before the start of a run is durable, or in an earlier run that
 //! becomes durable no later.
 
@@ -44,29 +44,29 @@ impl<D: Disk> Log<D> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
-        let life = self.life();
-        if life != 0 {
+        let generation = self.generation();
+        if generation != 0 {
             let mut state = self.shared.state.borrow_mut();
             if state.mark.is_none() {
                 // The journal was created after the log was opened, so it has no runs of this log.
                 let in_log = state.appender.in_log();
-                state.mark = Some(journal.opened(self.shared.id, life, in_log));
+                state.mark = Some(journal.opened(self.shared.id, generation, in_log));
             }
             return Ok(());
         }
-        let life = match is_planted(Planted::JournalLifeRepeats) {
+        let generation = match is_planted(Planted::JournalLifeRepeats) {
             true => 1,
             false => fastrand::u32(1..),
         };
-        self.begin_life(life).await?;
+        self.begin_generation(generation).await?;
         Ok(())
     }
 
-    /// Durably starts a new life of the log, which invalidates the journal's runs from earlier
-    /// lives.
-    async fn begin_life(&self, life: u32) -> Result<(), DiskError> {
+    /// Durably starts a new generation of the log, which invalidates the journal's runs from
+    /// earlier generations.
+    async fn begin_generation(&self, generation: u32) -> Result<(), DiskError> {
         let file = StartFile {
-            life,
+            generation,
             ..self.shared.state.borrow().start_file()
         };
         let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
@@ -74,10 +74,10 @@ impl<D: Disk> Log<D> {
             .replace_start_file(&self.shared.dir, seed, &file)
             .await?;
         let mut state = self.shared.state.borrow_mut();
-        state.life = life;
+        state.generation = generation;
         let journal = self.shared.storage.journal();
         let in_log = state.appender.in_log();
-        state.mark = journal.map(|journal| journal.opened(self.shared.id, life, in_log));
+        state.mark = journal.map(|journal| journal.opened(self.shared.id, generation, in_log));
         Ok(())
     }
 
@@ -156,7 +156,7 @@ impl<D: Disk> Log<D> {
         let next = state.appender.give(room, out);
         let run = JournalRun {
             log: self.shared.id,
-            life: state.life,
+            generation: state.generation,
             base,
             next,
             in_log: state.appender.in_log(),
@@ -184,7 +184,7 @@ impl<D: Disk> Log<D> {
     pub(crate) fn journaled(&self, run: &JournalRun) {
         {
             let mut state = self.shared.state.borrow_mut();
-            if state.life != run.life {
+            if state.generation != run.generation {
                 // The log was truncated in the meantime.
                 return;
             }
@@ -203,12 +203,12 @@ impl<D: Disk> Log<D> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
-        let (id, life) = (self.shared.id, self.life());
+        let (id, generation) = (self.shared.id, self.generation());
         let _reading = journal.reading(id).await;
-        let has_lost_life = self.shared.state.borrow().has_lost_life;
-        if has_lost_life && !self.is_latched() && journal.has(id) {
-            // Without the life, it is unknown whether the runs continue the log. Leave them in the
-            // journal.
+        let has_lost_generation = self.shared.state.borrow().has_lost_generation;
+        if has_lost_generation && !self.is_latched() && journal.has(id) {
+            // Without the generation, it is unknown whether the runs continue the log. Leave them
+            // in the journal.
             let end = self.accepted_end();
             self.misses(
                 end,
@@ -216,7 +216,7 @@ impl<D: Disk> Log<D> {
             );
             return Ok(());
         }
-        for found in journal.runs_of(id, life) {
+        for found in journal.runs_of(id, generation) {
             let (run, end) = (found.run, self.accepted_end());
             if self.is_latched() {
                 break;
@@ -258,7 +258,7 @@ impl<D: Disk> Log<D> {
         }
         let mut state = self.shared.state.borrow_mut();
         let in_log = state.appender.in_log();
-        let mark = journal.opened(id, life, in_log);
+        let mark = journal.opened(id, generation, in_log);
         if state.latch.is_some() {
             mark.stuck();
         }
@@ -273,18 +273,18 @@ impl<D: Disk> Log<D> {
         stated_start: Option<Offset>,
     ) -> Result<(), DiskError> {
         let (storage, id) = (&self.shared.storage, self.shared.id);
-        let journal = storage.journal().filter(|_| self.life() == 0);
-        let Some(life) = journal.and_then(|it| it.last_generation(id)) else {
+        let journal = storage.journal().filter(|_| self.generation() == 0);
+        let Some(generation) = journal.and_then(|it| it.last_generation(id)) else {
             return Ok(());
         };
         tracing::warn!(log = %id, "log-start is missing or damaged; replaying the log's latest journal records");
         let mut file = self.shared.state.borrow().start_file();
-        (file.life, file.log_start) = (life, stated_start.unwrap_or(file.log_start));
+        (file.generation, file.log_start) = (generation, stated_start.unwrap_or(file.log_start));
         storage
             .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
             .await?;
         let mut state = self.shared.state.borrow_mut();
-        (state.life, state.has_lost_life) = (life, false);
+        (state.generation, state.has_lost_generation) = (generation, false);
         Ok(())
     }
 
@@ -296,7 +296,7 @@ impl<D: Disk> Log<D> {
     pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
         self.is_read_only()?;
         self.skip_to(end).await?;
-        self.vouch().await
+        self.confirm_last_write().await
     }
 
     /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
@@ -306,9 +306,9 @@ impl<D: Disk> Log<D> {
         };
         let was_open = journal.was_opened(self.shared.id);
         self.replay(false).await?;
-        if was_open && self.life() != 0 && !self.is_latched() {
+        if was_open && self.generation() != 0 && !self.is_latched() {
             let _alone = self.shared.device.enter().await;
-            self.begin_next_life().await?;
+            self.begin_next_generation().await?;
         }
         Ok(())
     }
@@ -352,11 +352,11 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Flushes the log so that the journal is no longer needed, then starts a new life. The caller
-    /// must hold the device gate.
-    pub(super) async fn begin_next_life(&self) -> Result<(), DiskError> {
+    /// Flushes the log so that the journal is no longer needed, then starts a new generation. The
+    /// caller must hold the device gate.
+    pub(super) async fn begin_next_generation(&self) -> Result<(), DiskError> {
         self.write_all().await?;
-        self.begin_life(self.next_life()).await
+        self.begin_generation(self.next_generation()).await
     }
 
     /// Makes all frames durable in the log's files. The caller must hold the device gate.
@@ -410,7 +410,8 @@ impl<D: Disk> State<D> {
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
         let is_sound = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
-        let is_member = self.mark.is_some() && self.life != 0 && self.writes == Writes::Running;
+        let is_member =
+            self.mark.is_some() && self.generation != 0 && self.writes == Writes::Running;
         is_member && is_alone && is_sound && self.appender.may_give()
     }
 

@@ -90,7 +90,7 @@ impl<D: Disk> State<D> {
             self.boundary = Some(BoundaryFrame {
                 base: frame.base,
                 position: placed.frame_at,
-                accepted: self.told,
+                accepted: self.last_now,
             });
         }
     }

@@ -76,7 +76,7 @@ impl<D: Disk> Log<D> {
         self.expire_set_aside().await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
-            let _ = self.vouch().await;
+            let _ = self.confirm_last_write().await;
         }
         // Check again, because the log may have been used during the await.
         if self.is_idle() {
@@ -129,7 +129,7 @@ impl<D: Disk> Log<D> {
             .filter(|s| !s.is_sealed() && s.end > s.base);
         let seal = open.map(|segment| after(segment.created, state.segment_age_ms()));
         let outgrown = (state.is_outgrown || state.tiering.is_changed)
-            .then_some(state.told.max(state.remove_again_at));
+            .then_some(state.last_now.max(state.remove_again_at));
         let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
         let compact = self.next_compaction_look(&state);
         let near = |at: &Timestamp| at.0 < i64::MAX;
@@ -147,16 +147,16 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError`] if `to` is out of range, the log is read-only, or the disk failed.
     pub async fn set_log_start(&self, to: Offset) -> Result<Offset, ChangeError> {
-        let is_hasty = is_planted(Planted::StartAboveLog);
+        let is_early = is_planted(Planted::StartAboveLog);
         let is_acknowledged =
-            to <= self.ack_end() && !is_hasty && !is_planted(Planted::CachedNotDeleted);
+            to <= self.ack_end() && !is_early && !is_planted(Planted::CachedNotDeleted);
         if self.in_log_end() < to && is_acknowledged {
             // The new start is acknowledged but not yet durable in the log's own files.
             self.flush_to(to).await?;
         }
         let _alone = self.shared.changes.enter().await;
         self.is_read_only()?;
-        let (start, end) = match is_hasty {
+        let (start, end) = match is_early {
             true => (self.log_start(), self.durable_end()),
             false => (self.log_start(), self.in_log_end()),
         };
@@ -264,7 +264,7 @@ impl<D: Disk> Log<D> {
         let since = state
             .unsynced_since
             .filter(|_| state.settings.write_caching);
-        since.is_some_and(|since| state.told.0.saturating_sub(since.0) >= flush_ms)
+        since.is_some_and(|since| state.last_now.0.saturating_sub(since.0) >= flush_ms)
     }
 
     async fn flush_if_due(&self, done: &mut Maintained) -> Result<(), DiskError> {
@@ -348,8 +348,8 @@ impl<D: Disk> Log<D> {
         // recorded start offset.
         let unnoted = {
             let state = self.shared.state.borrow();
-            let tells = state.segments.get(count).is_some_and(|next| next.has_file);
-            if tells { count } else { count - 1 }
+            let next_has_file = state.segments.get(count).is_some_and(|next| next.has_file);
+            if next_has_file { count } else { count - 1 }
         };
         match self.move_start(start, count).await {
             Err(error) if error.is_full() && unnoted > 0 => {

@@ -27,7 +27,7 @@
 //! | `scrub` | validates stored blocks |
 //! | `rebuild` | replaces damaged frames with those of other replicas |
 //! | `salvage` | reads the intact frames of a log that may be damaged |
-//! | `mend` | skips or truncates damage |
+//! | `damage` | skips or truncates damage |
 //! | `set_aside` | keeps the records that a truncation removes |
 //! | `transactions` | transactional appends, markers, the last stable offset |
 //! | `journal` | hands frames to the shard's journal and replays them |
@@ -45,6 +45,7 @@ mod ahead;
 mod backlog;
 mod cached;
 mod compact;
+mod damage;
 mod evict;
 mod handles;
 mod hole;
@@ -52,7 +53,6 @@ mod journal;
 mod last_block;
 mod load;
 mod maintain;
-mod mend;
 mod prepare;
 mod read;
 mod rebuild;
@@ -83,7 +83,7 @@ use crate::storage::{Copies, RecoveryReport, Shared};
 use crate::switchable::Switchable;
 use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
-use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
+use crate::{AppendError, Latch, LogProblem, OpenError, SequenceError};
 pub use backlog::Backlog;
 use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
@@ -483,40 +483,40 @@ impl<D: Disk> Log<D> {
     /// Returns the log's problem for operators: why it [takes no appends](Log::latched), or damage
     /// found since it was opened. A full disk is reported until a write succeeds again.
     #[must_use]
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn problem(&self) -> Option<LogProblem> {
         let state = self.shared.state.borrow();
-        let full = state.full_told.then_some(Latch::Full);
+        let full = state.is_full_reported.then_some(Latch::Full);
         if let Some(latch) = state.latch.clone().or(full) {
-            return Some(Trouble::Latched(latch));
+            return Some(LogProblem::Latched(latch));
         }
         if let Some(base) = state.suspects.first() {
-            return Some(Trouble::Damaged(segment_name(*base).into()));
+            return Some(LogProblem::Damaged(segment_name(*base).into()));
         }
-        let lost = state.lost.iter().find(|lost| state.tells_of(lost));
-        lost.copied().map(Trouble::Lost)
+        let lost = state.lost.iter().find(|lost| state.reports_loss(lost));
+        lost.copied().map(LogProblem::Lost)
     }
 
-    /// Whether [`Log::trouble`] would report a problem.
+    /// Whether [`Log::problem`] would report a problem.
     #[must_use]
-    pub fn is_in_trouble(&self) -> bool {
+    pub fn has_problem(&self) -> bool {
         let state = self.shared.state.borrow();
         state.latch.is_some()
-            || state.full_told
+            || state.is_full_reported
             || !state.suspects.is_empty()
-            || state.lost.iter().any(|lost| state.tells_of(lost))
+            || state.lost.iter().any(|lost| state.reports_loss(lost))
     }
 
     /// Whether the disk was full at the last write.
     #[must_use]
     pub fn lacks_space(&self) -> bool {
-        self.shared.state.borrow().full_told
+        self.shared.state.borrow().is_full_reported
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
     /// If it fails, the log reports a full disk again.
     pub fn space_is_back(&self) {
         let mut state = self.shared.state.borrow_mut();
-        state.full_told = false;
+        state.is_full_reported = false;
         if state.latch == Some(Latch::Full) {
             state.retry();
         }

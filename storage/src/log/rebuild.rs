@@ -6,7 +6,7 @@
 //! **Invariant:** a rebuilt segment has every intact frame of the old one that was durable.
 
 use super::Log;
-use super::mend::DrainRequest;
+use super::damage::DrainRequest;
 use super::replace::WRITE_LEN;
 use super::salvage::CopyRequest;
 use crate::compaction::{RewriteContext, Rewriter};
@@ -57,7 +57,7 @@ impl<D: Disk> Log<D> {
     pub async fn rebuild(&self, source: &dyn ReplicaSource) -> Result<Option<u64>, ChangeError> {
         let draining = DrainRequest::new(self);
         // A latched log is reported below.
-        let _ = self.vouch().await;
+        let _ = self.confirm_last_write().await;
         if self.keep_hole().await? {
             self.shared.state.borrow_mut().has_hole = false;
         }
@@ -66,7 +66,7 @@ impl<D: Disk> Log<D> {
             self.shared.device.enter().await,
             self.shared.changes.enter().await,
         );
-        self.begin_mending(|end| end).await?;
+        self.begin_repair(|end| end).await?;
         drop(draining);
         let _unprepared = self.shared.ahead.enter().await;
         let mut copied = BTreeMap::new();
@@ -78,7 +78,7 @@ impl<D: Disk> Log<D> {
             return Ok(rebuilt.map(|()| None)?);
         }
         let (before, suspects) = (self.latched(), self.shared.state.borrow().suspects.clone());
-        if let Err(error) = self.recover_anew(None).await {
+        if let Err(error) = self.rerun_recovery(None).await {
             // The indexes in memory no longer describe the files.
             self.fail(&error.to_string());
             self.end_truncating();

@@ -7,7 +7,7 @@
 
 mod checkpoint;
 mod files;
-mod mend;
+mod skip_damage;
 
 use super::repair::Scanned;
 use super::seal::SegmentEnd;
@@ -29,9 +29,9 @@ use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
-pub(super) use mend::{RepairPlan, write_lost_file};
 use millrace_model::LeaderEpochs;
 use millrace_model::{Offset, Timestamp};
+pub(super) use skip_damage::{RepairPlan, write_lost_file};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -59,7 +59,7 @@ struct Recovery<'a, D: Disk> {
     /// The start of the last write with a valid frame in the most recently scanned segment.
     sound_write: (Offset, Position),
     /// If set, damage is skipped instead of latching the log.
-    mending: Option<RepairPlan>,
+    repair_plan: Option<RepairPlan>,
     /// The skipped ranges.
     lost: Vec<Lost>,
     has_lost_file: bool,
@@ -75,14 +75,14 @@ struct Recovery<'a, D: Disk> {
 }
 
 /// Recovers the log in `dir`, creating the directory if necessary. Damage to acknowledged data is
-/// skipped if `mending` is set; otherwise the log ends before it.
+/// skipped if `repair_plan` is set; otherwise the log ends before it.
 pub(crate) async fn recover<D: Disk>(
     storage: &Rc<Shared<D>>,
     dir: &Path,
     seed: u32,
     now: Timestamp,
     is_tiered: bool,
-    mending: Option<RepairPlan>,
+    repair_plan: Option<RepairPlan>,
 ) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
     storage.disk.create_dir_all(dir).await?;
     let mut recovery = Recovery {
@@ -99,7 +99,7 @@ pub(crate) async fn recover<D: Disk>(
         has_lost_start: false,
         last_file_len: 0,
         sound_write: (Offset::ZERO, Position::ZERO),
-        mending,
+        repair_plan,
         lost: Vec::new(),
         has_lost_file: false,
         has_checkpoint: false,
@@ -179,7 +179,7 @@ impl<D: Disk> Recovery<'_, D> {
                 state = None;
             } else {
                 let known = state.take().expect("needed_footers has loaded the footer");
-                self.mend_segment(n, &known).await?;
+                self.repair_segment(n, &known).await?;
                 state = Some(self.scan_segment(n, known).await?);
             }
             n += 1;
@@ -445,9 +445,9 @@ impl<D: Disk> Recovery<'_, D> {
             deleted: self.start.deleted,
             tier: self.start.tier,
             stated_start: self.has_lost_start.then_some(stated_start),
-            life: self.start.life,
-            // When damage is being skipped, continue without knowing the life.
-            has_lost_life: self.has_lost_start && self.mending.is_none(),
+            generation: self.start.generation,
+            // When damage is being skipped, continue without knowing the generation.
+            has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
             latch: self.damage,
             lost: self.lost,
             set_aside: self.set_aside,

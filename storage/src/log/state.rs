@@ -60,12 +60,12 @@ pub(crate) struct State<D: Disk> {
     pub(crate) log_start: Offset,
     pub(crate) deleted: Option<DeletedSegmentsState>,
     pub(super) tiering: Tiering,
-    /// See [`StartFile::life`].
-    pub(crate) life: u32,
+    /// See [`StartFile::generation`].
+    pub(crate) generation: u32,
     /// Reports the log's progress to the journal, so that it can release runs.
     pub(crate) mark: Option<Arc<LogProgress>>,
-    /// Whether the life is unknown because the log-start file is damaged.
-    pub(crate) has_lost_life: bool,
+    /// Whether the generation is unknown because the log-start file is damaged.
+    pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
     /// Whether the log is latched because of a gap before its journal records that its own files do
     /// not show.
@@ -86,7 +86,7 @@ pub(crate) struct State<D: Disk> {
     pub(crate) needs_repair: bool,
     probe_at: Timestamp,
     /// Whether a full disk was reported and has not cleared since.
-    pub(crate) full_told: bool,
+    pub(crate) is_full_reported: bool,
     /// The target of a truncation in progress. Appends are rejected, and reads stop at this offset.
     pub(crate) truncating: Option<Offset>,
     /// Whether the oldest segment files are being removed before the log start offset is updated.
@@ -134,7 +134,7 @@ pub(crate) struct State<D: Disk> {
     /// The latest time that any caller has passed in. It never decreases.
     pub(crate) clock: Timestamp,
     /// The time most recently passed in. It decreases if the system clock is set back.
-    pub(crate) told: Timestamp,
+    pub(crate) last_now: Timestamp,
     /// The time of last use, while the log may hold pages, indexes or files that it releases when
     /// idle. `None` once they are released.
     pub(crate) in_use_since: Option<Timestamp>,
@@ -154,8 +154,8 @@ pub(crate) struct Recovered<D: Disk> {
     pub(crate) tier: Option<StoredTier>,
     /// The log start offset from the write headers, if the log-start file is damaged.
     pub(crate) stated_start: Option<Offset>,
-    pub(crate) life: u32,
-    pub(crate) has_lost_life: bool,
+    pub(crate) generation: u32,
+    pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
     pub(crate) set_aside: Vec<SetAside>,
     pub(crate) lost: Vec<Lost>,
@@ -198,9 +198,9 @@ impl<D: Disk> State<D> {
             log_start: recovered.log_start,
             deleted: recovered.deleted,
             tiering: Tiering::default(),
-            life: recovered.life,
+            generation: recovered.generation,
             mark: None,
-            has_lost_life: recovered.has_lost_life,
+            has_lost_generation: recovered.has_lost_generation,
             latch: recovered.latch,
             has_hole: false,
             suspects: Vec::new(),
@@ -211,7 +211,7 @@ impl<D: Disk> State<D> {
             opened: now,
             needs_repair: false,
             probe_at: now,
-            full_told: false,
+            is_full_reported: false,
             truncating: None,
             removing: false,
             replacing: None,
@@ -230,7 +230,7 @@ impl<D: Disk> State<D> {
             writes: Writes::Running,
             spares: Vec::new(),
             clock: now,
-            told: now,
+            last_now: now,
             in_use_since: Some(now),
             was_read: false,
             read_ends: VecDeque::new(),
@@ -245,7 +245,7 @@ impl<D: Disk> State<D> {
             log_start: self.log_start,
             truncate_to: None,
             deleted: self.deleted.clone(),
-            life: self.life,
+            generation: self.generation,
             tier: self.tiering.stored,
         }
     }
@@ -265,8 +265,8 @@ impl<D: Disk> State<D> {
         self.log_start = recovered.log_start;
         self.deleted = recovered.deleted;
         self.recover_tier(recovered.tier, recovered.stated_start);
-        self.life = recovered.life;
-        self.has_lost_life = recovered.has_lost_life;
+        self.generation = recovered.generation;
+        self.has_lost_generation = recovered.has_lost_generation;
         self.has_hole = false;
         self.salvage_cursor = None;
         self.merged = Vec::new();
@@ -290,7 +290,7 @@ impl<D: Disk> State<D> {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Full);
         }
-        self.probe_at = later(self.told, FULL_PROBE_MS);
+        self.probe_at = later(self.last_now, FULL_PROBE_MS);
         self.take_back_unacknowledged();
     }
 
@@ -353,7 +353,7 @@ impl<D: Disk> State<D> {
     /// Advances the time to `now`. If the caller's clock goes backwards, the log's clock holds
     /// still, but pending flushes and retries are not delayed.
     pub(crate) fn pass_to(&mut self, now: Timestamp) {
-        if now < self.told {
+        if now < self.last_now {
             self.probe_at = self.probe_at.min(later(now, FULL_PROBE_MS));
             self.remove_again_at = self.remove_again_at.min(later(now, REMOVE_AGAIN_MS));
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
@@ -361,7 +361,7 @@ impl<D: Disk> State<D> {
                 frame.accepted = frame.accepted.min(now);
             }
         }
-        self.told = now;
+        self.last_now = now;
         // Delays count from the append time, so it must not stay in the future after a clock jump.
         if now > self.clock || self.settings.delays() {
             self.clock = now;
@@ -370,17 +370,17 @@ impl<D: Disk> State<D> {
 
     /// Postpones segment deletion after a failure.
     pub(crate) fn remove_later(&mut self) {
-        self.remove_again_at = later(self.told, REMOVE_AGAIN_MS);
+        self.remove_again_at = later(self.last_now, REMOVE_AGAIN_MS);
     }
 
     /// Whether segment deletion is still postponed.
     pub(crate) fn removes_later(&self) -> bool {
-        self.told < self.remove_again_at
+        self.last_now < self.remove_again_at
     }
 
     /// Whether it is time to retry the writes that are pending on a full disk.
     pub(crate) fn is_retry_due(&self) -> bool {
-        self.retry_at().is_some_and(|at| at <= self.told)
+        self.retry_at().is_some_and(|at| at <= self.last_now)
     }
 
     /// Returns when to retry writing acknowledged frames after a full disk.
@@ -424,7 +424,7 @@ impl<D: Disk> State<D> {
         self.commit_again();
         if end == self.appender.written().offset {
             self.unsynced_bytes = 0;
-            let since = self.buffered_since.min(self.told);
+            let since = self.buffered_since.min(self.last_now);
             self.unsynced_since = self.appender.has_pending().then_some(since);
         } else if let Some(frame) = self.deferred {
             self.unsynced_bytes = self.appender.written().position.since(frame.position) as u64;
@@ -499,7 +499,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether `lost` was skipped since the log was opened and has not been deleted by retention.
-    pub(crate) fn tells_of(&self, lost: &Lost) -> bool {
+    pub(crate) fn reports_loss(&self, lost: &Lost) -> bool {
         lost.skipped >= self.opened && lost.to > self.log_start
     }
 
@@ -533,7 +533,7 @@ impl<D: Disk> State<D> {
 
     /// Whether a reader must wait because the file of the segment at `base` is being replaced, or
     /// `is_missing` during a deletion.
-    pub(crate) fn is_in_doubt(&self, base: Offset, is_missing: bool) -> bool {
+    pub(crate) fn is_being_replaced(&self, base: Offset, is_missing: bool) -> bool {
         let is_replaced = self
             .replacing
             .as_ref()

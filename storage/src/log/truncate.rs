@@ -101,7 +101,7 @@ impl<D: Disk> Log<D> {
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = StartFile {
             truncate_to: Some(Offset::ZERO),
-            life: self.next_life(),
+            generation: self.next_generation(),
             ..start
         };
         self.intend(&start_file).await.inspect_err(|_| {
@@ -139,7 +139,7 @@ impl<D: Disk> Log<D> {
                 let state = self.shared.state.borrow();
                 StartFile {
                     truncate_to: Some(to),
-                    life: self.next_life(),
+                    generation: self.next_generation(),
                     ..state.start_file()
                 }
             };
@@ -192,18 +192,18 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns the log's life; see [`StartFile::life`].
-    pub(super) fn life(&self) -> u32 {
-        self.shared.state.borrow().life
+    /// Returns the log's generation; see [`StartFile::generation`].
+    pub(super) fn generation(&self) -> u32 {
+        self.shared.state.borrow().generation
     }
 
-    /// Returns the life that starts with a truncation. It becomes durable with the intent, and
-    /// invalidates the log's runs in the journal. A log without a life keeps 0.
-    pub(super) fn next_life(&self) -> u32 {
-        match self.life() {
+    /// Returns the generation that starts with a truncation. It becomes durable with the intent,
+    /// and invalidates the log's runs in the journal. A log without a generation keeps 0.
+    pub(super) fn next_generation(&self) -> u32 {
+        match self.generation() {
             0 => 0,
-            life if is_planted(Planted::JournalOutlivesCut) => life,
-            life => life.checked_add(1).unwrap_or(1),
+            generation if is_planted(Planted::JournalOutlivesCut) => generation,
+            generation => generation.checked_add(1).unwrap_or(1),
         }
     }
 
@@ -221,26 +221,29 @@ impl<D: Disk> Log<D> {
     }
 
     async fn carry_out_truncation(&self) -> Result<(), DiskError> {
-        self.recover_anew(None).await
+        self.rerun_recovery(None).await
     }
 
     /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
     /// files open.
-    pub(super) async fn recover_anew(&self, mending: Option<RepairPlan>) -> Result<(), DiskError> {
+    pub(super) async fn rerun_recovery(
+        &self,
+        repair_plan: Option<RepairPlan>,
+    ) -> Result<(), DiskError> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
         let (seed, now) = {
             let state = shared.state.borrow();
             (state.seed, state.clock)
         };
-        let is_mending = mending.is_some();
+        let is_repairing = repair_plan.is_some();
         let (recovered, _) = recover(
             &shared.storage,
             &shared.dir,
             seed,
             now,
             self.settings().tiers(),
-            mending,
+            repair_plan,
         )
         .await?;
         shared
@@ -260,7 +263,7 @@ impl<D: Disk> Log<D> {
             // Reject appends until the journal has been replayed.
             state.truncating = Some(state.appender.accepted().offset);
         }
-        let replayed = self.replay(is_mending).await;
+        let replayed = self.replay(is_repairing).await;
         self.end_truncating();
         replayed
     }

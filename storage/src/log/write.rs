@@ -167,7 +167,7 @@ impl<D: Disk> Log<D> {
             let mut state = self.shared.state.borrow_mut();
             state.deferred = deferred;
             state.written(how == Use::WriteEach);
-            std::mem::take(&mut state.full_told)
+            std::mem::take(&mut state.is_full_reported)
         };
         if was_full {
             tracing::debug!(log = %self.name(), "space has returned, appends are accepted again");
@@ -296,7 +296,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// Same as [`Log::flush`].
-    pub async fn vouch(&self) -> Result<(), crate::ChangeError> {
+    pub async fn confirm_last_write(&self) -> Result<(), crate::ChangeError> {
         let flushed = self.flush().await;
         let _alone = self.shared.device.enter().await;
         self.rest().await;
@@ -308,14 +308,14 @@ impl<D: Disk> Log<D> {
         let write = {
             let mut state = self.shared.state.borrow_mut();
             let stated = state.stated();
-            state.appender.vouch(&stated)
+            state.appender.confirm_last_write(&stated)
         };
         let Some(write) = write else { return Ok(()) };
-        let vouched = match self.carry_out(&write, LastBlock::Write).await {
+        let result = match self.carry_out(&write, LastBlock::Write).await {
             Ok(()) if self.writing() == Use::WriteOnSync => self.sync_written().await,
             done => done,
         };
-        Ok(vouched.inspect_err(|error| self.on_error(error))?)
+        Ok(result.inspect_err(|error| self.on_error(error))?)
     }
 
     /// Returns the access mode for the active segment.
@@ -334,7 +334,7 @@ impl<D: Disk> Log<D> {
         if error.is_full() && (!is_streamed || is_planted(Planted::TakenBackFromReplicas)) {
             let mut state = self.shared.state.borrow_mut();
             // Log once each time the disk fills up, because probes fail many times per second.
-            if !std::mem::replace(&mut state.full_told, true) {
+            if !std::mem::replace(&mut state.is_full_reported, true) {
                 tracing::debug!(%log, %error, "the disk is full, appends are refused for now");
             }
             state.on_full();

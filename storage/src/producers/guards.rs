@@ -98,8 +98,8 @@ impl Guards {
             return Err(SequenceError::Overtakes { id, first, waiting });
         }
         // In this version, each transaction restarts its sequence at 0.
-        let begins_anew = waiting.version == TransactionFlow::Tv2 && !is_known;
-        match begins_anew && first != Sequence(0) {
+        let restarts = waiting.version == TransactionFlow::Tv2 && !is_known;
+        match restarts && first != Sequence(0) {
             true => {
                 let last = Sequence(-1);
                 Err(SequenceError::OutOfOrder { id, first, last })

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_transactions_left_is_forgotten_with_the_producer() {
+    fn transaction_state_expires_with_the_producer() {
         let mut producers = with_transactions();
         let marker = TransactionMarker {
             producer: ProducerId(0x0102),

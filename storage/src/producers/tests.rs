@@ -132,7 +132,7 @@ fn sequences_wrap() {
 }
 
 #[test]
-fn what_is_not_confirmed_is_taken_back_exactly() {
+fn unconfirmed_state_is_rolled_back_exactly() {
     let mut producers = after(6);
     let before = producers.known.clone();
     producers.confirm_below(Offset(60));

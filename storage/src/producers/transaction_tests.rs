@@ -40,7 +40,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn ask(&mut self, batch: &ProducerBatch, version: TransactionFlow) -> Option<Guard> {
+    fn request_guard(&mut self, batch: &ProducerBatch, version: TransactionFlow) -> Option<Guard> {
         match self.producers.verify(&batch.stamp(), version, NOW).unwrap() {
             Verification::Done => None,
             Verification::Needed(guard) => Some(guard),
@@ -58,7 +58,7 @@ impl Leader {
 
     /// Verifies a batch with the coordinator, which accepts it, and appends it.
     fn produce(&mut self, batch: &ProducerBatch, version: TransactionFlow) {
-        let guard = self.ask(batch, version);
+        let guard = self.request_guard(batch, version);
         assert_eq!(self.append(batch, guard), Ok(()));
     }
 
@@ -67,8 +67,8 @@ impl Leader {
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<Option<u64>, ErrorCode> {
-        let judged = self.producers.check_marker(marker, version);
-        judged.map_err(MarkerError::code)?;
+        let result = self.producers.check_marker(marker, version);
+        result.map_err(MarkerError::code)?;
         let aborted = self.producers.mark(marker, Offset(self.end), NOW);
         self.producers.release(marker, version);
         self.end += 1;
@@ -90,7 +90,7 @@ fn the_first_batch_needs_a_guard_and_the_next_ones_do_not() {
         let first = batch(7, 0, 0);
         assert_eq!(leader.append(&first, None), Err(ErrorCode::InvalidTxnState));
         leader.produce(&first, version);
-        assert_eq!(leader.ask(&batch(7, 0, 10), version), None);
+        assert_eq!(leader.request_guard(&batch(7, 0, 10), version), None);
         assert_eq!(leader.append(&batch(7, 0, 10), None), Ok(()));
         let repeated = leader.producers.check(&first, None).unwrap();
         assert!(matches!(repeated, Verdict::Duplicate(_)), "{repeated:?}");
@@ -102,7 +102,7 @@ fn the_first_batch_needs_a_guard_and_the_next_ones_do_not() {
 fn a_marker_between_question_and_append_makes_the_guard_void() {
     for (version, epoch) in [(Tv1, 0), (Tv2, 1)] {
         let mut leader = Leader::default();
-        let guard = leader.ask(&batch(7, 0, 0), version);
+        let guard = leader.request_guard(&batch(7, 0, 0), version);
         let abort = marker(7, epoch, Abort, 1);
         assert_eq!(leader.mark(&abort, version), Ok(None));
         let refused = leader.append(&batch(7, 0, 0), guard);
@@ -112,7 +112,7 @@ fn a_marker_between_question_and_append_makes_the_guard_void() {
         };
         assert_eq!(refused, Err(expected));
         assert_eq!(leader.first_unstable(), None, "nothing is left open");
-        assert_ne!(leader.ask(&batch(7, epoch, 0), version), guard);
+        assert_ne!(leader.request_guard(&batch(7, epoch, 0), version), guard);
     }
 }
 
@@ -122,7 +122,7 @@ fn the_guard_of_the_next_transaction_outlives_the_marker_of_the_last() {
     leader.produce(&batch(7, 0, 0), Tv2);
     // The producer has its next epoch, and the marker is still in flight.
     let next = batch(7, 1, 0);
-    let guard = leader.ask(&next, Tv2);
+    let guard = leader.request_guard(&next, Tv2);
     assert_eq!(leader.mark(&marker(7, 1, Commit, 1), Tv2), Ok(None));
     assert_eq!(leader.append(&next, guard), Ok(()));
     assert_eq!(leader.first_unstable(), Some(0), "not committed yet");
@@ -131,10 +131,10 @@ fn the_guard_of_the_next_transaction_outlives_the_marker_of_the_last() {
 }
 
 #[test]
-fn what_waits_is_not_overtaken() {
+fn a_waiting_batch_is_not_overtaken() {
     let mut leader = Leader::default();
-    let guard = leader.ask(&batch(7, 0, 50), Tv1);
-    assert_eq!(leader.ask(&batch(7, 0, 60), Tv1), guard);
+    let guard = leader.request_guard(&batch(7, 0, 50), Tv1);
+    assert_eq!(leader.request_guard(&batch(7, 0, 60), Tv1), guard);
     let overtaking = leader.append(&batch(7, 0, 60), guard);
     assert_eq!(overtaking, Err(ErrorCode::OutOfOrderSequenceNumber));
     assert_eq!(leader.append(&batch(7, 0, 50), guard), Ok(()));
@@ -144,7 +144,7 @@ fn what_waits_is_not_overtaken() {
 #[test]
 fn an_unknown_producer_begins_at_0_where_each_transaction_does() {
     let mut leader = Leader::default();
-    let guard = leader.ask(&batch(7, 0, 50), Tv2);
+    let guard = leader.request_guard(&batch(7, 0, 50), Tv2);
     let refused = leader.append(&batch(7, 0, 50), guard);
     assert_eq!(refused, Err(ErrorCode::OutOfOrderSequenceNumber));
 }
@@ -160,7 +160,7 @@ fn a_plain_batch_has_no_place_in_a_transaction() {
 }
 
 #[test]
-fn fenced_producers_are_told_so_before_anything_else() {
+fn fencing_errors_take_precedence() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 3, 0), Tv1);
     let stamp = batch(7, 2, 0).stamp();
@@ -216,7 +216,7 @@ fn a_repeated_marker_aborts_nothing_more() {
 }
 
 #[test]
-fn what_is_taken_back_was_neither_begun_nor_ended() {
+fn rolled_back_batches_neither_begin_nor_end_a_transaction() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
     leader.produce(&batch(8, 0, 0), Tv1);
@@ -261,7 +261,7 @@ fn none_in_a_transaction_is_forgotten_however_many_there_are() {
 fn guards_of_producers_that_do_not_exist_take_no_memory_for_long() {
     let mut leader = Leader::default();
     for id in 0..150_000 {
-        leader.ask(&batch(id, 0, 0), Tv1);
+        leader.request_guard(&batch(id, 0, 0), Tv1);
     }
     leader.produce(&batch(149_999, 0, 0), Tv1);
     let refused = leader.append(&batch(0, 0, 0), None);

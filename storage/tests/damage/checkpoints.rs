@@ -21,7 +21,7 @@ fn closed() -> Machine {
     log.append(now(), &[frame(END - FRAME, Some(stamp(0, 0)))])
         .unwrap();
     machine.run(async move {
-        log.vouch().await.unwrap();
+        log.confirm_last_write().await.unwrap();
         log.checkpoint().await.unwrap();
     });
     machine

@@ -14,8 +14,8 @@ const STEPS: usize = 120;
 const HISTORIES: u64 = 40;
 
 fn histories() -> u64 {
-    let asked = std::env::var("MILLRACE_HISTORIES").ok();
-    asked.map_or(HISTORIES, |asked| asked.parse().unwrap())
+    let from_env = std::env::var("MILLRACE_HISTORIES").ok();
+    from_env.map_or(HISTORIES, |from_env| from_env.parse().unwrap())
 }
 
 fn settings(cleanup_policy: CleanupPolicy) -> TopicSettings {
@@ -75,11 +75,14 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     assert_eq!(world.last_stable(), stable, "{context}");
     let from = random.u64(start..=stable);
     let to = random.u64(from..=stable);
-    let (told, expected) = (world.aborted(from, to), model::aborted(entries, from, to));
+    let (reported, expected) = (world.aborted(from, to), model::aborted(entries, from, to));
     match world.machine.settings.cleanup_policy.compacts() {
         // Compaction may have removed a transaction entirely.
-        true => assert!(told.iter().all(|one| expected.contains(one)), "{context}"),
-        false => assert_eq!(told, expected, "{context}, {from} to {to}"),
+        true => assert!(
+            reported.iter().all(|one| expected.contains(one)),
+            "{context}"
+        ),
+        false => assert_eq!(reported, expected, "{context}, {from} to {to}"),
     }
     let seen = world.read(from, random.usize(1..4_000));
     let expected = world.expected(from);
@@ -126,8 +129,8 @@ fn check_follower(world: &World, context: &str) {
     let stable = copy.last_stable_offset(end).0;
     assert_eq!(stable, world.last_stable(), "{context}");
     if !world.machine.settings.cleanup_policy.compacts() {
-        let told = aborted_of(&machine, &copy, 0, end.0);
-        assert_eq!(told, world.aborted(0, end.0), "{context}");
+        let reported = aborted_of(&machine, &copy, 0, end.0);
+        assert_eq!(reported, world.aborted(0, end.0), "{context}");
     }
     let bounds = (0, end.0);
     let seen = super::reader::read_committed(&machine, &copy, bounds, 2_000);

@@ -83,7 +83,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
 }
 
 #[test]
-fn who_does_not_serve_transactions_refuses_their_batches() {
+fn transactional_batches_are_refused_where_transactions_are_disabled() {
     let world = world(16 << 10);
     let frame = super::world::frame(&[1], Some(stamp(2)), true);
     let refused = world.log.append(world.now(), &[frame]).unwrap_err();

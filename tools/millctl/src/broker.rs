@@ -150,10 +150,10 @@ impl BrokerProcess {
     /// The process does not exit in time, or exits with a failure.
     pub fn stop(mut self) -> io::Result<()> {
         // The standard library can send only SIGKILL.
-        let asked = Command::new("kill")
+        let kill_status = Command::new("kill")
             .arg(self.child.id().to_string())
             .status()?;
-        if !asked.success() {
+        if !kill_status.success() {
             return Err(self.explained("it could not be signalled"));
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -222,7 +222,7 @@ fn parse_ready(line: &str) -> io::Result<Ready> {
     if line.is_empty() {
         return Err(io::Error::other("it exited before it was ready"));
     }
-    let strange = || {
+    let invalid_line = || {
         io::Error::other(format!(
             "expected the ready line, got '{}'",
             line.trim_end()
@@ -230,17 +230,17 @@ fn parse_ready(line: &str) -> io::Result<Ready> {
     };
     let mut words = line.split_whitespace();
     if words.next() != Some("ready") {
-        return Err(strange());
+        return Err(invalid_line());
     }
     let address = |name: &str| -> io::Result<Option<SocketAddr>> {
         let mut words = words.clone();
         let address = words.find_map(|word| word.strip_prefix(name));
         address
-            .map(|address| address.parse().map_err(|_| strange()))
+            .map(|address| address.parse().map_err(|_| invalid_line()))
             .transpose()
     };
     Ok(Ready {
-        quic: address("quic=")?.ok_or_else(strange)?,
+        quic: address("quic=")?.ok_or_else(invalid_line)?,
         kafka: address("kafka=")?,
         http: address("http=")?,
     })

@@ -162,9 +162,13 @@ impl Growing {
     }
 
     fn until(&self, what: &str, holds: impl Fn() -> bool) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !holds() {
-            assert!(begun.elapsed() < TIMEOUT, "never: {what}\n{}", self.logs());
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "never: {what}\n{}",
+                self.logs()
+            );
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -416,7 +420,7 @@ fn free_address() -> SocketAddr {
 /// Brokers that should join an existing broker, but list each other as initial voters, form a
 /// separate cluster while it is down.
 #[test]
-fn two_clusters_under_one_id_stay_apart_and_say_so() {
+fn two_clusters_with_one_id_stay_apart_and_report_it() {
     let mut brokers = Growing::alone();
     brokers.ok(0, &["topic", "create", "orders"], b"");
     brokers.produce(0, 0);

@@ -38,7 +38,7 @@ pub(super) async fn delete_records(subject: &Subject) -> Result<(), Violation> {
             now >= to && subject.log.log_start() >= to,
             "log start {now}, not {to}"
         ),
-        Err(error) => excuse(subject, &error)?,
+        Err(error) => check_expected(subject, &error)?,
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
             ensure!(end == to, "truncated to {to}, ends at {end}");
         }
         Err(error) => {
-            excuse(subject, &error)?;
+            check_expected(subject, &error)?;
             // If the log still accepts appends, or will once there is space, the truncation had no
             // effect.
             if matches!(subject.log.latched(), None | Some(Latch::Full)) {
@@ -92,9 +92,9 @@ async fn maintain(subject: &Subject) -> Result<(), Violation> {
         let limit = world.clock.get() - i64::try_from(ms).expect("a few milliseconds");
         let young = deleted.filter(|newest| *newest > limit);
         // Delete-records may have moved the start in the meantime, in which case age is irrelevant.
-        let asked = subject.world.now() != now;
+        let has_clock_moved = subject.world.now() != now;
         ensure!(
-            young.is_none() || asked,
+            young.is_none() || has_clock_moved,
             "deleted {young:?}, younger than {limit}"
         );
     }
@@ -115,7 +115,7 @@ async fn flush(subject: &Subject) -> Result<(), Violation> {
             );
             trace!(subject.world, "{} flushed {accepted}", subject.name);
         }
-        Err(error) => excuse(subject, &error)?,
+        Err(error) => check_expected(subject, &error)?,
     }
     Ok(())
 }
@@ -172,11 +172,11 @@ fn change_settings(subject: &Subject) {
 pub(super) async fn use_journal(subject: &Subject) -> Result<(), Violation> {
     match subject.log.use_journal().await {
         Ok(()) => Ok(()),
-        Err(error) => excuse(subject, &error),
+        Err(error) => check_expected(subject, &error),
     }
 }
 
-fn excuse(subject: &Subject, error: &ChangeError) -> Result<(), Violation> {
+fn check_expected(subject: &Subject, error: &ChangeError) -> Result<(), Violation> {
     trace!(subject.world, "{} change fails: {error}", subject.name);
     let fine = match error {
         ChangeError::OutOfRange { .. } | ChangeError::Epoch { .. } => false,

@@ -1,5 +1,5 @@
-//! Runs one history: several process lives with a few logs on one disk, and bit rot between the
-//! lives.
+//! Runs one history: several process incarnations with a few logs on one disk, and bit rot between
+//! the incarnations.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ use millrace_model::{LeaderEpoch, LogId, PartitionId, TopicId, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
+use super::incarnation::Incarnation;
 use super::journals::Journals;
 use super::ledger::Ledger;
-use super::life::Life;
 use super::producer::Producer;
 use super::trace::{Trace, Violation};
 use super::world::{AllowedFaults, World, trace};
@@ -46,22 +46,22 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
         .map(|name| LogFixture::new(name as usize, &world))
         .collect();
     let journals = journaled.then(|| Rc::new(Journals::new(&world)));
-    let lives = 2 + world.below(4);
-    for life in 0..lives {
-        let life = Life {
+    let incarnations = 2 + world.below(4);
+    for incarnation in 0..incarnations {
+        let incarnation = Incarnation {
             world: world.clone(),
             disk: disk.clone(),
-            epoch: LeaderEpoch(life as u32),
+            epoch: LeaderEpoch(incarnation as u32),
             tasks: LocalTasks::new(rng.u64(..)),
             allowed: AllowedFaults {
                 errors: world.one_in(5),
                 full: world.one_in(5),
             },
-            last: life + 1 == lives,
+            last: incarnation + 1 == incarnations,
             journals: journals.clone(),
         };
-        life.run(&logs)?;
-        disk = life.end(&mut rng);
+        incarnation.run(&logs)?;
+        disk = incarnation.end(&mut rng);
         match &journals {
             Some(journals) => journals.turn_bit(&world, &disk, &logs),
             None => logs.iter().for_each(|log| log.turn_bits(&world, &disk)),
@@ -84,7 +84,7 @@ pub(super) fn segment_bytes(world: &World) -> u64 {
     8192 + world.below(60_000)
 }
 
-/// The state that persists across lives: a log's ledger, settings and producers.
+/// The state that persists across incarnations: a log's ledger, settings and producers.
 pub(super) struct LogFixture {
     pub(super) name: usize,
     pub(super) id: LogId,
@@ -92,7 +92,7 @@ pub(super) struct LogFixture {
     pub(super) settings: RefCell<TopicSettings>,
     pub(super) producers: Vec<Rc<Producer>>,
     pub(super) rot: RefCell<Option<Rot>>,
-    /// Whether the log reported damage in the previous life.
+    /// Whether the log reported damage in the previous incarnation.
     pub(super) damaged: Cell<bool>,
 }
 
@@ -138,8 +138,8 @@ impl LogFixture {
         }
     }
 
-    /// Between two lives, occasionally flips a bit in the log's files or restores an earlier flip.
-    /// After a restore, a log that reported damage must be intact again.
+    /// Between two incarnations, occasionally flips a bit in the log's files or restores an earlier
+    /// flip. After a restore, a log that reported damage must be intact again.
     fn turn_bits(&self, world: &World, disk: &MemoryDisk) {
         if let Some(rot) = self.rot.take() {
             let content = disk.content(&rot.path).unwrap_or_default();

@@ -1,5 +1,5 @@
 //! Simulates the journals, each of which several cores can share. The number of journals changes
-//! between lives, and their files suffer bit rot.
+//! between incarnations, and their files suffer bit rot.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -10,7 +10,7 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::{ChangeError, JournalPlan, Latch, SharedJournal, Storage};
 
 use super::history::{LogFixture, ROOT};
-use super::life::Life;
+use super::incarnation::Incarnation;
 use super::producer;
 use super::trace::{Violation, ensure};
 use super::world::{Subject, World, trace};
@@ -20,11 +20,11 @@ const BLOCK: usize = 4096;
 
 type MemoryStorage = Storage<MemoryDisk>;
 
-/// The journal state that persists across lives.
+/// The journal state that persists across incarnations.
 pub(super) struct Journals {
     /// The number of journals in the last run. Each log belongs to one of them.
     cores: Cell<u32>,
-    /// Whether the number of cores is fixed and every log is used in each life.
+    /// Whether the number of cores is fixed and every log is used in each incarnation.
     is_steady: bool,
     chunk_blocks: u32,
     chunks: u32,
@@ -62,25 +62,28 @@ impl Journals {
         self.is_steady
     }
 
-    /// Opens a storage and its journal for each core of this life. Returns `None` if a disk error
-    /// prevents it, in which case no log is used.
-    pub(super) async fn open(&self, life: &Life) -> Result<Option<Vec<MemoryStorage>>, Violation> {
-        let cores = match !self.is_steady && life.world.one_in(3) {
-            true => 1 + life.world.below(3) as u32,
+    /// Opens a storage and its journal for each core of this incarnation. Returns `None` if a disk
+    /// error prevents it, in which case no log is used.
+    pub(super) async fn open(
+        &self,
+        incarnation: &Incarnation,
+    ) -> Result<Option<Vec<MemoryStorage>>, Violation> {
+        let cores = match !self.is_steady && incarnation.world.one_in(3) {
+            true => 1 + incarnation.world.below(3) as u32,
             false => self.cores.get(),
         };
-        if cores != self.cores.get() && !self.change_cores(life, cores).await? {
+        if cores != self.cores.get() && !self.change_cores(incarnation, cores).await? {
             return Ok(None);
         }
         let files = self.cores.get();
         let shared: Vec<_> = (0..files).map(|_| SharedJournal::default()).collect();
-        let all = files * (1 + life.world.below(3) as u32);
+        let all = files * (1 + incarnation.world.below(3) as u32);
         let mut storages = Vec::new();
         for core in 0..all {
-            let (storage, name) = (life.storage(), core % files);
+            let (storage, name) = (incarnation.storage(), core % files);
             let owns = |log: LogId| log.partition.0 % all == core;
             if !self
-                .open_one(life, &storage, name, &shared[name as usize], owns)
+                .open_one(incarnation, &storage, name, &shared[name as usize], owns)
                 .await?
             {
                 return Ok(None);
@@ -92,7 +95,7 @@ impl Journals {
 
     async fn open_one(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         storage: &MemoryStorage,
         name: u32,
         shared: &SharedJournal,
@@ -101,12 +104,12 @@ impl Journals {
         let plan = JournalPlan {
             chunk_blocks: self.chunk_blocks,
             chunks: self.chunks,
-            id: life.world.below(u64::MAX),
-            epoch: life.epoch.0 + 1,
+            id: incarnation.world.below(u64::MAX),
+            epoch: incarnation.epoch.0 + 1,
         };
         match storage.share_journal(name, &plan, shared, owns).await {
             Ok(report) => {
-                trace!(life.world, "journal {name}: {report:?}");
+                trace!(incarnation.world, "journal {name}: {report:?}");
                 ensure!(
                     !report.is_damaged || self.rots.get(),
                     "the journal reports corruption, but none was injected"
@@ -114,8 +117,11 @@ impl Journals {
                 Ok(true)
             }
             Err(error) => {
-                trace!(life.world, "cannot open journal {name}: {error}");
-                ensure!(life.is_excused(&error), "cannot open a journal: {error}");
+                trace!(incarnation.world, "cannot open journal {name}: {error}");
+                ensure!(
+                    incarnation.is_expected(&error),
+                    "cannot open a journal: {error}"
+                );
                 Ok(false)
             }
         }
@@ -123,10 +129,10 @@ impl Journals {
 
     /// Drains the old cores' journals into the logs and switches to `cores`. If a log is damaged,
     /// the number of cores is unchanged. Returns `false` if a disk error prevents the drain.
-    async fn change_cores(&self, life: &Life, cores: u32) -> Result<bool, Violation> {
-        let storage = life.storage();
+    async fn change_cores(&self, incarnation: &Incarnation, cores: u32) -> Result<bool, Violation> {
+        let storage = incarnation.storage();
         let before = storage.directories().await;
-        let error = match self.drain(life, &storage, cores).await {
+        let error = match self.drain(incarnation, &storage, cores).await {
             Ok(true) => {
                 self.cores.set(cores);
                 let (before, after) = (before.ok(), storage.directories().await.ok());
@@ -143,11 +149,11 @@ impl Journals {
             }
             Err(error) => error,
         };
-        trace!(life.world, "cannot drain the journals: {error}");
+        trace!(incarnation.world, "cannot drain the journals: {error}");
         let fine = match &error {
-            ChangeError::Disk(error) => life.is_excused(error),
-            ChangeError::Latched(Latch::Full) => life.allowed.full,
-            ChangeError::Latched(Latch::Failed(_)) => life.allowed.errors,
+            ChangeError::Disk(error) => incarnation.is_expected(error),
+            ChangeError::Latched(Latch::Full) => incarnation.allowed.full,
+            ChangeError::Latched(Latch::Failed(_)) => incarnation.allowed.errors,
             _ => false,
         };
         ensure!(fine, "cannot drain the journals: {error}");
@@ -157,14 +163,16 @@ impl Journals {
     /// Drains all journals. Returns whether they are now empty.
     async fn drain(
         &self,
-        life: &Life,
+        incarnation: &Incarnation,
         storage: &MemoryStorage,
         cores: u32,
     ) -> Result<bool, ChangeError> {
         let (names, mut is_empty) = (storage.journals().await?, true);
         for name in &names {
-            let drained = storage.drain_journal(*name, life.world.now()).await?;
-            trace!(life.world, "journal {name}: {drained:?}");
+            let drained = storage
+                .drain_journal(*name, incarnation.world.now())
+                .await?;
+            trace!(incarnation.world, "journal {name}: {drained:?}");
             is_empty &= drained.damaged.is_empty();
         }
         for name in names.into_iter().filter(|name| is_empty && *name >= cores) {
@@ -173,7 +181,7 @@ impl Journals {
         Ok(is_empty)
     }
 
-    /// Between two lives, flips a bit in a journal, at most once per history.
+    /// Between two incarnations, flips a bit in a journal, at most once per history.
     pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
         let is_rotten = logs.iter().any(|log| log.ledger.borrow().is_rotten());
@@ -206,19 +214,24 @@ impl Journals {
         }
     }
 
-    /// After a fault-free life with all open logs flushed, checks that the journal can wrap around
-    /// despite the runs of closed logs.
-    pub(super) async fn settle(&self, life: &Life, subjects: &[Subject]) -> Result<(), Violation> {
+    /// After a fault-free incarnation with all open logs flushed, checks that the journal can wrap
+    /// around despite the runs of closed logs.
+    pub(super) async fn settle(
+        &self,
+        incarnation: &Incarnation,
+        subjects: &[Subject],
+    ) -> Result<(), Violation> {
         let is_sound = |subject: &&Subject| subject.log.latched().is_none();
-        let is_calm = !life.allowed.errors && !life.allowed.full && !self.rots.get();
-        let Some(subject) = subjects.iter().find(is_sound).filter(|_| is_calm) else {
+        let is_fault_free =
+            !incarnation.allowed.errors && !incarnation.allowed.full && !self.rots.get();
+        let Some(subject) = subjects.iter().find(is_sound).filter(|_| is_fault_free) else {
             return Ok(());
         };
         let storage = subject.journal.as_ref().expect("all logs share journals");
         self.goes_round(subject, storage).await?;
-        let now = life.world.now();
+        let now = incarnation.world.now();
         let closed = storage.close_journal(now).await;
-        trace!(life.world, "the journal is closed: {closed:?}");
+        trace!(incarnation.world, "the journal is closed: {closed:?}");
         Ok(())
     }
 

@@ -74,7 +74,7 @@ pub(super) struct Ledger {
     before_last_write: u64,
     /// All past values of the durable end.
     steps: BTreeSet<u64>,
-    /// Everything below was visible to readers in this life.
+    /// Everything below was visible to readers in this incarnation.
     shown: u64,
     /// The target of an unconfirmed truncation, which may or may not have happened.
     truncating: Option<u64>,
@@ -351,7 +351,7 @@ impl Ledger {
         self.cuts += 1;
     }
 
-    /// Records that the log rolled back the batches from `end` on in this life.
+    /// Records that the log rolled back the batches from `end` on in this incarnation.
     pub(super) fn drop_from(&mut self, end: u64) -> Result<(), Violation> {
         ensure!(
             end >= self.kept,
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_durable_must_come_back() {
+    fn durable_records_must_be_recovered() {
         assert!(ledger().reopened(0, 6, false).is_ok());
         assert!(ledger().reopened(0, 4, false).is_ok());
         assert!(ledger().reopened(0, 2, false).is_err(), "lost");
@@ -602,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn the_start_goes_forward_and_no_further_than_asked() {
+    fn the_start_advances_no_further_than_requested() {
         let mut ledger = ledger();
         assert!(ledger.seen(1, 4, 4).is_err());
         ledger.may_start_at(3);
@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shown_is_not_given_up() {
+    fn visible_records_are_not_lost() {
         let mut ledger = ledger();
         assert!(ledger.accepted(4, 6, 1, sent(None), false).is_err());
         assert!(ledger.clone().accepted(4, 6, 1, sent(None), true).is_ok());

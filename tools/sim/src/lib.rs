@@ -1,10 +1,10 @@
 //! The crash simulator. It runs a few logs on an in-memory disk with crashes, bit rot, I/O errors
 //! and limited space. Each history is determined by its seed.
 //!
-//! A *history* consists of a few *lives* of the process. In each life the logs are opened and used
-//! concurrently by producers (idempotent and plain), readers and an administrator, interleaved by a
-//! seeded executor. A life ends with a power failure or a kill, or when the work is done. The next
-//! life opens and checks what remains.
+//! A *history* consists of a few *incarnations* of the process. In each incarnation the logs are
+//! opened and used concurrently by producers (idempotent and plain), readers and an administrator,
+//! interleaved by a seeded executor. An incarnation ends with a power failure or a kill, or when
+//! the work is done. The next incarnation opens and checks what remains.
 //!
 //! The checkers ([`ledger`]) share no code with the log. They know what was accepted, acknowledged
 //! and read, and nothing of segments or recovery. They check that:
@@ -25,7 +25,7 @@
 //!
 //! Histories with shared journals are run separately. There, a log alternates between writing
 //! directly and through its core's journal, and the number of cores changes ([`journals`]). Bit rot
-//! affects only the journals. Every fourth of these histories consists of [`short_lives`].
+//! affects only the journals. Every fourth of these histories consists of [`short_incarnations`].
 //!
 //! Real disks are not covered. [`brokers`] simulates whole clusters, with replication and a network.
 //!
@@ -38,16 +38,16 @@ pub mod brokers;
 mod compaction;
 mod frames;
 mod history;
+mod incarnation;
 mod journals;
 mod ledger;
-mod life;
 #[cfg(debug_assertions)]
 mod planted;
 mod prefix;
 mod producer;
 mod reader;
 mod runner;
-mod short_lives;
+mod short_incarnations;
 mod trace;
 mod world;
 

@@ -9,8 +9,8 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
 use super::history::{LogFixture, world};
+use super::incarnation::{Incarnation, Plan, plans};
 use super::journals::Journals;
-use super::life::{Life, Plan, plans};
 use super::trace::{Trace, Violation};
 use super::world::{AllowedFaults, Subject, trace};
 use super::{producer, reader};
@@ -39,7 +39,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
     log.settings.get_mut().retention_ms = None;
     log.settings.get_mut().retention_bytes = None;
     let journals = journaled.then(|| Rc::new(Journals::steady(&world)));
-    let life = |disk: &MemoryDisk, epoch, seed| Life {
+    let incarnation = |disk: &MemoryDisk, epoch, seed| Incarnation {
         world: world.clone(),
         disk: disk.clone(),
         epoch: LeaderEpoch(epoch),
@@ -50,7 +50,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
     };
     disk.record();
     let marks = Marks::default();
-    let first = life(&disk, 0, rng.u64(..));
+    let first = incarnation(&disk, 0, rng.u64(..));
     let plan = plans(std::slice::from_ref(&log));
     finish(
         &first,
@@ -58,7 +58,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
     )?;
     for changes in 0..=disk.recorded() {
         trace!(world, "the first {changes} changes");
-        let life = life(&disk.prefix(changes, rng.u64(..)), 1, rng.u64(..));
+        let incarnation = incarnation(&disk.prefix(changes, rng.u64(..)), 1, rng.u64(..));
         let mut plan = plan.clone();
         let durable = marks
             .borrow()
@@ -68,30 +68,35 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
             .map_or(0, |m| m.1);
         let ledger = plan[0].ledger.borrow().as_of(durable);
         plan[0].ledger = Rc::new(RefCell::new(ledger));
-        finish(&life, reopened(life.clone(), plan))?;
+        finish(&incarnation, reopened(incarnation.clone(), plan))?;
     }
     Ok(disk.recorded() + 1)
 }
 
 fn finish(
-    life: &Life,
+    incarnation: &Incarnation,
     body: impl Future<Output = Result<(), Violation>> + 'static,
 ) -> Result<(), Violation> {
-    let ran = life.tasks.block_on(body);
-    life.tasks.kill_all();
+    let ran = incarnation.tasks.block_on(body);
+    incarnation.tasks.kill_all();
     ran.map_err(|stalled| Violation(stalled.to_string()))?
 }
 
-async fn workload(life: Life, plans: Vec<Plan>, marks: Marks) -> Result<(), Violation> {
-    let subjects = life.clone().open_all(plans.clone()).await?;
+async fn workload(
+    incarnation: Incarnation,
+    plans: Vec<Plan>,
+    marks: Marks,
+) -> Result<(), Violation> {
+    let subjects = incarnation.clone().open_all(plans.clone()).await?;
     let subject = subjects[0].clone();
-    life.tasks
-        .spawn(mark(subject.clone(), life.disk.clone(), marks));
+    incarnation
+        .tasks
+        .spawn(mark(subject.clone(), incarnation.disk.clone(), marks));
     for producer in &plans[0].producers {
         producer.run(&subject, BATCHES).await?;
     }
     producer::run_plain(&subject, BATCHES).await?;
-    life.settle(&subject).await
+    incarnation.settle(&subject).await
 }
 
 /// Records the durable end whenever it changes.
@@ -103,9 +108,9 @@ async fn mark(subject: Subject, disk: MemoryDisk, marks: Marks) {
     }
 }
 
-async fn reopened(life: Life, plans: Vec<Plan>) -> Result<(), Violation> {
-    for subject in life.clone().open_all(plans).await? {
-        life.settle(&subject).await?;
+async fn reopened(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
+    for subject in incarnation.clone().open_all(plans).await? {
+        incarnation.settle(&subject).await?;
         reader::read_all(&subject).await?;
     }
     Ok(())

@@ -43,7 +43,7 @@ struct State {
 struct InFlightBatch {
     frame: Rc<[u8]>,
     sent: SentBatch,
-    /// Offset after its last record, once the log has accepted it in this life.
+    /// Offset after its last record, once the log has accepted it in this incarnation.
     next: Option<Offset>,
 }
 
@@ -55,7 +55,7 @@ impl Producer {
         }
     }
 
-    /// Resends the batches left from an earlier life, then sends `batches` new ones.
+    /// Resends the batches left from an earlier incarnation, then sends `batches` new ones.
     pub(super) async fn run(&self, subject: &Subject, batches: u64) -> Result<(), Violation> {
         self.resume(subject).await?;
         for _ in 0..batches {
@@ -151,7 +151,7 @@ impl Producer {
             Verdict::Append | Verdict::Duplicate { .. } => false,
         };
         ensure!(
-            fitting || other.is_some() || subject.excused(code),
+            fitting || other.is_some() || subject.explains(code),
             "{stamp:?} is refused with {code}, must be {verdict:?}"
         );
         Ok(None)
@@ -261,7 +261,7 @@ pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Vio
         match answer {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
             Err(AppendFailure::Refused(code, why)) => {
-                ensure!(subject.excused(code), "a plain batch is refused: {why}");
+                ensure!(subject.explains(code), "a plain batch is refused: {why}");
                 return Ok(());
             }
             Ok(Some(next)) if subject.world.one_in(2) => {
@@ -281,7 +281,7 @@ pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
         Ok(appended) => subject.acknowledged(appended.next_offset).await,
         Err(AppendFailure::Violation(violation)) => Err(violation),
         Err(AppendFailure::Refused(code, why)) => {
-            ensure!(subject.excused(code), "a plain batch is refused: {why}");
+            ensure!(subject.explains(code), "a plain batch is refused: {why}");
             Ok(false)
         }
     }

@@ -57,7 +57,7 @@ pub(super) async fn adopt(subject: &Subject, from: Offset) -> Result<bool, Viola
                 }
             }
             Err(error) => {
-                excuse(subject, &error, at, false)?;
+                check_expected(subject, &error, at, false)?;
                 return Ok(false);
             }
         }
@@ -96,7 +96,7 @@ async fn piece(
     let runs = match read {
         Ok(runs) => runs,
         Err(error) => {
-            excuse(subject, &error, from, changed)?;
+            check_expected(subject, &error, from, changed)?;
             return Ok(None);
         }
     };
@@ -134,7 +134,7 @@ async fn piece(
     Ok(Some(Offset(at)))
 }
 
-fn excuse(
+fn check_expected(
     subject: &Subject,
     error: &ReadError,
     from: Offset,
@@ -193,7 +193,7 @@ async fn timestamps(subject: &Subject) -> Result<(), Violation> {
         Ok(found) => found.map(|(offset, at)| (offset.0, at.0)),
         Err(error) => {
             let changed = subject.ledger.borrow().cuts() != cuts || subject.is_truncating();
-            return excuse(subject, &error, Offset(start), changed);
+            return check_expected(subject, &error, Offset(start), changed);
         }
     };
     subject.observe()?;

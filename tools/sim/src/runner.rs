@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::trace::{Trace, Violation};
-use super::{compaction, history, prefix, short_lives};
+use super::{compaction, history, prefix, short_incarnations};
 
 /// The result of a completed history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl fmt::Display for Failure {
 /// One in this many histories uses a compacted log.
 const COMPACTED: u64 = 4;
 
-/// One in this many histories with journals has short lives.
+/// One in this many histories with journals has short incarnations.
 const SHORT_LIVED: u64 = 4;
 
 /// Runs the history of `seed`. `keep_all` keeps its whole trace.
@@ -67,7 +67,7 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     let trace = Rc::new(Trace::new(keep_all));
     match seed % SHORT_LIVED {
-        0 => caught(seed, &trace, short_lives::run)?,
+        0 => caught(seed, &trace, short_incarnations::run)?,
         _ => caught(seed, &trace, history::run_journaled)?,
     }
     Ok(Report {

@@ -1,5 +1,5 @@
-//! The state shared by the actors of one life: the open log, its ledger, the clock and the allowed
-//! faults.
+//! The state shared by the actors of one incarnation: the open log, its ledger, the clock and the
+//! allowed faults.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -63,7 +63,7 @@ impl World {
     }
 }
 
-/// The faults that may occur in this life, and therefore the errors that are not violations.
+/// The faults that may occur in this incarnation, and therefore the errors that are not violations.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AllowedFaults {
     /// I/O errors.
@@ -85,7 +85,7 @@ pub(super) struct Subject {
     pub(super) tasks: LocalTasks,
     pub(super) allowed: AllowedFaults,
     pub(super) settings: Rc<RefCell<TopicSettings>>,
-    /// Whether write caching was ever on in this life.
+    /// Whether write caching was ever on in this incarnation.
     pub(super) cached: Rc<Cell<bool>>,
     /// The number of appends in progress. A truncation waits until there are none.
     pub(super) appending: Rc<Cell<u32>>,
@@ -267,7 +267,7 @@ impl Subject {
     }
 
     /// Whether the log's state alone explains a rejection with this code.
-    pub(super) fn excused(&self, code: ErrorCode) -> bool {
+    pub(super) fn explains(&self, code: ErrorCode) -> bool {
         match code {
             ErrorCode::KafkaStorageError => self.log.latched().is_some(),
             ErrorCode::ThrottlingQuotaExceeded => true,
@@ -310,7 +310,7 @@ impl Subject {
         settings.retention_ms.is_some() || settings.retention_bytes.is_some()
     }
 
-    /// Whether a fault in this life may make the log roll back unwritten batches.
+    /// Whether a fault in this incarnation may make the log roll back unwritten batches.
     fn may_drop(&self) -> bool {
         self.allowed.full || self.allowed.errors
     }

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_acknowledged_while_the_read_runs_may_be_missing_but_not_elsewhere() {
+    fn records_acknowledged_during_a_read_may_be_missing_but_not_moved() {
         let (after, mut read) = history();
         let mut before = after.clone();
         before.lanes[1].sent[5].ack = Ack::Awaited;
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_acknowledged_without_its_place_may_stand_anywhere_but_must_stand() {
+    fn a_record_acknowledged_without_an_offset_must_exist_at_some_offset() {
         let (mut ledger, mut read) = history();
         ledger.acked(id(1, 5), None);
         assert_eq!(violations(&ledger, &read), []);

@@ -10,7 +10,7 @@ use super::ledger::Ledger;
 use super::writers::{SharedLedger, WrittenTopic};
 
 /// Maximum number of violations reported. More would add no information.
-const TOLD_VIOLATIONS: usize = 10;
+const MAX_REPORTED_VIOLATIONS: usize = 10;
 
 /// Timeout for opening a consumer, including retries.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,9 +56,9 @@ pub(super) fn check_topic(
         if violations.is_empty() {
             continue;
         }
-        let told: Vec<String> = violations
+        let messages: Vec<String> = violations
             .iter()
-            .take(TOLD_VIOLATIONS)
+            .take(MAX_REPORTED_VIOLATIONS)
             .map(|v| format!("  {v}"))
             .collect();
         return Err(format!(
@@ -66,7 +66,7 @@ pub(super) fn check_topic(
             topic.name,
             records.len(),
             violations.len(),
-            told.join("\n")
+            messages.join("\n")
         ));
     }
     Ok(())

@@ -88,7 +88,7 @@ impl Kafka {
         decode_response(api, version, frame).unwrap()
     }
 
-    pub fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
+    pub fn call(&mut self, version: i16, request: impl Into<Request>) -> Response {
         let request = request.into();
         let api = request.api();
         let sent = self.send(version, request);
@@ -102,14 +102,14 @@ impl Kafka {
         let request = SaslHandshakeRequest {
             mechanism: "PLAIN".to_owned(),
         };
-        let Response::SaslHandshake(answer) = self.ask(1, request) else {
+        let Response::SaslHandshake(answer) = self.call(1, request) else {
             panic!("another answer");
         };
         assert_eq!(answer.error_code, 0, "{:?}", answer.mechanisms);
         let request = SaslAuthenticateRequest {
             auth_bytes: format!("\0{user}\0{password}").into_bytes().into(),
         };
-        let Response::SaslAuthenticate(answer) = self.ask(2, request) else {
+        let Response::SaslAuthenticate(answer) = self.call(2, request) else {
             panic!("another answer");
         };
         (answer.error_code, answer.error_message)
@@ -135,12 +135,12 @@ impl Kafka {
             }]),
             ..Default::default()
         };
-        let MetadataResponse { mut topics, .. } = metadata(self.ask(12, request));
+        let MetadataResponse { mut topics, .. } = metadata(self.call(12, request));
         topics.remove(0)
     }
 
     pub fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> i64 {
-        let response = self.ask(
+        let response = self.call(
             PRODUCE,
             produce_request(-1, topic, [(partition, Some(batch))]),
         );
@@ -151,7 +151,7 @@ impl Kafka {
 
     /// Fetches one response of records from a partition, starting at an offset.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> PartitionData {
-        let mut response = fetched(self.ask(FETCH, fetch_request(topic, [(partition, offset)])));
+        let mut response = fetched(self.call(FETCH, fetch_request(topic, [(partition, offset)])));
         response.responses.remove(0).partitions.remove(0)
     }
 }

@@ -33,7 +33,7 @@ pub fn create(kafka: &mut Kafka, settings: &[(&str, &str)]) {
         timeout_ms: 60_000,
         validate_only: false,
     };
-    let Response::CreateTopics(created) = kafka.ask(7, request) else {
+    let Response::CreateTopics(created) = kafka.call(7, request) else {
         panic!("another response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
@@ -91,10 +91,10 @@ pub fn visible(kafka: &mut Kafka, from: u64, count: usize) -> Vec<String> {
 }
 
 pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !is_done() {
         assert!(
-            begun.elapsed().as_secs() < 120,
+            started_at.elapsed().as_secs() < 120,
             "timed out waiting for {what}"
         );
         std::thread::sleep(Duration::from_millis(10));

@@ -48,11 +48,15 @@ impl Kafka {
     }
 
     /// Sends a request in this version and decodes the response.
-    pub fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
-        self.try_ask(version, request).unwrap()
+    pub fn call(&mut self, version: i16, request: impl Into<Request>) -> Response {
+        self.try_call(version, request).unwrap()
     }
 
-    pub fn try_ask(&mut self, version: i16, request: impl Into<Request>) -> Result<Response, Gone> {
+    pub fn try_call(
+        &mut self,
+        version: i16,
+        request: impl Into<Request>,
+    ) -> Result<Response, Gone> {
         let request = request.into();
         let api = request.api();
         self.send(version, request)?;
@@ -94,7 +98,7 @@ impl Kafka {
             allow_auto_topic_creation: true,
             ..MetadataRequest::default()
         };
-        let Response::Metadata(response) = self.ask(9, request) else {
+        let Response::Metadata(response) = self.call(9, request) else {
             panic!("another answer");
         };
         assert_eq!(response.topics[0].error_code, 0);
@@ -121,7 +125,7 @@ impl Kafka {
             }],
             ..ProduceRequest::default()
         };
-        let Response::Produce(response) = self.ask(9, request) else {
+        let Response::Produce(response) = self.call(9, request) else {
             panic!("another answer");
         };
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -135,7 +139,7 @@ impl Kafka {
         offsets: &[(i32, i64)],
         metadata: &str,
     ) -> Result<Vec<ErrorCode>, Gone> {
-        let response = self.try_ask(9, commit(group, topic, offsets, metadata))?;
+        let response = self.try_call(9, commit(group, topic, offsets, metadata))?;
         let Response::OffsetCommit(response) = response else {
             panic!("another answer");
         };
@@ -167,7 +171,7 @@ impl Kafka {
             }],
             ..OffsetFetchRequest::default()
         };
-        let Response::OffsetFetch(response) = self.ask(8, request) else {
+        let Response::OffsetFetch(response) = self.call(8, request) else {
             panic!("another answer");
         };
         let group = &response.groups[0];
@@ -190,7 +194,7 @@ impl Kafka {
     }
 
     fn join_once(&mut self, group: &str, member: &str) -> JoinGroupResponse {
-        match self.ask(7, join(group, member)) {
+        match self.call(7, join(group, member)) {
             Response::JoinGroup(response) => response,
             other => panic!("{other:?}"),
         }
@@ -213,7 +217,7 @@ impl Kafka {
                 .collect(),
             ..SyncGroupRequest::default()
         };
-        match self.ask(5, request) {
+        match self.call(5, request) {
             Response::SyncGroup(response) if response.error_code == 0 => Ok(response.assignment),
             Response::SyncGroup(response) => Err(ErrorCode::from_i16(response.error_code)),
             other => panic!("{other:?}"),
@@ -264,7 +268,7 @@ impl Kafka {
             client_software_version: "4.0.0".to_owned(),
             ..Default::default()
         };
-        match self.ask(3, request) {
+        match self.call(3, request) {
             Response::ApiVersions(response) => assert_eq!(response.error_code, 0),
             other => panic!("{other:?}"),
         }

@@ -21,9 +21,9 @@ pub const DEAD_LETTERS: [(&str, &str); 2] = [
 ];
 pub const ACCEPTS_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 
-macro_rules! ask {
+macro_rules! call {
     ($kafka:expr, $version:expr, $api:ident, $request:expr) => {
-        match $kafka.ask($version, $request) {
+        match $kafka.call($version, $request) {
             Response::$api(response) => response,
             other => panic!("unexpected response {other:?}"),
         }
@@ -134,7 +134,7 @@ impl Worker {
                 acknowledge_types: vec![kind],
             }]),
         };
-        let response = ask!(self.kafka, 2, ShareAcknowledge, request);
+        let response = call!(self.kafka, 2, ShareAcknowledge, request);
         check(response.error_code)?;
         check(response.responses[0].partitions[0].error_code)
     }
@@ -186,7 +186,7 @@ pub fn create_topic(kafka: &mut Kafka, name: &str, replicas: &[i32], settings: &
         timeout_ms: 30_000,
         validate_only: false,
     };
-    check(ask!(kafka, 7, CreateTopics, request).topics[0].error_code).unwrap();
+    check(call!(kafka, 7, CreateTopics, request).topics[0].error_code).unwrap();
 }
 
 /// Changes settings of a group.
@@ -207,7 +207,7 @@ pub fn configure(kafka: &mut Kafka, group: &str, settings: &[(&str, &str)]) {
         resources,
         validate_only: false,
     };
-    let response = ask!(kafka, 1, IncrementalAlterConfigs, request);
+    let response = call!(kafka, 1, IncrementalAlterConfigs, request);
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }
 
@@ -226,7 +226,7 @@ pub fn create_group(kafka: &mut Kafka, group: &str, settings: &[(&str, &str)]) {
         }],
     };
     until(|| {
-        let response = ask!(kafka, 0, AlterShareGroupOffsets, request.clone());
+        let response = call!(kafka, 0, AlterShareGroupOffsets, request.clone());
         check(response.error_code).ok()?;
         check(response.responses[0].partitions[0].error_code).ok()
     });
@@ -241,7 +241,7 @@ pub fn configure_missing_dead_letter_topic(kafka: &mut Kafka) {
         timeout_ms: 30_000,
         ..Default::default()
     };
-    check(ask!(kafka, 5, DeleteTopics, request).responses[0].error_code).unwrap();
+    check(call!(kafka, 5, DeleteTopics, request).responses[0].error_code).unwrap();
 }
 
 /// Returns the start offset and the lag of the group `g`.
@@ -252,7 +252,7 @@ pub fn progress(kafka: &mut Kafka) -> (i64, i64) {
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
     until(|| {
-        let response = ask!(kafka, 1, DescribeShareGroupOffsets, request.clone());
+        let response = call!(kafka, 1, DescribeShareGroupOffsets, request.clone());
         let found = &response.groups[0].topics.first()?.partitions[0];
         (found.error_code == 0).then_some((found.start_offset, found.lag))
     })
@@ -277,7 +277,7 @@ pub fn delete_records(kafka: &mut Kafka, offset: i64) {
         name: "t".into(),
         partitions,
     }];
-    let response = ask!(
+    let response = call!(
         kafka,
         2,
         DeleteRecords,

@@ -70,13 +70,13 @@ impl Producer {
         flow: Flow,
         transaction_timeout_ms: i32,
     ) -> Result<Self, ErrorCode> {
-        let begun = init(kafka, id, (-1, -1), transaction_timeout_ms);
-        match ErrorCode::from_i16(begun.error_code) {
+        let response = init(kafka, id, (-1, -1), transaction_timeout_ms);
+        match ErrorCode::from_i16(response.error_code) {
             ErrorCode::None => Ok(Self {
                 id: id.to_owned(),
                 flow,
-                pid: begun.producer_id,
-                epoch: begun.producer_epoch,
+                pid: response.producer_id,
+                epoch: response.producer_epoch,
                 sequence: 0,
             }),
             code => Err(code),
@@ -94,7 +94,7 @@ impl Producer {
             }],
             ..Default::default()
         };
-        match kafka.ask(3, request) {
+        match kafka.call(3, request) {
             Response::AddPartitionsToTxn(response) => {
                 let partition = &response.results_by_topic[0].results_by_partition[0];
                 ErrorCode::from_i16(partition.partition_error_code)
@@ -152,7 +152,7 @@ impl Producer {
     pub fn send(&self, kafka: &mut Kafka, version: i16, topic: &str, batch: Bytes) -> ErrorCode {
         let mut request = produce_request(-1, topic, [(0, Some(batch))]);
         request.transactional_id = Some(self.id.clone());
-        ErrorCode::from_i16(only(kafka.ask(version, request)).error_code)
+        ErrorCode::from_i16(only(kafka.call(version, request)).error_code)
     }
 
     pub fn end(&mut self, kafka: &mut Kafka, committed: bool) -> ErrorCode {
@@ -175,7 +175,7 @@ impl Producer {
             producer_epoch: self.epoch,
             committed,
         };
-        match kafka.ask(self.flow.end_version(), request) {
+        match kafka.call(self.flow.end_version(), request) {
             Response::EndTxn(response) => response,
             other => panic!("{other:?}"),
         }
@@ -194,7 +194,7 @@ pub fn init(
         producer_id,
         producer_epoch,
     };
-    match kafka.ask(4, request) {
+    match kafka.call(4, request) {
         Response::InitProducerId(response) => response,
         other => panic!("{other:?}"),
     }
@@ -252,7 +252,7 @@ pub fn read(kafka: &mut Kafka, topic: &str, offset: i64, isolation: i8) -> Parti
     let mut request = fetch_request(topic, [(0, offset)]);
     request.isolation_level = isolation;
     request.max_wait_ms = 0;
-    let mut response = fetched(kafka.ask(FETCH, request));
+    let mut response = fetched(kafka.call(FETCH, request));
     response.responses.remove(0).partitions.remove(0)
 }
 
@@ -271,7 +271,7 @@ pub fn end_for(kafka: &mut Kafka, topic: &str, isolation: i8) -> i64 {
         }],
         ..Default::default()
     };
-    match kafka.ask(5, request) {
+    match kafka.call(5, request) {
         Response::ListOffsets(response) => response.topics[0].partitions[0].offset,
         other => panic!("{other:?}"),
     }

@@ -237,8 +237,8 @@ fn flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
 
 /// Returns the names of implemented Kafka settings that are not configuration keys.
 fn names_of_kafka() -> impl Iterator<Item = &'static str> {
-    let heeded = catalogue::brokers().filter(|setting| setting.without_effect().is_none());
-    let names = heeded.map(|setting| setting.row.name);
+    let supported = catalogue::brokers().filter(|setting| setting.without_effect().is_none());
+    let names = supported.map(|setting| setting.row.name);
     names.filter(|name| KEYS.iter().all(|key| key.name != *name))
 }
 
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_means_serve_and_flags_stand_on_either_side_of_the_command() {
+    fn serve_is_the_default_and_flags_may_precede_or_follow_the_command() {
         assert_eq!(parse(&[]).unwrap().task, Task::Serve);
         assert_eq!(parse(&["serve"]).unwrap().task, Task::Serve);
         assert_eq!(parse(&["start"]).unwrap().task, Task::Serve);
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_for_tests_is_asked_for_wherever_the_settings_stand() {
+    fn dev_mode_is_selected_at_any_position_of_the_settings() {
         let Task::Dev(options) = parse(&["dev", "--topic", "a", "--topic", "b:2"])
             .unwrap()
             .task
@@ -488,16 +488,22 @@ mod tests {
             (options.topic.len(), options.nodes, options.keep),
             (2, 1, false)
         );
-        let asks = |arguments: &[&str]| {
+        let selects_dev = |arguments: &[&str]| {
             let arguments = std::iter::once(&"millrace").chain(arguments);
             is_dev(&arguments.map(OsString::from).collect::<Vec<_>>())
         };
-        assert!(asks(&["dev", "--oops"]) && asks(&["--cores=1", "--quic", ":0", "dev"]));
-        assert!(!asks(&["--data-dir", "dev"]) && !asks(&["serve", "dev"]) && !asks(&[]));
+        assert!(
+            selects_dev(&["dev", "--oops"]) && selects_dev(&["--cores=1", "--quic", ":0", "dev"])
+        );
+        assert!(
+            !selects_dev(&["--data-dir", "dev"])
+                && !selects_dev(&["serve", "dev"])
+                && !selects_dev(&[])
+        );
     }
 
     #[test]
-    fn tuning_looks_only() {
+    fn tuning_is_read_only() {
         let task = |arguments: &[&str]| parse(arguments).unwrap().task;
         assert_eq!(task(&["tune"]), Task::Tune { json: false });
         assert_eq!(task(&["tune", "--check"]), Task::Tune { json: false });

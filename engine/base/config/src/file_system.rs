@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_usable_is_within_the_total_and_nowhere_is_an_error() {
+    fn usable_space_is_within_the_total_and_a_missing_path_is_an_error() {
         let space = space(Path::new("/")).unwrap();
         assert!(space.usable <= space.total && space.total > 0);
         assert!(super::space(Path::new("/no/such/place")).is_err());

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tracing_subscriber::EnvFilter;
 
-use crate::config::{Effective, KAFKAS_LEVELS, LogFormat, LogLevel, ROOT_LOGGER};
+use crate::config::{Effective, KAFKA_LEVELS, LogFormat, LogLevel, ROOT_LOGGER};
 use crate::signals;
 
 static LOG: OnceLock<Log> = OnceLock::new();
@@ -130,12 +130,12 @@ pub fn end() {
 }
 
 fn level(effective: &Effective) -> LogLevel {
-    let asked = std::env::var("RUST_LOG")
+    let from_env = std::env::var("RUST_LOG")
         .ok()
         .filter(|_| effective.is_default("log.level"));
-    asked.map_or_else(
+    from_env.map_or_else(
         || effective.config.log_level.clone(),
-        |asked| LogLevel::of_environment(&asked),
+        |from_env| LogLevel::of_environment(&from_env),
     )
 }
 
@@ -151,7 +151,7 @@ pub enum LoggerError {
     )]
     Unknown(String),
     /// The level is invalid.
-    #[error("{logger}={level}: the level must be one of {}", KAFKAS_LEVELS.join(", "))]
+    #[error("{logger}={level}: the level must be one of {}", KAFKA_LEVELS.join(", "))]
     Level {
         /// The logger.
         logger: String,
@@ -175,11 +175,11 @@ pub fn loggers() -> Vec<(String, String)> {
     names.extend(levels.own.keys().cloned());
     names.sort_unstable();
     names.dedup();
-    let told = |name: String| {
+    let with_level = |name: String| {
         let level = in_force.level_of(&name).to_uppercase();
         (name.replace("::", "."), level)
     };
-    names.into_iter().map(told).collect()
+    names.into_iter().map(with_level).collect()
 }
 
 fn known_loggers() -> impl Iterator<Item = String> {
@@ -196,13 +196,15 @@ fn known_loggers() -> impl Iterator<Item = String> {
 /// The error of the first invalid change.
 pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Result<(), LoggerError> {
     let log = LOG.get().ok_or(LoggerError::NotOurs)?;
-    let judged = changes.iter().map(|(logger, level)| judge(logger, *level));
-    let judged: Vec<_> = judged.collect::<Result<_, _>>()?;
+    let validated = changes
+        .iter()
+        .map(|(logger, level)| validate_change(logger, *level));
+    let validated: Vec<_> = validated.collect::<Result<_, _>>()?;
     if is_trial {
         return Ok(());
     }
     let mut levels = log.levels();
-    for (logger, level) in judged {
+    for (logger, level) in validated {
         match level {
             Some(level) => levels.own.insert(logger, level),
             None => levels.own.remove(&logger),
@@ -212,7 +214,10 @@ pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Resul
     Ok(())
 }
 
-fn judge(logger: &str, level: Option<&str>) -> Result<(String, Option<&'static str>), LoggerError> {
+fn validate_change(
+    logger: &str,
+    level: Option<&str>,
+) -> Result<(String, Option<&'static str>), LoggerError> {
     let module = logger.replace('.', "::");
     let name = match logger.eq_ignore_ascii_case(ROOT_LOGGER) {
         true => ROOT_LOGGER,
@@ -292,21 +297,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_logger_or_no_level_is_refused() {
+    fn unknown_loggers_and_levels_are_refused() {
         let inner = "millrace_engine::logging::tests";
         assert_eq!(
-            judge(inner, Some("DEBUG")),
+            validate_change(inner, Some("DEBUG")),
             Ok((inner.to_owned(), Some("debug")))
         );
         assert_eq!(
-            judge("ROOT", Some("warn")),
+            validate_change("ROOT", Some("warn")),
             Ok(("root".to_owned(), Some("warn")))
         );
-        assert_eq!(judge("ROOT", None), Err(LoggerError::Root));
+        assert_eq!(validate_change("ROOT", None), Err(LoggerError::Root));
         let with_dots = inner.replace("::", ".");
         assert_eq!(
-            judge(&with_dots, Some("DEBUG")),
-            judge(inner, Some("DEBUG"))
+            validate_change(&with_dots, Some("DEBUG")),
+            validate_change(inner, Some("DEBUG"))
         );
         for name in [
             "",
@@ -315,11 +320,11 @@ mod tests {
             "millrace_engine=trace,quinn",
             "rooted",
         ] {
-            let refused = judge(name, Some("INFO"));
+            let refused = validate_change(name, Some("INFO"));
             assert_eq!(refused, Err(LoggerError::Unknown(name.to_owned())));
         }
         assert!(matches!(
-            judge("quinn", Some("loud")),
+            validate_change("quinn", Some("loud")),
             Err(LoggerError::Level { .. })
         ));
     }

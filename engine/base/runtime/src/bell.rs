@@ -72,7 +72,7 @@ impl Bell {
     }
 
     /// Calls `nap` unless the bell was rung.
-    pub(crate) fn heed(&self, nap: impl FnOnce()) {
+    pub(crate) fn sleep_unless_rung(&self, nap: impl FnOnce()) {
         if self.begin_nap() {
             nap();
         }

@@ -34,16 +34,16 @@ pub fn wall() -> Duration {
     since.unwrap_or_default()
 }
 
-/// Returns whether work that started at `begun` has run for `stint` and should yield.
+/// Returns whether work that started at `started_at` has run for `time_slice` and should yield.
 ///
 /// Unbounded loops must use this instead of [`now`]. In a simulation, time does not advance while a
 /// task is polled, but this still returns true after some number of calls.
 #[inline]
 #[must_use]
-pub fn is_over(begun: Instant, stint: Duration) -> bool {
+pub fn is_over(started_at: Instant, time_slice: Duration) -> bool {
     #[cfg(feature = "simulated")]
-    if crate::simulated::is_patience_over() {
+    if crate::simulated::should_yield() {
         return true;
     }
-    elapsed(begun) >= stint
+    elapsed(started_at) >= time_slice
 }

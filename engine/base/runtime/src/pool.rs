@@ -177,13 +177,13 @@ impl std::fmt::Debug for State {
 /// # Panics
 /// If `work` panics.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     current().run_beside(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         // The caller may have stopped waiting.
-        let _ = tell.send(outcome.map_err(|_| "a blocking task panicked"));
+        let _ = sender.send(outcome.map_err(|_| "a blocking task panicked"));
     }));
-    let outcome = across(told).await;
+    let outcome = across(receiver).await;
     match outcome.expect("the thread pool completes all submitted work") {
         Ok(outcome) => outcome,
         // Panic again on the shard, because a shard's panic terminates the process.

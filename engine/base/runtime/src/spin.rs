@@ -21,10 +21,10 @@ impl Spinning {
         self.not_before.is_none_or(|not_before| now >= not_before)
     }
 
-    /// Spins until `until` or until `has_news` returns true, yielding the core in each iteration.
-    pub(crate) fn spin(&mut self, now: Instant, until: Instant, has_news: impl Fn() -> bool) {
+    /// Spins until `until` or until `has_events` returns true, yielding the core in each iteration.
+    pub(crate) fn spin(&mut self, now: Instant, until: Instant, has_events: impl Fn() -> bool) {
         let mut offered = now;
-        while !has_news() {
+        while !has_events() {
             std::thread::yield_now();
             let back = Instant::now();
             if back - offered > TAKEN {

@@ -57,7 +57,7 @@ fn simulate<F: Future<Output = ()> + 'static>(body: &impl Fn() -> F) {
 }
 
 #[test]
-fn sockets_say_when_they_can_be_read_however_long_the_silence_before() {
+fn sockets_become_readable_after_any_idle_time() {
     run(|| async {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = socket.local_addr().unwrap();
@@ -122,11 +122,11 @@ fn a_number_that_is_given_out_again_is_another_socket() {
             sleep(20 * MILLI).await;
             false
         };
-        let heard = async {
+        let readiness = async {
             readable(number).await;
             true
         };
-        assert!(!or(heard, silence).await, "that was for another");
+        assert!(!or(readiness, silence).await, "that was for another");
         sender.send_to(b"x", new.local_addr().unwrap()).unwrap();
         readable(number).await;
         drop(elsewhere);
@@ -134,7 +134,7 @@ fn a_number_that_is_given_out_again_is_another_socket() {
 }
 
 #[test]
-fn what_is_wrong_with_a_descriptor_shows_when_it_is_used() {
+fn descriptor_errors_appear_on_use() {
     run(|| async {
         readable(1_000_000).await;
         readable(-1).await;
@@ -152,9 +152,9 @@ fn timers_fire_in_order_and_never_early() {
             .map(|millis| {
                 let fired = Rc::clone(&fired);
                 spawn(Class::Foreground, async move {
-                    let begun = now();
+                    let started_at = now();
                     sleep(millis * MILLI).await;
-                    assert!(now() - begun >= millis * MILLI);
+                    assert!(now() - started_at >= millis * MILLI);
                     fired.borrow_mut().push(millis);
                 })
             })
@@ -167,7 +167,7 @@ fn timers_fire_in_order_and_never_early() {
 }
 
 #[test]
-fn a_timer_that_is_dropped_wakes_nobody() {
+fn a_dropped_timer_wakes_no_task() {
     run_everywhere(|| async {
         or(sleep(Duration::from_secs(3600)), sleep(MILLI)).await;
         assert!(poll_once(sleep(Duration::MAX)).await.is_none());
@@ -175,21 +175,21 @@ fn a_timer_that_is_dropped_wakes_nobody() {
 }
 
 #[test]
-fn other_threads_are_heard() {
+fn wakeups_from_other_threads_arrive() {
     run(|| async {
-        let (ask, asked) = flume::bounded::<flume::Sender<u32>>(1);
+        let (sender, receiver) = flume::bounded::<flume::Sender<u32>>(1);
         let answering = std::thread::spawn(move || {
-            for (question, number) in asked.into_iter().zip(0..) {
+            for (question, number) in receiver.into_iter().zip(0..) {
                 std::thread::sleep(number % 3 * MILLI);
                 question.send(number).unwrap();
             }
         });
         for number in 0..200 {
             let (answer, answered) = flume::bounded(1);
-            ask.send(answer).unwrap();
+            sender.send(answer).unwrap();
             assert_eq!(across(answered.recv_async()).await, Ok(number));
         }
-        drop(ask);
+        drop(sender);
         answering.join().unwrap();
     });
 }
@@ -233,18 +233,18 @@ fn shards_that_are_woken_together_all_run() {
     run(|| async {
         let (answer, answers) = flume::unbounded();
         let others = [Kind::Uring, Kind::Uring, Kind::Uring, Kind::Portable].map(|kind| {
-            let ((ask, asked), answer) = (flume::unbounded::<u32>(), answer.clone());
+            let ((sender, receiver), answer) = (flume::unbounded::<u32>(), answer.clone());
             let how = Start {
                 name: "woken".to_owned(),
                 core: None,
                 kind,
             };
             let echo = async move || {
-                while let Ok(number) = across(asked.recv_async()).await {
+                while let Ok(number) = across(receiver.recv_async()).await {
                     answer.send(number).unwrap();
                 }
             };
-            (ask, millrace_runtime::start(&how, echo).unwrap())
+            (sender, millrace_runtime::start(&how, echo).unwrap())
         });
         // After the long pauses the shards are asleep.
         for (pause, count) in [(0, 4), (1, 4), (150, 4), (150, 1), (150, 2)] {
@@ -252,14 +252,14 @@ fn shards_that_are_woken_together_all_run() {
             wake_together(|| {
                 others[..count]
                     .iter()
-                    .for_each(|(ask, _)| ask.send(pause).unwrap())
+                    .for_each(|(sender, _)| sender.send(pause).unwrap())
             });
             for _ in 0..count {
                 assert_eq!(across(answers.recv_async()).await, Ok(pause));
             }
         }
-        for (ask, running) in others {
-            drop(ask);
+        for (sender, running) in others {
+            drop(sender);
             running.join().unwrap();
         }
     });
@@ -268,9 +268,9 @@ fn shards_that_are_woken_together_all_run() {
 #[test]
 fn clocks_go_on_and_no_two_random_numbers_are_the_same() {
     run_everywhere(|| async {
-        let (begun, first) = (now(), wall());
+        let (started_at, first) = (now(), wall());
         sleep(2 * MILLI).await;
-        assert!(now() - begun >= 2 * MILLI && is_over(begun, 2 * MILLI));
+        assert!(now() - started_at >= 2 * MILLI && is_over(started_at, 2 * MILLI));
         let year = Duration::from_secs(365 * 24 * 60 * 60);
         assert!(first > 50 * year && wall() < first + year);
         assert_ne!(random(), random());
@@ -278,18 +278,18 @@ fn clocks_go_on_and_no_two_random_numbers_are_the_same() {
 }
 
 #[test]
-fn a_stint_ends_while_its_worker_goes_on() {
+fn a_time_slice_ends_while_its_worker_continues() {
     run_everywhere(|| async {
         for _ in 0..10 {
-            let begun = now();
-            while !is_over(begun, MILLI) {}
+            let started_at = now();
+            while !is_over(started_at, MILLI) {}
             yield_to_all().await;
         }
     });
 }
 
 #[test]
-fn who_could_run_has_run_when_a_turn_is_over() {
+fn all_runnable_tasks_run_within_a_turn() {
     run_everywhere(|| async {
         let ran = Rc::<Cell<u32>>::default();
         for count in 1..20 {
@@ -303,7 +303,7 @@ fn who_could_run_has_run_when_a_turn_is_over() {
 }
 
 #[test]
-fn what_panics_beside_a_shard_panics_where_it_is_awaited() {
+fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
     run_everywhere(|| async {
         let mut work = Box::pin(blocking(|| panic!("as it should")));
         let polled = std::future::poll_fn(|cx| {
@@ -339,7 +339,7 @@ fn all_classes_have_their_turn_while_one_never_rests() {
 }
 
 #[test]
-fn who_wakes_itself_while_it_runs_runs_again() {
+fn a_task_that_wakes_itself_runs_again() {
     run_everywhere(|| async {
         let mut polls = 0;
         let task = std::future::poll_fn(move |cx| {
@@ -417,7 +417,7 @@ fn file() -> (Handle, PathBuf) {
 }
 
 #[test]
-fn files_are_written_synced_and_read_whoever_waits() {
+fn files_are_written_synced_and_read_with_any_waiter() {
     run(|| async {
         let _ = take_stats();
         let (file, _) = file();
@@ -439,7 +439,7 @@ fn files_are_written_synced_and_read_whoever_waits() {
 
 /// A pending operation keeps its file open, so the descriptor cannot be reused before it completes.
 #[test]
-fn a_write_that_nobody_waits_for_goes_to_its_own_file() {
+fn an_abandoned_write_goes_to_its_own_file() {
     run(|| async {
         for _ in 0..50 {
             let (doomed, _) = file();
@@ -457,7 +457,7 @@ fn a_write_that_nobody_waits_for_goes_to_its_own_file() {
 }
 
 #[test]
-fn files_are_opened_as_asked_and_closed() {
+fn files_are_opened_as_requested_and_closed() {
     run(|| async {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
@@ -509,9 +509,9 @@ fn files_that_are_let_go_last_are_closed_with_the_shard() {
         let running = millrace_runtime::start(&how, shard).unwrap();
         running.join().unwrap();
         // The kernel may close the file with a delay. A leaked file stays open.
-        let looks = (0..10_000).take_while(|_| is_open(&path));
-        let looks = looks.inspect(|_| std::thread::sleep(MILLI)).count();
-        assert!(looks < 10_000, "it stays open on {kind}");
+        let polls = (0..10_000).take_while(|_| is_open(&path));
+        let polls = polls.inspect(|_| std::thread::sleep(MILLI)).count();
+        assert!(polls < 10_000, "it stays open on {kind}");
     }
 }
 
@@ -554,7 +554,7 @@ fn a_shard_waits_for_the_memory_that_the_system_has() {
 }
 
 #[test]
-fn what_blocks_is_done_beside_the_shard_whoever_listens() {
+fn blocking_jobs_run_off_the_shard_with_or_without_a_waiter() {
     run_everywhere(|| async {
         let shard = place();
         let elsewhere = blocking(move || place() != shard).await;
@@ -618,7 +618,7 @@ fn an_idle_shard_sleeps() {
 
 /// Expiring, cancelled and restarted timers and file opens must not delay a response.
 #[test]
-fn a_question_is_answered_whatever_else_is_awaited() {
+fn a_request_is_served_while_other_futures_are_pending() {
     for kind in KINDS {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = socket.local_addr().unwrap();
@@ -629,16 +629,16 @@ fn a_question_is_answered_whatever_else_is_awaited() {
             kind,
         };
         let answering = millrace_runtime::start(&how, move || answer(socket, ended)).unwrap();
-        let asking = UdpSocket::bind("127.0.0.1:0").unwrap();
-        asking.connect(to).unwrap();
+        let caller = UdpSocket::bind("127.0.0.1:0").unwrap();
+        caller.connect(to).unwrap();
         let timeout = Some(Duration::from_secs(10));
-        asking.set_read_timeout(timeout).unwrap();
+        caller.set_read_timeout(timeout).unwrap();
         for question in 0..2_000_u64 {
             let pause = if question % 8 == 0 { 7_000 } else { 150 };
             std::thread::sleep(Duration::from_micros(question * 37 % pause));
-            asking.send(&question.to_le_bytes()).unwrap();
+            caller.send(&question.to_le_bytes()).unwrap();
             let mut answer = [0; 8];
-            asking.recv(&mut answer).unwrap();
+            caller.recv(&mut answer).unwrap();
             assert_eq!(u64::from_le_bytes(answer), question);
         }
         end.send(()).unwrap();

@@ -46,7 +46,7 @@ fn disturb(thread: libc::pid_t, question: u64) {
 fn a_thread_that_is_kept_from_running_still_answers() {
     handle_signal();
     for kind in [Kind::Uring, Kind::Portable] {
-        let (ask, asked) = flume::unbounded::<flume::Sender<libc::pid_t>>();
+        let (sender, receiver) = flume::unbounded::<flume::Sender<libc::pid_t>>();
         let how = Start {
             name: "shard".to_owned(),
             core: None,
@@ -54,7 +54,7 @@ fn a_thread_that_is_kept_from_running_still_answers() {
         };
         let shard = millrace_runtime::start(&how, || async move {
             let answering = async move {
-                while let Ok(answer) = across(asked.recv_async()).await {
+                while let Ok(answer) = across(receiver.recv_async()).await {
                     // SAFETY: a system call without arguments.
                     answer.send(unsafe { libc::gettid() }).ok();
                 }
@@ -63,7 +63,7 @@ fn a_thread_that_is_kept_from_running_still_answers() {
         });
         let question = |disturbed: Option<(libc::pid_t, u64)>| {
             let (answer, answered) = flume::bounded(1);
-            ask.send(answer).unwrap();
+            sender.send(answer).unwrap();
             if let Some((thread, question)) = disturbed {
                 disturb(thread, question);
             }
@@ -73,7 +73,7 @@ fn a_thread_that_is_kept_from_running_still_answers() {
         let thread = question(None).unwrap();
         let lost = (0..QUESTIONS).find(|number| question(Some((thread, *number))).is_err());
         assert_eq!(lost, None, "this question was never answered on {kind}");
-        drop(ask);
+        drop(sender);
         shard.unwrap().join().unwrap();
     }
 }
@@ -83,12 +83,12 @@ fn a_thread_that_is_kept_from_running_still_answers() {
 fn gets_through(timer: Duration) -> bool {
     const ROUNDS: usize = 500;
     const PAUSE: Duration = Duration::from_micros(100);
-    let (tell, told) = flume::unbounded();
+    let (sender, receiver) = flume::unbounded();
     let rounds = async move || {
         for _ in 0..ROUNDS {
             glommio::timer::sleep(PAUSE).await;
             millrace_runtime::sleep(PAUSE).await;
-            tell.send(()).unwrap();
+            sender.send(()).unwrap();
         }
     };
     let executor = glommio::LocalExecutorBuilder::default()
@@ -101,7 +101,7 @@ fn gets_through(timer: Duration) -> bool {
                 .unwrap()
                 .await;
         });
-    let is_through = (0..ROUNDS).all(|_| told.recv_timeout(Duration::from_secs(10)).is_ok());
+    let is_through = (0..ROUNDS).all(|_| receiver.recv_timeout(Duration::from_secs(10)).is_ok());
     if is_through {
         executor.unwrap().join().unwrap();
     }

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::network::{
-    Call, ConnectError, Connection, Lost, ReadEnd, Transport, Weather, WriteEnd, address, connect,
-    is_refused, listen,
+    Call, ConnectError, Connection, Lost, NetworkConditions, ReadEnd, Transport, WriteEnd, address,
+    connect, is_refused, listen,
 };
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{now, sleep};
@@ -75,7 +75,7 @@ async fn stream(
 }
 
 #[test]
-fn bytes_arrive_whole_and_in_order_however_bad_the_weather() {
+fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
     for (seed, transport) in [
         (1, Transport::Tcp),
         (2, Transport::Quic),
@@ -83,25 +83,25 @@ fn bytes_arrive_whole_and_in_order_however_bad_the_weather() {
         (4, Transport::Quic),
     ] {
         let world = world_with_server(seed, transport);
-        world.set_weather(Weather {
+        world.set_conditions(NetworkConditions {
             longest_delay: Duration::from_millis(20),
             lost: 100,
         });
-        let said: Vec<u8> = (0..3_000_000_u32).map(|at| (at / 7) as u8).collect();
-        let expected = said.clone();
-        let heard = world.start(CLIENT, ShardId(0), async move {
+        let sent: Vec<u8> = (0..3_000_000_u32).map(|at| (at / 7) as u8).collect();
+        let expected = sent.clone();
+        let received = world.start(CLIENT, ShardId(0), async move {
             let (_connection, send, recv) = stream(transport).await;
             let sending = async {
-                send.write(&said).await.unwrap();
+                send.write(&sent).await.unwrap();
                 assert!(send.finish() && !send.finish());
                 std::future::pending::<()>().await;
             };
             let reading = async {
-                let mut heard = Vec::new();
+                let mut received = Vec::new();
                 while let Some(bytes) = recv.read(70_000).await.unwrap() {
-                    heard.extend_from_slice(&bytes);
+                    received.extend_from_slice(&bytes);
                 }
-                heard
+                received
             };
             let sending = async {
                 sending.await;
@@ -109,31 +109,31 @@ fn bytes_arrive_whole_and_in_order_however_bad_the_weather() {
             };
             futures_lite::future::or(reading, sending).await
         });
-        assert!(world.run_until(LONG, || heard.is_there()));
-        assert!(heard.take().unwrap() == expected);
+        assert!(world.run_until(LONG, || received.is_there()));
+        assert!(received.take().unwrap() == expected);
     }
 }
 
 #[test]
-fn who_hears_nothing_gives_up_by_quic_and_waits_by_tcp() {
+fn silence_times_out_with_quic_but_not_with_tcp() {
     for transport in [Transport::Quic, Transport::Tcp] {
         let world = world_with_server(1, transport);
-        let (seen, told) = (Rc::new(RefCell::new(None)), Rc::new(RefCell::new(None)));
-        let (see, tell) = (Rc::clone(&seen), Rc::clone(&told));
+        let (seen, reported) = (Rc::new(RefCell::new(None)), Rc::new(RefCell::new(None)));
+        let (see, sender) = (Rc::clone(&seen), Rc::clone(&reported));
         world.start(CLIENT, ShardId(0), async move {
             let (connection, send, recv) = stream(transport).await;
             send.write(b"before").await.unwrap();
             let _ = recv.read(100).await.unwrap();
-            tell.replace(Some(()));
+            sender.replace(Some(()));
             sleep(TIMEOUT / 2).await;
             send.write(b"after").await.unwrap();
             see.replace(Some(recv.read(100).await));
             drop(connection);
         });
-        assert!(world.run_until(LONG, || told.borrow().is_some()));
+        assert!(world.run_until(LONG, || reported.borrow().is_some()));
         world.cut(CLIENT, SERVER);
         world.run_for(TIMEOUT * 4);
-        world.mend(CLIENT, SERVER);
+        world.heal_cut(CLIENT, SERVER);
         world.run_for(TIMEOUT);
         let seen = seen.take().unwrap();
         match transport {
@@ -149,10 +149,10 @@ fn a_pause_is_survived_if_it_is_short() {
         let world = world_with_server(1, Transport::Quic);
         let seen = world.start(CLIENT, ShardId(0), async move {
             let (_connection, send, recv) = stream(Transport::Quic).await;
-            let mut heard = 0;
+            let mut received = 0;
             while send.write(b"x").await.is_ok() && recv.read(100).await.is_ok() {
-                heard += 1;
-                if heard == 20 {
+                received += 1;
+                if received == 20 {
                     return true;
                 }
                 sleep(Duration::from_millis(50)).await;

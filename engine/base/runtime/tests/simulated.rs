@@ -27,15 +27,15 @@ async fn work(name: u32, log: Log, to: flume::Sender<u32>, from: flume::Receiver
     for round in 0..20 {
         let pause = Duration::from_micros(random() % 3_000);
         let (to, log) = (to.clone(), Rc::clone(&log));
-        let telling = spawn(Class::CatchUp, async move {
+        let task = spawn(Class::CatchUp, async move {
             sleep(pause).await;
             to.send(name + round).unwrap();
         });
-        let told = across(from.recv_async()).await.unwrap();
-        log.borrow_mut().push(told);
-        telling.await;
-        let begun = now();
-        while !is_over(begun, MILLI) {}
+        let reported = across(from.recv_async()).await.unwrap();
+        log.borrow_mut().push(reported);
+        task.await;
+        let started_at = now();
+        while !is_over(started_at, MILLI) {}
         yield_to_all().await;
         let done = blocking(move || name).await;
         log.borrow_mut().push(done);
@@ -89,8 +89,8 @@ fn a_loop_that_lets_no_time_pass_is_found() {
 fn a_loop_that_watches_the_clock_is_found() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
-        let begun = now();
-        while now() < begun + MILLI {}
+        let started_at = now();
+        while now() < started_at + MILLI {}
     });
     world.run_for(SECOND);
 }
@@ -101,8 +101,8 @@ fn messages_of_two_shards_come_in_either_order() {
         let (world, log) = (World::new(seed), Log::default());
         for shard in 0..2 {
             let log = Rc::clone(&log);
-            let says = async move { log.borrow_mut().push(shard) };
-            world.start(FIRST, ShardId(shard), says);
+            let task = async move { log.borrow_mut().push(shard) };
+            world.start(FIRST, ShardId(shard), task);
         }
         world.run_for(MILLI);
         log.take()[0]
@@ -115,11 +115,11 @@ fn messages_of_two_shards_come_in_either_order() {
 fn time_goes_on_only_when_nothing_can_run() {
     let world = World::new(1);
     let turns = world.start(FIRST, SHARD, async {
-        let begun = now();
+        let started_at = now();
         for _ in 0..1000 {
             yield_to_all().await;
         }
-        now() - begun
+        now() - started_at
     });
     world.run_for(SECOND);
     assert_eq!(turns.take(), Some(Duration::ZERO));
@@ -145,7 +145,7 @@ fn some_tasks_of_an_overloaded_process_run_late_and_all_in_the_end() {
 }
 
 #[test]
-fn a_hitch_holds_up_only_where_it_is_set_and_is_told() {
+fn a_fault_point_delays_only_where_it_is_set_and_is_reported() {
     let world = World::new(1);
     world.set_fault_point("here", Some(SECOND));
     let here = world.start(FIRST, SHARD, fault_point("here"));
@@ -166,9 +166,9 @@ fn a_hitch_holds_up_only_where_it_is_set_and_is_told() {
 fn each_process_has_clocks_of_its_own() {
     let world = World::new(1);
     let clocks = || async {
-        let (begun, first) = (now(), wall());
+        let (started_at, first) = (now(), wall());
         sleep(1000 * SECOND).await;
-        (now() - begun, wall() - first)
+        (now() - started_at, wall() - first)
     };
     let both = [FIRST, SECOND_PROCESS].map(|process| world.start(process, SHARD, clocks()));
     world.run_for(2000 * SECOND);
@@ -184,9 +184,9 @@ fn each_process_has_clocks_of_its_own() {
 }
 
 /// Records where it is dropped.
-struct Tells(Rc<Cell<Option<ExecutorId>>>);
+struct DropRecorder(Rc<Cell<Option<ExecutorId>>>);
 
-impl Drop for Tells {
+impl Drop for DropRecorder {
     fn drop(&mut self) {
         self.0.set(Some(place()));
     }
@@ -197,10 +197,10 @@ fn a_process_that_is_ended_drops_its_tasks_where_they_ran_and_does_nothing_more(
     for seed in 0..50 {
         let world = World::new(seed);
         let dropped = Rc::<Cell<Option<ExecutorId>>>::default();
-        let tells = Tells(Rc::clone(&dropped));
+        let recorder = DropRecorder(Rc::clone(&dropped));
         let lived = world.start(FIRST, SHARD, async move {
             let waits = async move {
-                let _tells = tells;
+                let _recorder = recorder;
                 std::future::pending::<()>().await;
             };
             spawn(Class::Background, waits).detach();

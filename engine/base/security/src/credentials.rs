@@ -130,7 +130,7 @@ pub fn for_every_mechanism(
 /// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism, and `DUPLICATE_RESOURCE` for a repeated
 /// one.
 #[must_use]
-pub fn judge(
+pub fn validate(
     request: &AlterUserScramCredentialsRequest,
 ) -> BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> {
     let deletions = request.deletions.iter().map(|gone| {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_passwords_are_refused_by_kafkas_codes() {
+    fn password_changes_are_refused_with_kafka_codes() {
         let request = AlterUserScramCredentialsRequest {
             deletions: vec![ScramCredentialDeletion {
                 name: "gone".to_owned(),
@@ -249,8 +249,8 @@ mod tests {
                 },
             ],
         };
-        let judged = judge(&request);
-        let codes: Vec<_> = judged
+        let validated = validate(&request);
+        let codes: Vec<_> = validated
             .iter()
             .map(|(name, changes)| {
                 let changes = changes.as_ref();

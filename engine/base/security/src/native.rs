@@ -12,7 +12,7 @@ use crate::rules::{Explanation, Reason, Remedy, created_acl, filter};
 
 /// Converts credentials to their wire form, skipping deletions.
 #[must_use]
-pub fn told_passwords(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
+pub fn passwords_to_wire(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
     let stored = changes.into_iter().filter_map(|change| {
         let credential = change.credential?;
         Some(StoredPassword {
@@ -31,15 +31,15 @@ pub fn told_passwords(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
 /// # Errors
 /// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism. `UNACCEPTABLE_CREDENTIAL` for an empty
 /// list or an iteration count out of range.
-pub fn asked_passwords(stored: Vec<StoredPassword>) -> Result<Vec<CredentialChange>, Refusal> {
+pub fn passwords_from_wire(stored: Vec<StoredPassword>) -> Result<Vec<CredentialChange>, Refusal> {
     if stored.is_empty() {
         let message = "a user needs a password for at least one mechanism";
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     }
-    stored.into_iter().map(asked_password).collect()
+    stored.into_iter().map(password_from_wire).collect()
 }
 
-fn asked_password(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
+fn password_from_wire(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
     let refuse = |code, message: String| Err(Refusal::new(code, message));
     let Some(mechanism) = ScramMechanism::from_number(stored.mechanism) else {
         let message = format!("there is no mechanism {}", stored.mechanism);
@@ -66,7 +66,7 @@ fn asked_password(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
 
 /// Converts a rule to its wire form.
 #[must_use]
-pub fn told_rule(acl: &Acl) -> AccessRule {
+pub fn rule_to_wire(acl: &Acl) -> AccessRule {
     AccessRule {
         resource: acl.resource.number(),
         name: acl.name.clone(),
@@ -82,7 +82,7 @@ pub fn told_rule(acl: &Acl) -> AccessRule {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if the rule is invalid.
-pub fn asked_rule(rule: &AccessRule) -> Result<Acl, Refusal> {
+pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Refusal> {
     created_acl(&millrace_kafka::AclCreation {
         resource_type: rule.resource,
         resource_name: rule.name.clone(),
@@ -98,21 +98,24 @@ pub fn asked_rule(rule: &AccessRule) -> Result<Acl, Refusal> {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn asked_filter(asked: &RuleFilter) -> Result<AclFilter, Refusal> {
+pub fn filter_from_wire(wire_filter: &RuleFilter) -> Result<AclFilter, Refusal> {
     let numbers = [
-        asked.resource,
-        asked.pattern,
-        asked.operation,
-        asked.permission,
+        wire_filter.resource,
+        wire_filter.pattern,
+        wire_filter.operation,
+        wire_filter.permission,
     ];
-    filter(numbers, [&asked.name, &asked.principal, &asked.host])
+    filter(
+        numbers,
+        [&wire_filter.name, &wire_filter.principal, &wire_filter.host],
+    )
 }
 
 /// Decodes an operation and a resource type.
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn asked_right(operation: i8, resource: i8) -> Result<(Operation, ResourceType), Refusal> {
+pub fn right_from_wire(operation: i8, resource: i8) -> Result<(Operation, ResourceType), Refusal> {
     let right = Operation::from_number(operation).zip(ResourceType::from_number(resource));
     right.ok_or_else(|| {
         let message = format!("there is no operation {operation}, or no resource {resource}");
@@ -122,12 +125,12 @@ pub fn asked_right(operation: i8, resource: i8) -> Result<(Operation, ResourceTy
 
 /// Converts an explanation to its wire form. `rules_hold` is true if ACLs are enforced.
 #[must_use]
-pub fn told_explanation(explanation: Explanation, rules_hold: bool) -> Explained {
+pub fn explanation_to_wire(explanation: Explanation, rules_hold: bool) -> Explained {
     let (mut in_the_way, mut missing) = (Vec::new(), Vec::new());
     for remedy in &explanation.remedies {
         match remedy {
-            Remedy::Remove(acl) => in_the_way.push(told_rule(acl)),
-            Remedy::Add(acl) => missing.push(told_rule(acl)),
+            Remedy::Remove(acl) => in_the_way.push(rule_to_wire(acl)),
+            Remedy::Add(acl) => missing.push(rule_to_wire(acl)),
         }
     }
     Explained {
@@ -135,7 +138,7 @@ pub fn told_explanation(explanation: Explanation, rules_hold: bool) -> Explained
         rules_hold,
         decided_by: match &explanation.reason {
             Reason::SuperUser => DecidedBy::SuperUsers,
-            Reason::Rule(acl) => DecidedBy::Rule(told_rule(acl)),
+            Reason::Rule(acl) => DecidedBy::Rule(rule_to_wire(acl)),
             Reason::NotAllowed => DecidedBy::NoRuleAllows,
             Reason::NoRules => DecidedBy::NoRules,
         },
@@ -159,9 +162,9 @@ mod tests {
         let password = Secret::from("secret".to_owned());
         let rounds = NonZeroU32::new(4_096).unwrap();
         let changes = for_every_mechanism(&password, [[1; 24], [2; 24]], rounds);
-        let stored = told_passwords(changes.clone());
-        assert_eq!(asked_passwords(stored.clone()), Ok(changes));
-        let code = |stored| asked_passwords(stored).unwrap_err().code;
+        let stored = passwords_to_wire(changes.clone());
+        assert_eq!(passwords_from_wire(stored.clone()), Ok(changes));
+        let code = |stored| passwords_from_wire(stored).unwrap_err().code;
         assert_eq!(code(Vec::new()), ErrorCode::UnacceptableCredential);
         let weak = StoredPassword {
             iterations: 1,
@@ -182,7 +185,7 @@ mod tests {
             operation: Operation::Write,
             permission: Permission::Deny,
         };
-        assert_eq!(asked_rule(&told_rule(&acl)), Ok(acl));
-        assert_eq!(asked_filter(&RuleFilter::default()), Ok(AclFilter::ALL));
+        assert_eq!(rule_from_wire(&rule_to_wire(&acl)), Ok(acl));
+        assert_eq!(filter_from_wire(&RuleFilter::default()), Ok(AclFilter::ALL));
     }
 }

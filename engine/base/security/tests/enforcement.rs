@@ -191,7 +191,7 @@ fn the_last_user_stays_unless_another_login_remains() {
 }
 
 #[test]
-fn the_first_user_is_special_only_if_nobody_else_can_administer() {
+fn the_first_user_is_special_only_without_another_administrator() {
     for (words, expected) in [
         ("", NewUser::GetsAllPermissions),
         ("required", NewUser::GetsAllPermissions),

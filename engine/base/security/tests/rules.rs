@@ -18,7 +18,7 @@ const USERS: [&str; 4] = ["User:alice", "User:bob", "User:*", "Group:alice"];
 
 fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
-    let found = Command::Found {
+    let found = Command::CreateCluster {
         cluster: ClusterId([1; 16]),
         level: ACCESS_CONTROL,
     };
@@ -96,9 +96,9 @@ fn has(host: &str, address: &str) -> bool {
     }
 }
 
-fn implies(operation: Operation, asked: Operation) -> bool {
+fn implies(operation: Operation, requested: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    match asked {
+    match requested {
         Describe => [Read, Write, Delete, Alter].contains(&operation),
         DescribeConfigs => operation == AlterConfigs,
         _ => false,
@@ -109,7 +109,7 @@ fn implies(operation: Operation, asked: Operation) -> bool {
 fn plain_loop(
     acls: &[Acl],
     (user, address): (&str, &str),
-    asked: Operation,
+    requested: Operation,
     resource: Resource<'_>,
 ) -> Option<bool> {
     let about = |acl: &&Acl| {
@@ -128,16 +128,16 @@ fn plain_loop(
     });
     let (mut allowed, mut denied) = (false, false);
     for acl in for_caller {
-        let is_same = acl.operation == asked || acl.operation == Operation::All;
+        let is_same = acl.operation == requested || acl.operation == Operation::All;
         match acl.permission {
             Permission::Deny => denied |= is_same,
-            Permission::Allow => allowed |= is_same || implies(acl.operation, asked),
+            Permission::Allow => allowed |= is_same || implies(acl.operation, requested),
         }
     }
     Some(allowed && !denied)
 }
 
-fn mended(mut cluster: Cluster, remedies: Vec<Remedy>) -> Rules {
+fn with_remedies(mut cluster: Cluster, remedies: Vec<Remedy>) -> Rules {
     for remedy in remedies {
         match remedy {
             Remedy::Add(acl) => change(&mut cluster, Vec::new(), vec![acl]),
@@ -173,13 +173,13 @@ fn the_index_decides_as_a_plain_loop_does() {
                 _ => Resource::topic(&name),
             };
             let principal: Principal = user.parse().unwrap();
-            let who = Subject {
+            let subject = Subject {
                 principal: &principal,
                 address: address.parse().unwrap(),
             };
             let expected = plain_loop(&acls, (user, address), operation, resource);
             let expected = expected.unwrap_or(allow_everyone_if_no_acl_found);
-            let verdict = rules.decide(who, operation, resource);
+            let verdict = rules.decide(subject, operation, resource);
             assert_eq!(
                 verdict.is_allowed(),
                 expected,
@@ -191,14 +191,14 @@ fn the_index_decides_as_a_plain_loop_does() {
                 denied += 1
             }
 
-            let explained = rules.explain(who, operation, resource);
+            let explained = rules.explain(subject, operation, resource);
             assert_eq!(explained.is_allowed, expected);
             assert_eq!(explained.remedies.is_empty(), expected);
             // The suggested ACL must grant access. This check needs a cluster, so it is sampled.
             if random.u8(..16) == 0 {
-                let mended = mended(with(&acls), explained.remedies);
+                let repaired = with_remedies(with(&acls), explained.remedies);
                 assert!(
-                    expected || mended.allows(who, operation, resource),
+                    expected || repaired.allows(subject, operation, resource),
                     "{operation} {resource:?}"
                 );
             }
@@ -220,11 +220,11 @@ fn case_matters() {
     let address: IpAddr = "::1".parse().unwrap();
     let allows = |user: &str, topic: &str| {
         let principal = Principal::user(user);
-        let who = Subject {
+        let subject = Subject {
             principal: &principal,
             address,
         };
-        rules.allows(who, Operation::Read, Resource::topic(topic))
+        rules.allows(subject, Operation::Read, Resource::topic(topic))
     };
     assert!(allows("alice", "Orders"));
     assert!(!allows("Alice", "Orders") && !allows("alice", "orders"));
@@ -244,21 +244,21 @@ fn super_users_are_denied_nothing() {
     let address = "10.0.0.1".parse().unwrap();
     for (user, is_super) in [("admin", true), ("CN=a,O=b", true), ("alice", false)] {
         let principal = Principal::user(user);
-        let who = Subject {
+        let subject = Subject {
             principal: &principal,
             address,
         };
         let topic = Resource::topic("t");
         assert_eq!(
-            rules.allows(who, Operation::Delete, topic),
+            rules.allows(subject, Operation::Delete, topic),
             is_super,
             "{user}"
         );
         assert_eq!(
-            rules.allows_any(who, Operation::Write, ResourceType::Topic),
+            rules.allows_any(subject, Operation::Write, ResourceType::Topic),
             is_super
         );
-        let bits = rules.authorized_operations(who, topic);
+        let bits = rules.authorized_operations(subject, topic);
         assert_eq!(bits, if is_super { 3_576 } else { 0 });
     }
     assert!(Policy::parse_super_users("User:a;b").is_err());
@@ -270,9 +270,9 @@ fn super_users_are_denied_nothing() {
 }
 
 #[test]
-fn operations_are_told_as_kafka_tells_them() {
+fn authorized_operations_match_kafka() {
     let principal = Principal::user("root");
-    let who = Subject {
+    let subject = Subject {
         principal: &principal,
         address: "::1".parse().unwrap(),
     };
@@ -288,7 +288,7 @@ fn operations_are_told_as_kafka_tells_them() {
         (Resource::transactional_id("x"), 272),
     ] {
         assert_eq!(
-            all.authorized_operations(who, resource),
+            all.authorized_operations(subject, resource),
             bits,
             "{resource:?}"
         );
@@ -304,7 +304,7 @@ fn operations_are_told_as_kafka_tells_them() {
         )
     };
     let rules = Rules::new(&with(&[reads]), Policy::default());
-    let bits = rules.authorized_operations(who, Resource::topic("t"));
+    let bits = rules.authorized_operations(subject, Resource::topic("t"));
     assert_eq!(bits, 1 << 3 | 1 << 8);
 }
 
@@ -316,7 +316,7 @@ fn write_on_some_topic_is_enough_for_a_producer_id() {
     use PatternType::{Literal, Prefixed};
     use Permission::{Allow, Deny};
     let principal = Principal::user("alice");
-    let who = Subject {
+    let subject = Subject {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
@@ -337,7 +337,7 @@ fn write_on_some_topic_is_enough_for_a_producer_id() {
             .map(|(permission, pattern, name)| acl(*permission, Write, *pattern, name));
         let acls: Vec<_> = acls.collect();
         let rules = Rules::new(&with(&acls), Policy::default());
-        let found = rules.allows_any(who, Write, ResourceType::Topic);
+        let found = rules.allows_any(subject, Write, ResourceType::Topic);
         assert_eq!(found, expected, "{acls:#?}");
     }
 }
@@ -355,11 +355,11 @@ fn explanations_name_the_rule_and_the_command() {
     };
     let rules = Rules::new(&with(std::slice::from_ref(&deny)), Policy::default());
     let principal = Principal::user("alice");
-    let who = Subject {
+    let subject = Subject {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
-    let explained = rules.explain(who, Operation::Read, Resource::topic("app 1x"));
+    let explained = rules.explain(subject, Operation::Read, Resource::topic("app 1x"));
     assert_eq!(explained.reason, Reason::Rule(deny));
     let commands: Vec<_> = explained.remedies.iter().map(Remedy::to_string).collect();
     assert_eq!(
@@ -369,7 +369,7 @@ fn explanations_name_the_rule_and_the_command() {
             "--add --allow-principal User:alice --operation Read --topic 'app 1x'",
         ]
     );
-    let explained = rules.explain(who, Operation::Alter, Resource::CLUSTER);
+    let explained = rules.explain(subject, Operation::Alter, Resource::CLUSTER);
     assert_eq!(explained.reason, Reason::NoRules);
     let command = explained.remedies[0].to_string();
     assert_eq!(
@@ -381,7 +381,7 @@ fn explanations_name_the_rule_and_the_command() {
 #[test]
 fn a_connection_forgets_its_verdicts_when_the_rules_change() {
     let principal = Principal::user("alice");
-    let who = Subject {
+    let subject = Subject {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
@@ -396,19 +396,19 @@ fn a_connection_forgets_its_verdicts_when_the_rules_change() {
     let mut remembered = Remembered::default();
     let before = Rules::new(&cluster, Policy::default());
     for _ in 0..2 {
-        assert!(remembered.allows(&before, who, Operation::Write, id, name));
-        assert!(!remembered.allows(&before, who, Operation::Read, id, name));
+        assert!(remembered.allows(&before, subject, Operation::Write, id, name));
+        assert!(!remembered.allows(&before, subject, Operation::Read, id, name));
     }
     change(&mut cluster, vec![AclFilter::exactly(&allow)], Vec::new());
     let after = Rules::new(&cluster, Policy::default());
-    assert!(!remembered.allows(&after, who, Operation::Write, id, name));
+    assert!(!remembered.allows(&after, subject, Operation::Write, id, name));
 }
 
 /// A host in a later release's format, which this release cannot parse, fails closed.
 #[test]
-fn what_cannot_be_read_opens_nothing() {
+fn unreadable_rules_grant_nothing() {
     let principal = Principal::user("alice");
-    let who = Subject {
+    let subject = Subject {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
@@ -424,7 +424,7 @@ fn what_cannot_be_read_opens_nothing() {
     );
     let allows = |acls: &[Acl]| {
         let rules = Rules::new(&with(acls), Policy::default());
-        rules.allows(who, Operation::Read, Resource::topic("t"))
+        rules.allows(subject, Operation::Read, Resource::topic("t"))
     };
     assert!(!allows(&[from(Permission::Allow)]));
     assert!(allows(std::slice::from_ref(&everywhere)));

@@ -69,7 +69,7 @@ impl Broker {
             issuer,
             steady_ms: 5_000,
         };
-        broker.apply(&Command::Found {
+        broker.apply(&Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: ACCESS_CONTROL,
         });
@@ -112,7 +112,11 @@ impl Broker {
 
     /// Sends a SaslAuthenticate message and runs any password check immediately. Also returns
     /// whether a check was needed.
-    fn say(&mut self, session: &mut Session, message: &[u8]) -> (AuthenticateAnswer, bool) {
+    fn authenticate(
+        &mut self,
+        session: &mut Session,
+        message: &[u8],
+    ) -> (AuthenticateAnswer, bool) {
         let now = self.now();
         let api = ApiKey::SaslAuthenticate;
         assert_eq!(session.admit(now, api.key(), 2), Admission::Login);
@@ -137,7 +141,7 @@ impl Broker {
         password: &str,
     ) -> (AuthenticateAnswer, bool) {
         self.greet(session, Mechanism::Plain);
-        self.say(session, format!("\0{user}\0{password}").as_bytes())
+        self.authenticate(session, format!("\0{user}\0{password}").as_bytes())
     }
 
     fn scram(
@@ -152,10 +156,13 @@ impl Broker {
             "n={},r=clients",
             user.replace('=', "=3D").replace(',', "=2C")
         );
-        let (told, _) = self.say(session, format!("n,,{bare}").as_bytes());
-        assert_eq!((told.code, session.principal()), (ErrorCode::None, None));
-        let (last, proof_of_broker) = prove(mechanism, &bare, &told.auth_bytes, password);
-        let (answer, _) = self.say(session, &last);
+        let (server_first, _) = self.authenticate(session, format!("n,,{bare}").as_bytes());
+        assert_eq!(
+            (server_first.code, session.principal()),
+            (ErrorCode::None, None)
+        );
+        let (last, proof_of_broker) = prove(mechanism, &bare, &server_first.auth_bytes, password);
+        let (answer, _) = self.authenticate(session, &last);
         match answer.code {
             ErrorCode::None => assert_eq!(answer.auth_bytes, proof_of_broker),
             _ => return Err(answer),
@@ -182,7 +189,12 @@ impl Broker {
 
 /// An independent SCRAM client written from the RFC. Returns its final message and the expected
 /// response.
-fn prove(mechanism: Mechanism, bare: &str, told: &[u8], password: &str) -> (Vec<u8>, Vec<u8>) {
+fn prove(
+    mechanism: Mechanism,
+    bare: &str,
+    server_first: &[u8],
+    password: &str,
+) -> (Vec<u8>, Vec<u8>) {
     let (hashes, rounds_of, len) = match mechanism {
         Mechanism::Scram(ScramMechanism::Sha512) => (
             (hmac::HMAC_SHA512, &digest::SHA512),
@@ -195,9 +207,9 @@ fn prove(mechanism: Mechanism, bare: &str, told: &[u8], password: &str) -> (Vec<
             32,
         ),
     };
-    let told = std::str::from_utf8(told).unwrap();
+    let server_first = std::str::from_utf8(server_first).unwrap();
     let value = |name: &str| {
-        let mut attributes = told.split(',');
+        let mut attributes = server_first.split(',');
         attributes.find_map(|it| it.strip_prefix(name)).unwrap()
     };
     let salt = BASE64_STANDARD.decode(value("s=")).unwrap();
@@ -209,7 +221,7 @@ fn prove(mechanism: Mechanism, bare: &str, told: &[u8], password: &str) -> (Vec<
         tag.as_ref().to_vec()
     };
     let last = format!("c=biws,r={}", value("r="));
-    let messages = format!("{bare},{told},{last}");
+    let messages = format!("{bare},{server_first},{last}");
     let client_key = mac(&salted, b"Client Key");
     let stored_key = digest::digest(hashes.1, &client_key);
     let signature = mac(stored_key.as_ref(), messages.as_bytes());
@@ -309,10 +321,10 @@ fn a_password_that_was_changed_during_the_login_is_wrong() {
         let mut session = Session::new();
         broker.greet(&mut session, mechanism);
         broker.set_password("bob", "p");
-        let (told, _) = broker.say(&mut session, b"n,,n=bob,r=clients");
-        let (last, _) = prove(mechanism, "n=bob,r=clients", &told.auth_bytes, "p");
+        let (server_first, _) = broker.authenticate(&mut session, b"n,,n=bob,r=clients");
+        let (last, _) = prove(mechanism, "n=bob,r=clients", &server_first.auth_bytes, "p");
         broker.set_password("bob", "new");
-        let (answer, _) = broker.say(&mut session, &last);
+        let (answer, _) = broker.authenticate(&mut session, &last);
         assert_eq!(refused(&answer), Some(&LoginFailure::WrongPassword));
     }
     let mut broker = Broker::new(0);
@@ -355,7 +367,7 @@ fn nothing_of_a_malformed_message_is_taken_for_a_name() {
 
 /// CVE-2017-12610.
 #[test]
-fn nobody_acts_as_another() {
+fn impersonation_is_refused() {
     let mut broker = Broker::new(0);
     broker.set_password("alice", "p");
     for (mechanism, message) in [
@@ -365,7 +377,7 @@ fn nobody_acts_as_another() {
     ] {
         let mut session = Session::new();
         broker.greet(&mut session, mechanism);
-        let (answer, _) = broker.say(&mut session, message.as_bytes());
+        let (answer, _) = broker.authenticate(&mut session, message.as_bytes());
         assert_eq!(
             refused(&answer),
             Some(&LoginFailure::OtherAuthorized),
@@ -375,12 +387,12 @@ fn nobody_acts_as_another() {
     // aiokafka sends its own name as the authorization id.
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
-    let (answer, _) = broker.say(&mut session, b"alice\0alice\0p");
+    let (answer, _) = broker.authenticate(&mut session, b"alice\0alice\0p");
     assert_eq!(answer.code, ErrorCode::None);
 }
 
 #[test]
-fn strangers_reach_three_apis_only() {
+fn unauthenticated_clients_reach_only_three_apis() {
     let broker = Broker::new(0);
     let now = broker.now();
     for api in ApiKey::ALL {
@@ -439,7 +451,7 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
     let answer = session.handshake(0, "PLAIN", &Mechanism::ALL);
     assert_eq!((answer.code, answer.closes), (ErrorCode::None, false));
     assert!(session.expects_unframed());
-    broker.say(&mut session, format!("\0{ALICE}\0{PASSWORD}").as_bytes());
+    broker.authenticate(&mut session, format!("\0{ALICE}\0{PASSWORD}").as_bytes());
     assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
     assert!(!session.expects_unframed());
     let again = session.handshake(0, "PLAIN", &Mechanism::ALL);
@@ -480,7 +492,7 @@ fn jaas_users_log_in_beside_stored_users_or_instead_of_them() {
 }
 
 #[test]
-fn who_is_known_otherwise_cannot_log_in() {
+fn a_client_authenticated_by_other_means_cannot_log_in() {
     let now = Broker::new(0).now();
     let mut session = Session::known(Principal::anonymous());
     for api in [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate] {
@@ -539,7 +551,7 @@ fn a_login_ends_and_is_renewed_by_the_same_user_in_the_same_way() {
         Some(&Principal::user("bob")),
         "until it is decided"
     );
-    let (answer, _) = broker.say(&mut session, b"n,,n=bob,r=abc");
+    let (answer, _) = broker.authenticate(&mut session, b"n,,n=bob,r=abc");
     assert_eq!(refused(&answer), Some(&LoginFailure::OtherMechanism));
 }
 
@@ -550,7 +562,7 @@ fn the_end_of_a_token_is_the_end_of_the_session() {
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", 60);
-    let (answer, _) = broker.say(&mut session, &token);
+    let (answer, _) = broker.authenticate(&mut session, &token);
     assert_eq!(
         (answer.code, answer.session_lifetime_ms),
         (ErrorCode::None, 60_000)
@@ -571,16 +583,16 @@ fn a_bad_token_is_answered_twice() {
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", -60);
-    let (answer, _) = broker.say(&mut session, &token);
+    let (answer, _) = broker.authenticate(&mut session, &token);
     assert_eq!(answer.code, ErrorCode::None);
     assert_eq!(answer.auth_bytes, br#"{"status":"invalid_token"}"#);
     assert_eq!(session.principal(), None);
-    let (answer, _) = broker.say(&mut session, b"\x01");
+    let (answer, _) = broker.authenticate(&mut session, b"\x01");
     assert!(matches!(refused(&answer), Some(LoginFailure::Token(_))));
 }
 
 #[test]
-fn a_user_who_is_deleted_loses_his_sessions() {
+fn a_deleted_user_loses_its_sessions() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
     broker

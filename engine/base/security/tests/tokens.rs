@@ -276,7 +276,7 @@ fn every_claim_counts() {
 }
 
 #[test]
-fn a_new_key_is_asked_for_by_its_name() {
+fn a_new_key_is_requested_by_name() {
     let token = signed(&json!({"alg": "EdDSA", "kid": "next"}), &claims());
     assert_eq!(
         verify(&token),

@@ -58,15 +58,15 @@ impl SharedShardInputs {
 
     pub(super) fn all(
         self,
-        entrances: Vec<ShardListeners>,
+        shard_listeners: Vec<ShardListeners>,
     ) -> (Vec<ShardInputs>, Vec<flume::Sender<Message>>, Ready) {
-        let (say_ready, ready) = flume::unbounded();
+        let (ready_sender, ready) = flume::unbounded();
         let mesh_endpoints = mesh::mesh(self.shards.get());
         let inboxes = mesh_endpoints
             .first()
             .map(mesh::MeshEndpoint::inboxes)
             .unwrap_or_default();
-        let mut founding = founding_roles(self.shards, self.controller.clone());
+        let mut roles = startup_roles(self.shards, self.controller.clone());
         let throttle = Throttle::new(None, None);
         bound(&throttle, &self.config);
         let throttle = Arc::new(throttle);
@@ -82,8 +82,9 @@ impl SharedShardInputs {
         let share_sessions = Arc::default();
         let share_session_count = ShareSessionCount::default();
         let usages: Vec<Arc<ListenerUsage>> = listeners.iter().map(|_| Arc::default()).collect();
-        let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
-            |(id, (mesh_endpoint, entrance))| ShardInputs {
+        let all_inputs = (0..)
+            .zip(mesh_endpoints.into_iter().zip(shard_listeners))
+            .map(|(id, (mesh_endpoint, shard_sockets))| ShardInputs {
                 id: ShardId(id),
                 shards: self.shards,
                 broker: self.broker,
@@ -91,7 +92,7 @@ impl SharedShardInputs {
                 cluster_id: Arc::clone(&self.cluster_id),
                 config: Arc::clone(&self.config),
                 mesh_endpoint,
-                entrance,
+                listeners: shard_sockets,
                 identity: self.identity.server().clone(),
                 certificates: self.certificates.clone(),
                 usages: usages.clone(),
@@ -100,7 +101,7 @@ impl SharedShardInputs {
                 share_sessions: Arc::clone(&share_sessions),
                 share_session_count: share_session_count.clone(),
                 peer: self.identity.peer().cloned(),
-                founding: founding.remove(0),
+                startup_role: roles.remove(0),
                 throttle: Arc::clone(&throttle),
                 directories: Arc::clone(&self.directories),
                 journals: journals.iter().map(|it| it.of(ShardId(id))).collect(),
@@ -110,17 +111,17 @@ impl SharedShardInputs {
                 stores: self.stores.clone(),
                 dev: self.dev.clone(),
                 task_watch: Arc::clone(&self.task_watches[usize::from(id)]),
-                ready: say_ready.clone(),
-            },
-        );
+                ready: ready_sender.clone(),
+            });
         (all_inputs.collect(), inboxes, ready)
     }
 }
 
-fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<StartupRole> {
-    let (tell, told): (Vec<_>, Vec<_>) = (1..shards.get()).map(|_| flume::bounded(1)).unzip();
-    let members = told.into_iter().map(StartupRole::Member);
-    std::iter::once(StartupRole::Founder(Box::new(identity), tell))
+fn startup_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<StartupRole> {
+    let (senders, receivers): (Vec<_>, Vec<_>) =
+        (1..shards.get()).map(|_| flume::bounded(1)).unzip();
+    let members = receivers.into_iter().map(StartupRole::Member);
+    std::iter::once(StartupRole::Founder(Box::new(identity), senders))
         .chain(members)
         .collect()
 }

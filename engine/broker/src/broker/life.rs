@@ -57,7 +57,7 @@ const MAX_QUIC_IDLE: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// Time the endpoint waits, after all streams have ended, for clients to receive the connection
 /// close.
-const FAREWELL: std::time::Duration = std::time::Duration::from_millis(500);
+const CLOSE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Maximum time that shard shutdown waits for pending file deletions. Remaining files are deleted
 /// at the next start.
@@ -72,7 +72,7 @@ pub(crate) struct ShardInputs {
     pub(crate) cluster_id: Arc<str>,
     pub(crate) config: Arc<Config>,
     pub(crate) mesh_endpoint: MeshEndpoint,
-    pub(crate) entrance: ShardListeners,
+    pub(crate) listeners: ShardListeners,
     pub(crate) identity: ServerIdentity,
     pub(crate) certificates: LoadedCertificates,
     /// The connections of each Kafka listener, shared by all shards.
@@ -84,7 +84,7 @@ pub(crate) struct ShardInputs {
     /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
     /// The shard's role in distributing the metadata that shard 0 loads.
-    pub(crate) founding: StartupRole,
+    pub(crate) startup_role: StartupRole,
     /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) directories: Arc<DirectorySet>,
@@ -184,11 +184,11 @@ async fn start(
     // The metadata log bypasses the queue of its directory.
     let disk = disks[0].clone();
     let directories = directories::assemble(&inputs, disks);
-    let (founding, controller) = found(&inputs, disk.clone(), &directories).await?;
+    let (initial_metadata, controller) = found(&inputs, disk.clone(), &directories).await?;
     directories::open_journals(&inputs, &directories).await?;
     let identity = inputs.identity.clone();
     let dev = inputs.dev.clone();
-    let (shard, entrance) = compose(inputs, bucket, founding, directories);
+    let (shard, listeners) = compose(inputs, bucket, initial_metadata, directories);
     if let Some(controller) = controller {
         let publisher = Rc::clone(&shard);
         let publish = async move |published: Published| publisher.publish(published).await;
@@ -204,9 +204,10 @@ async fn start(
                 controller.run(NoPeers, publish, measure),
             )),
             Some(peers) => {
-                let asks = Rc::clone(&shard);
-                let doubt = move |broker, is_doubted| asks.doubt(broker, is_doubted);
-                let out = ControllerPeers::new(peers, doubt);
+                let task_shard = Rc::clone(&shard);
+                let set_suspected =
+                    move |broker, is_suspected| task_shard.set_suspected(broker, is_suspected);
+                let out = ControllerPeers::new(peers, set_suspected);
                 shard.spawn(named(
                     Work::Controller,
                     controller.run(out, publish, measure),
@@ -219,17 +220,17 @@ async fn start(
     if shard.id() == ShardId(0) {
         shard.spawn(bootstrap::make_users(Rc::clone(&shard)));
     }
-    let endpoint = open_to_clients(&shard, entrance, identity, dev)?;
+    let endpoint = open_to_clients(&shard, listeners, identity, dev)?;
     Ok((shard, endpoint))
 }
 
 fn compose(
     inputs: ShardInputs,
     bucket: Option<Rc<dyn Bucket>>,
-    founding: InitialMetadata,
+    initial_metadata: InitialMetadata,
     directories: Vec<DirectoryParts>,
 ) -> (Rc<Shard>, ShardListeners) {
-    let entrance = inputs.entrance;
+    let listeners = inputs.listeners;
     let [groups, transactions] = coordinator::services();
     let exchange = Exchange::new(inputs.id, inputs.mailboxes);
     let kafka = KafkaShard::new(
@@ -257,9 +258,9 @@ fn compose(
         task_watch: inputs.task_watch,
         directories,
         epoch: inputs.epoch,
-        published: founding.published,
-        recorded_replicas: founding.recorded_replicas,
-        controller: founding.controller,
+        published: initial_metadata.published,
+        recorded_replicas: initial_metadata.recorded_replicas,
+        controller: initial_metadata.controller,
         stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
             Box::new(kafka),
@@ -275,16 +276,16 @@ fn compose(
             Box::new(Backups::default()),
         ]),
     });
-    (shard, entrance)
+    (shard, listeners)
 }
 
 fn open_to_clients(
     shard: &Rc<Shard>,
-    entrance: ShardListeners,
+    listeners: ShardListeners,
     identity: ServerIdentity,
     dev: Option<Arc<Switchboard>>,
 ) -> Result<ShardEndpoint, StartError> {
-    let sockets = match entrance {
+    let sockets = match listeners {
         ShardListeners::Sockets(sockets) => sockets,
         #[cfg(feature = "simulated")]
         ShardListeners::Simulated { quic, kafka } => {
@@ -337,10 +338,13 @@ async fn found(
     disk: ShardDisk,
     directories: &[DirectoryParts],
 ) -> Result<(InitialMetadata, Option<ShardController>), StartError> {
-    match &inputs.founding {
+    match &inputs.startup_role {
         StartupRole::Member(founder) => {
-            let founding = across(founder.recv_async()).await;
-            Ok((founding.map_err(|_| StartError::FounderFailed)?, None))
+            let initial_metadata = across(founder.recv_async()).await;
+            Ok((
+                initial_metadata.map_err(|_| StartError::FounderFailed)?,
+                None,
+            ))
         }
         StartupRole::Founder(identity, members) => {
             let directory = inputs.config.data_dir.join(METADATA_DIR);
@@ -356,19 +360,19 @@ async fn found(
                 ShardTime::new(),
             )
             .await?;
-            let founding = InitialMetadata {
+            let initial_metadata = InitialMetadata {
                 published: Arc::new(controller.published()),
                 recorded_replicas: controller.recorded_replicas(),
                 controller: controller.client(),
             };
-            bootstrap::check(&inputs.config, &founding.published.cluster).await?;
+            bootstrap::check(&inputs.config, &initial_metadata.published.cluster).await?;
             // No shard has opened a log yet.
             directories::drain_journals(directories).await?;
             for member in members {
                 // A failed shard reports its own error.
-                let _ = member.send(founding.clone());
+                let _ = member.send(initial_metadata.clone());
             }
-            Ok((founding, Some(controller)))
+            Ok((initial_metadata, Some(controller)))
         }
     }
 }
@@ -386,9 +390,9 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     coordinator::start(&shard);
     queues::start(&shard);
     backup::start(&shard);
-    shard.told_to_stop().await;
+    shard.stop_requested().await;
     endpoint
-        .shut_down("the broker is shutting down", FAREWELL)
+        .shut_down("the broker is shutting down", CLOSE_TIMEOUT)
         .await;
     tracing::debug!(shard = %shard.id(), "stopped serving clients");
     let unwritten = shard.flush().await;

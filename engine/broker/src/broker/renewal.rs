@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millrace_config::config::Config;
 use millrace_shard::audit::{ChangeKind, Origin, Trail};
 use millrace_shard::clock;
-use millrace_shard::shard::mesh::{Message, ask_blocking};
+use millrace_shard::shard::mesh::{Message, round_trip_blocking};
 
 use super::certificates::CertificateLoader;
 use super::expiry::ExpiryLog;
@@ -115,7 +115,7 @@ impl CertificateReloader {
         for inbox in &self.inboxes {
             let loaded = loaded.clone();
             // Ignoring the result is safe: the broker stops if a shard has exited.
-            ask_blocking(inbox, |reply| {
+            round_trip_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| {
                     shard.certificates().replace(loaded);
                     reply.send(());
@@ -133,8 +133,8 @@ impl CertificateReloader {
             };
             self.trail.changed(origin, CERTIFICATE_CHANGED, name);
         }
-        let is_news = |error: &&String| trigger == Trigger::Signal || !known_errors.contains(error);
-        for error in loaded.refused.iter().filter(is_news) {
+        let is_new = |error: &&String| trigger == Trigger::Signal || !known_errors.contains(error);
+        for error in loaded.refused.iter().filter(is_new) {
             tracing::error!(%error, "{cause}: the new certificate cannot be used; the old one remains in use");
         }
         if loaded.refused.is_empty() {

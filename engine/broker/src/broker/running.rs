@@ -11,7 +11,7 @@ use millrace_model::ShardCount;
 use millrace_shard::audit::{ChangeKind, Origin, Trail};
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::mesh::{Message, ask_blocking};
+use millrace_shard::shard::mesh::{Message, round_trip_blocking};
 
 use super::renewal::Renewal;
 use super::sockets::Addresses;
@@ -75,7 +75,7 @@ impl RunningBroker {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        ask_blocking(self.inboxes.first()?, |reply| {
+        round_trip_blocking(self.inboxes.first()?, |reply| {
             Message::Work(Box::new(move |shard: &Rc<Shard>| {
                 let work = work(Rc::clone(shard));
                 shard.spawn(async move { reply.send(work.await) });
@@ -102,7 +102,7 @@ impl RunningBroker {
     #[must_use]
     pub fn count(&self, counter: Counter) -> u64 {
         let of_one = |inbox| {
-            ask_blocking(inbox, |reply| {
+            round_trip_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| {
                     reply.send(shard.metrics().counter(counter));
                 }))
@@ -126,10 +126,10 @@ impl RunningBroker {
         for inbox in &self.inboxes {
             let config = config.clone();
             // Ignoring a missing reply is safe: the broker stops if a shard has exited.
-            let told = ask_blocking(inbox, |reply| {
+            let result = round_trip_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| reply.send(shard.reconfigure(config))))
             });
-            outranked = told.unwrap_or_default();
+            outranked = result.unwrap_or_default();
         }
         outranked
     }
@@ -143,12 +143,12 @@ impl RunningBroker {
     }
 
     /// Records a change caused by SIGHUP in the audit file.
-    pub(crate) fn changed_by_signal(&self, deed: ChangeKind, what: &dyn std::fmt::Display) {
+    pub(crate) fn changed_by_signal(&self, change_kind: ChangeKind, what: &dyn std::fmt::Display) {
         let origin = Origin {
             protocol: Some("signal"),
             ..Origin::default()
         };
-        self.trail.changed(origin, deed, what);
+        self.trail.changed(origin, change_kind, what);
     }
 
     /// Shuts down cleanly: transfers leadership where possible, stops accepting requests, completes
@@ -158,7 +158,8 @@ impl RunningBroker {
     /// [`ShutdownError`]. The broker is stopped in any case.
     pub fn shutdown(mut self) -> Result<(), ShutdownError> {
         let first = self.inboxes.first();
-        let broker_epoch = first.and_then(|inbox| ask_blocking(inbox, Message::PrepareToStop));
+        let broker_epoch =
+            first.and_then(|inbox| round_trip_blocking(inbox, Message::PrepareToStop));
         self.end()?;
         match broker_epoch.flatten() {
             Some(broker_epoch) => self.data_dir.mark_clean_of(broker_epoch)?,
@@ -187,7 +188,7 @@ impl RunningBroker {
         // Drain all shards concurrently, because a stream can span two of them.
         std::thread::scope(|scope| {
             for inbox in &self.inboxes {
-                scope.spawn(|| ask_blocking(inbox, Message::Drain));
+                scope.spawn(|| round_trip_blocking(inbox, Message::Drain));
             }
         });
         self.stop_shards();

@@ -17,8 +17,8 @@ use millrace_net::PeerIdentity;
 use millrace_replication::cluster::Partition;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
+use millrace_shard::partition::problems::ProblemKind;
 use millrace_shard::partition::replicas;
-use millrace_shard::partition::troubles::TroubleKind;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::mesh::{self, Message};
@@ -146,8 +146,8 @@ impl SimulatedBroker {
             dev: None,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
-        let entrances = (0..shards.get()).map(|_| ShardListeners::Simulated { quic, kafka });
-        let (all_inputs, inboxes, ready) = all_inputs.all(entrances.collect());
+        let shard_listeners = (0..shards.get()).map(|_| ShardListeners::Simulated { quic, kafka });
+        let (all_inputs, inboxes, ready) = all_inputs.all(shard_listeners.collect());
         let shards = Rc::<RefCell<Vec<_>>>::default();
         let disks = [vec![setup.disk], setup.further_disks].concat();
         let begin = |inputs: life::ShardInputs| {
@@ -242,9 +242,9 @@ impl SimulatedBroker {
         world.start(process, ShardId(0), async move {
             for inbox in &inboxes {
                 let (reply, answer) = mesh::reply();
-                let ask = move |shard: &Rc<Shard>| {
-                    let troubles = shard.troubles();
-                    if troubles.iter().any(|it| it.kind == TroubleKind::Failed) {
+                let query = move |shard: &Rc<Shard>| {
+                    let problems = shard.problems();
+                    if problems.iter().any(|it| it.kind == ProblemKind::Failed) {
                         return reply.send(true);
                     }
                     let task = Rc::clone(shard);
@@ -254,7 +254,7 @@ impl SimulatedBroker {
                     });
                 };
                 // An exited shard does not reply.
-                let _ = inbox.send_async(Message::Work(Box::new(ask))).await;
+                let _ = inbox.send_async(Message::Work(Box::new(query))).await;
                 if answer.await == Ok(true) {
                     return true;
                 }

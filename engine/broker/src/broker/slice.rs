@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_has_the_slice_that_it_asked_for() {
+    fn a_thread_gets_the_requested_slice() {
         shorten().unwrap();
         // A kernel without custom slices reports 0.
         let granted = attributes().unwrap().sched_runtime;

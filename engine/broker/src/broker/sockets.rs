@@ -99,10 +99,10 @@ impl Sockets {
     }
 
     /// Distributes the sockets among the shards.
-    pub(super) fn entrances(self, shards: ShardCount) -> Vec<ShardListeners> {
+    pub(super) fn shard_listeners(self, shards: ShardCount) -> Vec<ShardListeners> {
         let mut http = self.http;
         let sockets = self.quic.into_iter().zip(Forwarding::between(shards));
-        let entrances = sockets.zip(self.kafka).map(|((quic, forwarding), kafka)| {
+        let shard_listeners = sockets.zip(self.kafka).map(|((quic, forwarding), kafka)| {
             ShardListeners::Sockets(ShardSockets {
                 quic,
                 forwarding,
@@ -110,6 +110,6 @@ impl Sockets {
                 http: http.take(),
             })
         });
-        entrances.collect()
+        shard_listeners.collect()
     }
 }

@@ -83,9 +83,9 @@ thread_local! {
 pub(super) fn end_process_on_panic_of_a_shard() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let say = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            say(panic);
+            default_hook(panic);
             if let Some(shard) = SHARD.get() {
                 tracing::error!(%shard, "a shard has panicked; aborting the broker");
                 std::process::abort();

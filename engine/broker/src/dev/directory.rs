@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_dead_processes_have_left_is_removed_and_nothing_else() {
+    fn only_directories_of_dead_processes_are_removed() {
         let place = tempfile::tempdir().unwrap();
         let alive = Directory::make_in(place.path()).unwrap();
         let name = |name: &str| place.path().join(name);

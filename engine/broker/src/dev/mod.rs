@@ -104,14 +104,14 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     otlp::check(&effective.config).map_err(misconfigured)?;
     let topics = wanted_topics(options).map_err(misconfigured)?;
     let (sender, ended) = flume::unbounded();
-    let told = sender.clone();
-    let tell = move |_| {
+    let signal_sender = sender.clone();
+    let notify = move |_| {
         // The send fails only if the process is already exiting.
-        let _ = told.send(());
+        let _ = signal_sender.send(());
     };
     Signals::block()
         .and_then(|signals| signals.log_fatal(logging::crash_format(&effective)))
-        .and_then(|signals| signals.listen(tell))
+        .and_then(|signals| signals.listen(notify))
         .map_err(unfit)?;
     logging::start(&effective);
     checks::raise_limits();
@@ -245,7 +245,7 @@ impl Brokers {
             version: env!("CARGO_PKG_VERSION"),
             brokers: if all.len() > 1 { all } else { Vec::new() },
         };
-        say(&line);
+        print_json(&line);
         if io::stdin().is_terminal() {
             let _ = io::stderr().write_all(for_people(first, scheme).as_bytes());
         }
@@ -253,7 +253,7 @@ impl Brokers {
 }
 
 /// Writes the single JSON line to standard output.
-pub(crate) fn say(line: &impl Serialize) {
+pub(crate) fn print_json(line: &impl Serialize) {
     let mut text = serde_json::to_string(line).expect("all map keys are strings");
     text.push('\n');
     let mut output = io::stdout();

@@ -70,14 +70,14 @@ mod tests {
         let shown: Vec<_> = shown.collect();
         assert_eq!(shown, [("orders", Some(3), 2), ("users", None, 0)]);
         assert_eq!(topics[0].settings[1].1, "compact,delete");
-        for (wrong, said) in [
+        for (wrong, expected) in [
             ("a\nb:x", "line 2: `b:x` has an invalid number"),
             ("a:0", "`a:0` has an invalid number"),
             ("a:3:2", "`a:3:2` has an invalid number"),
             ("a retention", "`retention` is not a topic setting"),
         ] {
             let error = parse_lines(wrong).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         assert!(parse("  ").is_err());
     }

@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_keeps_its_bytes_and_what_is_foreign_is_unmapped() {
+    fn growth_keeps_the_bytes_and_foreign_memory_is_unmapped() {
         // SAFETY: the layouts are not empty, and each buffer is used with its own layout.
         unsafe {
             let small = DeviceMemory.alloc_zeroed(layout(ALIGN));

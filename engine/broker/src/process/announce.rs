@@ -22,7 +22,7 @@ pub(super) fn ready(config: &Config, listening: Listening) {
     // Ignore errors: a supervisor that closed the pipe does not need the line.
     let _ = writeln!(io::stdout(), "{}", ready_line(listening));
     let _ = io::stdout().flush();
-    supervisor::tell("READY=1");
+    supervisor::notify("READY=1");
 }
 
 /// Logs the lines by which Testcontainers recognizes that Kafka serves clients, at any log level.

@@ -31,7 +31,7 @@ pub(super) fn until_stopped(
     config: &Config,
     mut reloader: Reloader,
     events: &flume::Receiver<Event>,
-    begun: Instant,
+    started_at: Instant,
 ) -> &'static str {
     let ready = || {
         let listening = Listening {
@@ -40,7 +40,7 @@ pub(super) fn until_stopped(
             http: broker.http(),
         };
         announce::ready(config, listening);
-        tracing::debug!(ready_ms = begun.elapsed().as_millis(), "ready");
+        tracing::debug!(ready_ms = started_at.elapsed().as_millis(), "ready");
     };
     // `Some` until the `ready` line is printed.
     let mut next_report = Some(Instant::now() + FIRST_REPORT);
@@ -86,6 +86,6 @@ fn report_wait(broker: &RunningBroker) {
     let awaited = broker.on_first_shard(|shard| async move { awaited_security(&shard) });
     if let Some(awaited) = awaited.flatten() {
         tracing::warn!("no client is served yet: {awaited}");
-        supervisor::tell(&format!("STATUS={awaited}"));
+        supervisor::notify(&format!("STATUS={awaited}"));
     }
 }

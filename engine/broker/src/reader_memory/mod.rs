@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use flume::RecvTimeoutError;
 use millrace_config::checks::kernel::{Kernel, Limiter};
 use millrace_config::config::{Config, MemorySize};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_shard::metrics::{Counter, Gauge, thread_time};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Message;
@@ -39,7 +39,7 @@ pub(crate) struct ReaderMemory(flume::Sender<Event>);
 
 enum Event {
     /// A shard has evicted pages for lack of room.
-    Lack {
+    Shortage {
         shard: usize,
         /// The shard's total number of cache misses.
         misses: u64,
@@ -78,10 +78,10 @@ impl ReaderMemory {
         if most < STEP || !may_grow {
             return Ok(None);
         }
-        let (tell, events) = flume::unbounded();
+        let (sender, events) = flume::unbounded();
         for (shard, inbox) in inboxes.iter().enumerate() {
             // Ignoring the error is safe: the broker stops if a shard has exited.
-            let _ = inbox.send(listen(shard, tell.clone()));
+            let _ = inbox.send(listen(shard, sender.clone()));
         }
         let inboxes = inboxes.to_vec();
         let shares = Shares::new(inboxes.len(), most);
@@ -89,7 +89,7 @@ impl ReaderMemory {
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
         // The thread is not joined: it exits promptly and borrows nothing from the broker.
         thread.spawn(move || share_out(shares, &kernel, own, &events, &inboxes))?;
-        Ok(Some(Self(tell)))
+        Ok(Some(Self(sender)))
     }
 }
 
@@ -101,18 +101,18 @@ impl Drop for ReaderMemory {
 }
 
 /// Returns a message that makes a shard report when it lacks reader memory.
-fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
+fn listen(shard: usize, sender: flume::Sender<Event>) -> Message {
     Message::Work(Box::new(move |owner: &Rc<Shard>| {
         let (metrics, weak) = (owner.metrics().clone(), Rc::downgrade(owner));
-        owner.storage().on_lack(Rc::new(move || {
+        owner.storage().on_memory_pressure(Rc::new(move || {
             let remote_misses = weak.upgrade().map_or(0, |it| it.remote_read_stats().misses);
-            let lack = Event::Lack {
+            let shortage = Event::Shortage {
                 shard,
                 misses: metrics.counter(Counter::CacheMisses) + remote_misses,
                 lacks_chunks: device_memory::lacks_chunks(),
             };
             // The receiver is gone during shutdown.
-            let _ = tell.send(lack);
+            let _ = sender.send(shortage);
         }));
     }))
 }
@@ -132,7 +132,7 @@ fn share_out(
             None => events.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
         match event {
-            Ok(Event::Lack {
+            Ok(Event::Shortage {
                 shard,
                 misses,
                 lacks_chunks: lacks,
@@ -143,14 +143,14 @@ fn share_out(
             Err(RecvTimeoutError::Timeout) => {}
             Ok(Event::Stop) | Err(RecvTimeoutError::Disconnected) => return,
         }
-        let tell = |order: Order, chunks| {
+        let notify = |order: Order, chunks| {
             tracing::debug!(?order, "memory for readers");
             // This blocks while the shard's inbox is full, when the shard could not apply a change
             // anyway. If the shard has exited, the broker stops.
             let _ = inboxes[order.shard].send(carry_out(order, chunks, own));
         };
         for order in shares.look(Instant::now(), kernel.room(), kernel.waited()) {
-            tell(order, Vec::new());
+            notify(order, Vec::new());
         }
         if let Some(shard) = shares.next(Instant::now()) {
             let mut chunks = Vec::new();
@@ -161,7 +161,7 @@ fn share_out(
                 chunks = ready(STEP);
                 cost = thread_time().saturating_sub(before);
             }
-            tell(shares.grow(Instant::now(), shard, cost), chunks);
+            notify(shares.grow(Instant::now(), shard, cost), chunks);
         }
     }
 }
@@ -190,9 +190,9 @@ fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Mess
         shard.storage().set_reader_memory(meanwhile);
         let trimming = Rc::clone(shard);
         shard.spawn(async move {
-            let mut stint = Stint::default();
+            let mut time_slice = TimeSlice::default();
             while trimming.storage().trim() {
-                stint.go_on().await;
+                time_slice.go_on().await;
             }
             if is_over {
                 trimming.storage().set_reader_memory(limits);
@@ -249,7 +249,7 @@ mod tests {
     use millrace_config::config::ByteSize;
 
     #[test]
-    fn what_somebody_has_set_stays_as_it_is() {
+    fn explicit_sizes_are_not_changed() {
         const MIB: usize = 1 << 20;
         let set = MemorySize::Bytes(ByteSize(5 << 20));
         let limits = |tail, cache| {

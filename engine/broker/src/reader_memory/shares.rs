@@ -41,7 +41,7 @@ const SOON: Duration = Duration::from_millis(250);
 const PART_OF_CORE: u32 = 10;
 
 /// Time for which a shard's report of a shortage is valid. The shard must then report it again.
-const LACK: Duration = Duration::from_secs(10);
+const SHORTAGE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// A cache miss within this time indicates that more memory would help.
 const MISSED: Duration = Duration::from_secs(60 * 60);
@@ -169,7 +169,7 @@ impl Shares {
             true => self.shrink(now, held, why),
             false => Vec::new(),
         };
-        orders.extend(self.ask_again(now));
+        orders.extend(self.resend_expired(now));
         orders
     }
 
@@ -211,7 +211,7 @@ impl Shares {
             .any(|share| share.wants(now))
             .then_some(now + LOOK);
         let until = lacks
-            .map(|since| since + LACK)
+            .map(|since| since + SHORTAGE_VALIDITY)
             .chain(look)
             .chain(grow)
             .min()?;
@@ -260,10 +260,10 @@ impl Shares {
 
     /// Resends the current amount to shards whose report has expired, which makes them report a new
     /// shortage.
-    fn ask_again(&mut self, now: Instant) -> Vec<Order> {
-        let is_old = |since: Instant| now.saturating_duration_since(since) >= LACK;
+    fn resend_expired(&mut self, now: Instant) -> Vec<Order> {
+        let is_old = |since: Instant| now.saturating_duration_since(since) >= SHORTAGE_VALIDITY;
         let shards = self.shards.iter_mut().enumerate();
-        let asked = shards.filter_map(|(shard, share)| {
+        let orders = shards.filter_map(|(shard, share)| {
             share.lacks_since.take_if(|since| is_old(*since))?;
             Some(Order {
                 shard,
@@ -271,7 +271,7 @@ impl Shares {
                 returned: None,
             })
         });
-        asked.collect()
+        orders.collect()
     }
 }
 
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_memory_gets_it_at_the_next_look() {
+    fn needed_memory_is_released_at_the_next_check() {
         let now = Instant::now();
         let mut shares = grown(now, 8 * GIB, u64::MAX);
         let held = shares.held();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_memory_fast_gets_all_of_it_before_it_runs_out() {
+    fn a_fast_allocator_gets_all_memory_before_it_runs_out() {
         let now = Instant::now();
         let mut shares = grown(now, 4 * GIB, u64::MAX);
         let (mut free, mut at) = (0, now);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn while_somebody_waits_and_little_is_free_readers_have_less() {
+    fn readers_shrink_under_pressure_when_little_is_free() {
         let now = Instant::now();
         let mut shares = grown(now, 6 * GIB, u64::MAX);
         let (held, later) = (shares.held(), now + SECOND);
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_at_a_limit_of_its_own_has_nothing_of_ours() {
+    fn pressure_at_a_foreign_limit_releases_no_memory() {
         let now = Instant::now();
         let mut shares = grown(now, 12 * GIB, u64::MAX);
         let room = room(12 * GIB - shares.held());
@@ -411,20 +411,27 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_nobody_reads_gets_nothing() {
+    fn a_shard_without_readers_gets_nothing() {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
         shares.lacks(now, 0, 0);
         shares.look(now, room(8 * GIB), Duration::ZERO);
-        assert_eq!((shares.next(now), shares.pause(now)), (None, Some(LACK)));
+        assert_eq!(
+            (shares.next(now), shares.pause(now)),
+            (None, Some(SHORTAGE_VALIDITY))
+        );
         // The shard is prompted again. Without new writes it reports nothing, and no timer remains.
-        let orders = shares.look(now + LACK, room(8 * GIB), Duration::ZERO);
+        let orders = shares.look(now + SHORTAGE_VALIDITY, room(8 * GIB), Duration::ZERO);
         assert_eq!(orders.len(), 1);
-        assert_eq!(shares.pause(now + LACK), None);
-        shares.lacks(now + LACK, 0, 1);
-        assert_eq!(shares.next(now + LACK), Some(0));
-        shares.lacks(now + LACK + MISSED, 0, 1);
-        assert_eq!(shares.next(now + LACK + MISSED), None, "that was long ago");
+        assert_eq!(shares.pause(now + SHORTAGE_VALIDITY), None);
+        shares.lacks(now + SHORTAGE_VALIDITY, 0, 1);
+        assert_eq!(shares.next(now + SHORTAGE_VALIDITY), Some(0));
+        shares.lacks(now + SHORTAGE_VALIDITY + MISSED, 0, 1);
+        assert_eq!(
+            shares.next(now + SHORTAGE_VALIDITY + MISSED),
+            None,
+            "that was long ago"
+        );
     }
 
     #[test]
@@ -440,13 +447,17 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_adds_to_is_given_back_in_the_end() {
+    fn idle_memory_is_eventually_returned() {
         let now = Instant::now();
         let mut shares = grown(now, 8 * GIB, u64::MAX);
         let held = shares.held();
         assert!(
             shares
-                .look(now + LACK, room(8 * GIB - held), Duration::ZERO)
+                .look(
+                    now + SHORTAGE_VALIDITY,
+                    room(8 * GIB - held),
+                    Duration::ZERO
+                )
                 .iter()
                 .all(|order| order.returned.is_none())
         );

@@ -162,11 +162,11 @@ impl ShardState {
             shared.throttled_at = Some(pause.span.end);
         }
         drop(shared);
-        let is_news = |last: &Pause| {
+        let is_new = |last: &Pause| {
             pause.span.end >= last.span.end + LOG_INTERVAL
                 || pause.duration() >= 2 * last.duration()
         };
-        if self.logged.as_ref().is_none_or(is_news) {
+        if self.logged.as_ref().is_none_or(is_new) {
             tracing::warn!(
                 shard,
                 cause = cause.name(),

@@ -95,7 +95,7 @@ impl Drop for Broker {
 }
 
 #[test]
-fn a_broker_that_cannot_fit_does_not_start_and_says_why() {
+fn a_broker_that_cannot_fit_refuses_to_start_with_a_reason() {
     for (mib, settings, reason) in [
         (48, &[][..], "control group is 48 MiB"),
         (256, &["--cores=16"], "lower or unset cores"),

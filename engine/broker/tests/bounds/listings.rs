@@ -56,7 +56,7 @@ fn filled() -> (Rig, Kafka) {
         timeout_ms: 60_000,
         ..Default::default()
     };
-    kafka.ask(7, create);
+    kafka.call(7, create);
     let commit = |group_id| OffsetCommitRequest {
         group_id,
         generation_id_or_member_epoch: -1,
@@ -74,7 +74,7 @@ fn filled() -> (Rig, Kafka) {
         key_type: 1,
         ..Default::default()
     };
-    kafka.ask(3, find);
+    kafka.call(3, find);
     let init = |id| InitProducerIdRequest {
         transactional_id: Some(id),
         transaction_timeout_ms: 60_000,
@@ -116,9 +116,9 @@ fn get(rig: &Rig, path: &str) -> String {
     text
 }
 
-fn pausing<T>(rig: &Rig, what: &str, ask: impl FnOnce() -> T) -> T {
+fn pausing<T>(rig: &Rig, what: &str, send: impl FnOnce() -> T) -> T {
     let before = rig.broker().count(Counter::ListingPauses);
-    let answer = ask();
+    let answer = send();
     let pauses = rig.broker().count(Counter::ListingPauses) - before;
     assert!(pauses >= (ITEMS / MOST_ITEMS) as u64, "{what}: {pauses}");
     answer
@@ -129,7 +129,7 @@ fn large_requests_pause_and_are_answered_in_full() {
     let (rig, mut kafka) = filled();
     for (version, request) in large_requests() {
         let name = request.api().name();
-        let entries = match pausing(&rig, name, || kafka.ask(version, request)) {
+        let entries = match pausing(&rig, name, || kafka.call(version, request)) {
             Response::ListGroups(it) => it.groups.len(),
             Response::DescribeGroups(it) => it.groups.len(),
             Response::ListTransactions(it) => it.transaction_states.len(),

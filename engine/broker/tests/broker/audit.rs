@@ -16,7 +16,7 @@ fn has(lines: &[Value], wanted: &Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_file_says_who_got_in_who_was_refused_and_who_has_changed_what() {
+async fn the_file_records_logins_denials_and_changes() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("audit");
     let mut rig = Rig::start_with(|config| config.audit_file.0 = Some(file.clone()));

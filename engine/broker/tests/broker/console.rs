@@ -36,7 +36,7 @@ impl Answer {
 }
 
 /// Sends a request to the broker. A `Host` in `headers` overrides the default.
-fn ask(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
+fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(60)))
@@ -64,7 +64,7 @@ fn ask(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
 }
 
 fn get(rig: &Rig, path: &str) -> Value {
-    let answer = ask(rig, &format!("GET /api/v1/{path}"), "", "");
+    let answer = call(rig, &format!("GET /api/v1/{path}"), "", "");
     assert_eq!(answer.status, 200, "{path}: {}", answer.json());
     answer.json()
 }
@@ -72,7 +72,7 @@ fn get(rig: &Rig, path: &str) -> Value {
 fn change(rig: &Rig, line: &str, body: &Value) -> Answer {
     let (method, path) = line.split_once(' ').unwrap();
     let line = format!("{method} /api/v1/{path}");
-    ask(rig, &line, CHANGE, &body.to_string())
+    call(rig, &line, CHANGE, &body.to_string())
 }
 
 /// Replaces values that differ between runs with their type.
@@ -127,13 +127,13 @@ async fn filled() -> Rig {
         .unwrap();
     client.create_topic("payments", Some(1), &[]).await.unwrap();
     let sender = producer(&client, "orders").await;
-    let begun = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let begun = i64::try_from(begun.as_millis()).unwrap() - 10;
+    let started_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let started_at = i64::try_from(started_at.as_millis()).unwrap() - 10;
     for number in 0..10 {
         let value = format!("{{\"id\":{number},\"total\":9007199254740993}}");
         let record = ProducerRecord::new(value).with_key(format!("user-{number}"));
         // Records of different partitions are ordered by timestamp.
-        let record = record.with_timestamp(Timestamp(begun + number));
+        let record = record.with_timestamp(Timestamp(started_at + number));
         sender.send(record).await.unwrap().await.unwrap();
     }
     sender.close().await;
@@ -231,8 +231,8 @@ async fn each_route_has_its_answer() {
         })
     };
     let changes = steady(get(&rig, "changes?limit=2"));
-    let told = json!([change("payments"), change("orders")]);
-    assert_eq!(changes, json!({"changes": told}));
+    let response = json!([change("payments"), change("orders")]);
+    assert_eq!(changes, json!({"changes": response}));
 
     let understood = json!({"terms": ["key is a", "not: has no value"], "error": null});
     assert_eq!(get(&rig, "query?q=key:a+-null"), understood);
@@ -255,8 +255,11 @@ async fn each_route_has_its_answer() {
         get(&rig, path);
     }
     let latency = get(&rig, "latency?window=start");
-    let told = latency["sentence"].as_str().unwrap();
-    assert!(told.starts_with("A batch is acknowledged after "), "{told}");
+    let response = latency["sentence"].as_str().unwrap();
+    assert!(
+        response.starts_with("A batch is acknowledged after "),
+        "{response}"
+    );
     assert_eq!(get(&rig, "cores")["shards"].as_array().unwrap().len(), 2);
 }
 
@@ -304,7 +307,7 @@ async fn records_are_read_in_both_directions() {
         (&json!("user-9"), &json!([]))
     );
     let part = format!("GET /api/v1/topics/orders/records/{partition}/{offset}/value");
-    let part = ask(&rig, &part, "range: bytes=1-4\r\n", "");
+    let part = call(&rig, &part, "range: bytes=1-4\r\n", "");
     assert_eq!(
         (part.status, part.body.as_slice()),
         (206, b"\"id\"".as_slice())
@@ -315,7 +318,7 @@ async fn records_are_read_in_both_directions() {
             .starts_with("attachment")
     );
     for gone in ["0/999", "7/0", "x/0"] {
-        let answer = ask(
+        let answer = call(
             &rig,
             &format!("GET /api/v1/topics/orders/records/{gone}"),
             "",
@@ -327,7 +330,7 @@ async fn records_are_read_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strange_records_stay_what_they_are() {
+async fn unusual_records_are_preserved() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("strange", Some(1), &[]).await.unwrap();
@@ -354,12 +357,12 @@ async fn strange_records_stay_what_they_are() {
     assert_eq!(records[2]["value_bytes"], 400_000);
     let one = get(&rig, "topics/strange/records/0/2");
     assert_eq!(one["value"].as_str().unwrap().len(), 256 << 10);
-    let whole = ask(&rig, "GET /api/v1/topics/strange/records/0/2/value", "", "");
+    let whole = call(&rig, "GET /api/v1/topics/strange/records/0/2/value", "", "");
     assert_eq!(whole.body, long.as_bytes());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_changed_and_each_change_says_its_command() {
+async fn each_topic_change_returns_its_command() {
     let rig = Rig::start();
     let wanted = json!({"name": "t", "partitions": 2, "configs": {"retention.ms": "1000"}});
     let plan = change(&rig, "POST topics?plan", &wanted).json();
@@ -391,9 +394,9 @@ async fn topics_are_changed_and_each_change_says_its_command() {
     let late =
         json!({"id": id, "configs": {"segment.ms": "1"}, "seen": {"segment.ms": "604800000"}});
     let late = change(&rig, "PATCH topics/t", &late);
-    let told = &late.json()["error"]["message"];
+    let response = &late.json()["error"]["message"];
     assert_eq!(
-        (late.status, told),
+        (late.status, response),
         (
             409,
             &json!("another user has set segment.ms to `5000` in the meantime")
@@ -434,7 +437,7 @@ async fn topics_are_changed_and_each_change_says_its_command() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_is_told_and_sent_elsewhere() {
+async fn a_group_is_described_and_its_offsets_are_reset() {
     let rig = filled().await;
     let client = rig.client().await;
     let options = GroupOptions::new("billing")
@@ -481,15 +484,15 @@ async fn a_group_is_told_and_sent_elsewhere() {
         200
     );
     assert_eq!(
-        ask(&rig, "GET /api/v1/group?id=billing", "", "").status,
+        call(&rig, "GET /api/v1/group?id=billing", "", "").status,
         404
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_search_tells_its_hits_and_when_all_was_read() {
+async fn a_search_reports_its_hits_and_its_completion() {
     let rig = filled().await;
-    let answer = ask(
+    let answer = call(
         &rig,
         "GET /api/v1/topics/orders/search?q=value.id%3C2",
         "",
@@ -504,12 +507,12 @@ async fn a_search_tells_its_hits_and_when_all_was_read() {
         end,
         json!({"why": "all", "cursor": null, "records": 10, "held_back": 0, "undecoded": 0, "undecoded_why": null})
     );
-    let wrong = ask(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
+    let wrong = call(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
     assert_eq!(wrong.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_follows_is_told_of_what_comes() {
+async fn following_delivers_new_records() {
     let rig = filled().await;
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     let request = "GET /api/v1/topics/orders/follow?q=key:new HTTP/1.1\r\nhost: localhost\r\n\r\n";
@@ -564,45 +567,45 @@ fn foreign_pages_are_refused() {
         ("GET /api/v1/else", "", 404),
         ("POST /metrics", CHANGE, 405),
     ] {
-        let answer = ask(&rig, line, headers, &topic);
+        let answer = call(&rig, line, headers, &topic);
         assert_eq!(answer.status, status, "{line} {headers}");
     }
     let foreign = format!("{CHANGE}origin: http://evil.example.com\r\n");
     assert_eq!(
-        ask(&rig, "POST /api/v1/topics", &foreign, &topic).status,
+        call(&rig, "POST /api/v1/topics", &foreign, &topic).status,
         403
     );
     let forwarded = format!("{CHANGE}x-forwarded-for: 10.0.0.1\r\n");
     assert_eq!(
-        ask(&rig, "POST /api/v1/topics", &forwarded, &topic).status,
+        call(&rig, "POST /api/v1/topics", &forwarded, &topic).status,
         403
     );
     let long = "x".repeat((64 << 10) + 1);
-    let answer = ask(&rig, "POST /api/v1/topics", CHANGE, &long);
+    let answer = call(&rig, "POST /api/v1/topics", CHANGE, &long);
     assert_eq!(
         (answer.status, &answer.json()["error"]["again"]),
         (413, &json!(false))
     );
-    assert_eq!(ask(&rig, "POST /api/v1/topics", CHANGE, "{").status, 400);
+    assert_eq!(call(&rig, "POST /api/v1/topics", CHANGE, "{").status, 400);
     assert_eq!(get(&rig, "topics")["total"], 0);
     let own = format!("{CHANGE}host: 127.0.0.1:{port}\r\norigin: http://127.0.0.1:{port}\r\n");
-    assert_eq!(ask(&rig, "POST /api/v1/topics", &own, &topic).status, 200);
+    assert_eq!(call(&rig, "POST /api/v1/topics", &own, &topic).status, 200);
 }
 
 #[test]
 fn a_browser_gets_the_console_at_any_path() {
     let rig = Rig::start();
     let browser = "accept: text/html,*/*;q=0.8\r\n";
-    let first = ask(&rig, "GET /", browser, "");
+    let first = call(&rig, "GET /", browser, "");
     assert_eq!((first.status, first.header("location")), (302, Some("ui/")));
-    let page = ask(&rig, "GET /ui/topics/orders", browser, "");
+    let page = call(&rig, "GET /ui/topics/orders", browser, "");
     let text = String::from_utf8(page.body.clone()).unwrap();
     assert!(text.contains("<base href=\"../\">"), "{text}");
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'; script-src 'self';"));
     assert_eq!(page.header("x-content-type-options"), Some("nosniff"));
     let known = format!("if-none-match: {}\r\n", page.header("etag").unwrap());
-    let again = ask(&rig, "GET /ui/topics/orders", &known, "");
+    let again = call(&rig, "GET /ui/topics/orders", &known, "");
     assert_eq!((again.status, again.body.len()), (304, 0));
 }
 
@@ -619,8 +622,8 @@ async fn where_clients_log_in_so_does_the_console() {
         (&session["logins"], &session["may_change"]),
         (&json!(true), &json!(false))
     );
-    assert_eq!(ask(&rig, "GET /api/v1/topics", "", "").status, 401);
-    assert_eq!(ask(&rig, "GET /ui/", "", "").status, 200);
+    assert_eq!(call(&rig, "GET /api/v1/topics", "", "").status, 401);
+    assert_eq!(call(&rig, "GET /ui/", "", "").status, 200);
     let wrong = json!({"user": "admin", "password": "wrong"});
     let wrong = change(&rig, "POST session", &wrong);
     assert_eq!(
@@ -637,13 +640,13 @@ async fn where_clients_log_in_so_does_the_console() {
     assert!(cookie.contains("; HttpOnly; SameSite=Strict"), "{cookie}");
     let cookie = format!("cookie: other=1; {}\r\n", cookie.split(';').next().unwrap());
     assert_eq!(
-        ask(&rig, "GET /api/v1/topics", &cookie, "").json()["total"],
+        call(&rig, "GET /api/v1/topics", &cookie, "").json()["total"],
         2
     );
     let with_cookie = format!("{CHANGE}{cookie}");
     let topic = json!({"name": "t"}).to_string();
     assert_eq!(
-        ask(&rig, "POST /api/v1/topics", &with_cookie, &topic).status,
+        call(&rig, "POST /api/v1/topics", &with_cookie, &topic).status,
         200
     );
     // A user without permissions can neither see nor change anything.
@@ -673,13 +676,13 @@ async fn where_clients_log_in_so_does_the_console() {
         } else {
             ""
         };
-        let answer = ask(&rig, line, &alice, body);
+        let answer = call(&rig, line, &alice, body);
         assert_eq!(answer.status, status, "{line}");
     }
     assert_eq!(
-        ask(&rig, "GET /api/v1/topics", &alice, "").json()["total"],
+        call(&rig, "GET /api/v1/topics", &alice, "").json()["total"],
         0
     );
-    ask(&rig, "DELETE /api/v1/session", &with_cookie, "");
-    assert_eq!(ask(&rig, "GET /api/v1/topics", &cookie, "").status, 401);
+    call(&rig, "DELETE /api/v1/session", &with_cookie, "");
+    assert_eq!(call(&rig, "GET /api/v1/topics", &cookie, "").status, 401);
 }

@@ -39,12 +39,12 @@ async fn a_damaged_batch_costs_that_batch() {
     let second = producer(&client, "t").await;
     produce(&second, ["after".to_owned()]).await;
     let mut consumer = client.consumer(ConsumerOptions::new("t")).await.unwrap();
-    let (mut records, mut told) = (Vec::new(), Vec::new());
+    let (mut records, mut reported) = (Vec::new(), Vec::new());
     loop {
         match consumer.next_before_end().await {
             Ok(Some(record)) => records.push(record),
             Ok(None) => break,
-            Err(ClientError::Lost { from, to, .. }) => told.push((from, to)),
+            Err(ClientError::Lost { from, to, .. }) => reported.push((from, to)),
             Err(error) => panic!("{error}"),
         }
     }
@@ -57,7 +57,7 @@ async fn a_damaged_batch_costs_that_batch() {
     assert!(lost <= 1, "{lost} records are lost");
     let missing = (0_u64..).zip(&records).find(|(at, it)| it.offset.0 != *at);
     let missing = missing.map(|(at, _)| (Offset(at), Offset(at)));
-    assert_eq!(told, Vec::from_iter(missing), "told once, of each");
+    assert_eq!(reported, Vec::from_iter(missing), "told once, of each");
     assert_eq!(read, whole, "in their order");
     let kept = path.parent().unwrap().join("lost-records");
     assert_eq!(kept.exists(), lost > 0);

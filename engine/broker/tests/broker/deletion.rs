@@ -48,7 +48,7 @@ async fn a_topic_deleted_under_load_is_gone_and_its_name_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_of_a_deleted_topic_are_told() {
+async fn streams_of_a_deleted_topic_are_notified() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();

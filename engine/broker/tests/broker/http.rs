@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use millrace_client::{ConsumerOptions, OffsetSpec};
-use millrace_latency::TroublesDocument;
+use millrace_latency::ProblemsDocument;
 
 use crate::logins;
 use crate::rig::{Rig, consume_all, produce, producer};
@@ -64,7 +64,7 @@ async fn every_stage_of_a_batch_is_counted() {
 }
 
 #[test]
-fn a_scraper_gets_the_format_that_it_asks_for() {
+fn a_scraper_gets_the_requested_format() {
     let rig = Rig::start();
     let text = get_as(&rig, "/metrics", "text/plain;version=0.0.4;q=1,*/*;q=0.1");
     assert!(
@@ -86,7 +86,7 @@ fn a_scraper_gets_the_format_that_it_asks_for() {
 }
 
 #[test]
-fn the_broker_tells_of_its_cluster_its_disk_and_its_process() {
+fn the_broker_reports_on_its_cluster_disk_and_process() {
     let rig = Rig::start();
     let metrics = get(&rig, "/metrics");
     let value = |name: &str| {
@@ -157,19 +157,19 @@ async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
         body.starts_with("ready\norders-0: damaged since "),
         "{body}"
     );
-    let told = client.observe("/troubles?format=json").await.unwrap();
-    let told: TroublesDocument = serde_json::from_str(&told).unwrap();
-    assert_eq!((told.total, told.not_ready), (1, None));
-    let trouble = &told.troubles[0];
-    assert_eq!((trouble.topic.as_str(), trouble.partition), ("orders", 0));
-    assert_eq!(trouble.trouble, "damaged");
+    let document = client.observe("/troubles?format=json").await.unwrap();
+    let document: ProblemsDocument = serde_json::from_str(&document).unwrap();
+    assert_eq!((document.total, document.not_ready), (1, None));
+    let problem = &document.troubles[0];
+    assert_eq!((problem.topic.as_str(), problem.partition), ("orders", 0));
+    assert_eq!(problem.trouble, "damaged");
     let metrics = get(&rig, "/metrics");
     let damaged = metrics
         .lines()
         .filter(|line| line.starts_with("millrace_damaged_partitions{"));
     assert_eq!(damaged.filter(|line| line.ends_with(" 1")).count(), 1);
 
-    // Once logins are required, a stranger learns only the number of such partitions.
+    // Once logins are required, an anonymous client learns only the number of such partitions.
     let password = logins::stored("admin");
     client.create_user("admin", password, false).await.unwrap();
     let ready = get(&rig, "/readyz");

@@ -13,7 +13,7 @@ use millrace_client::{
 use millrace_engine::config::Security;
 use millrace_security::Secret;
 use millrace_security::credentials::{RESET_FILE, for_every_mechanism};
-use millrace_security::native::told_passwords;
+use millrace_security::native::passwords_to_wire;
 
 use crate::rig::{Rig, consume_all, produce, producer};
 
@@ -24,7 +24,7 @@ pub(crate) fn password_of(user: &str) -> String {
 pub(crate) fn stored(user: &str) -> Vec<StoredPassword> {
     let rounds = NonZeroU32::new(4_096).unwrap();
     let password = Secret::from(password_of(user));
-    told_passwords(for_every_mechanism(&password, [[1; 24], [2; 24]], rounds))
+    passwords_to_wire(for_every_mechanism(&password, [[1; 24], [2; 24]], rounds))
 }
 
 pub(crate) fn options_of(rig: &Rig, user: &str) -> ConnectOptions {
@@ -70,7 +70,7 @@ pub(crate) fn code<T>(answered: Result<T, ClientError>) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_logs_in_has_the_rights_of_that_user_and_no_others() {
+async fn a_login_grants_exactly_the_rights_of_its_user() {
     let rig = Rig::start();
     let local = rig.client().await;
     local.create_topic("t", Some(2), &[]).await.unwrap();
@@ -117,8 +117,8 @@ async fn who_logs_in_has_the_rights_of_that_user_and_no_others() {
     };
     let wrong = code(Client::connect(wrong).await);
     assert_eq!(wrong, ErrorCode::SaslAuthenticationFailed);
-    let nobody = code(Client::connect(options_of(&rig, "nobody")).await);
-    assert_eq!(nobody, ErrorCode::SaslAuthenticationFailed);
+    let unknown_user = code(Client::connect(options_of(&rig, "nobody")).await);
+    assert_eq!(unknown_user, ErrorCode::SaslAuthenticationFailed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,7 +196,7 @@ pub(crate) fn get(rig: &Rig, path: &str, user: Option<(&str, &str)>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
+async fn with_required_logins_the_first_user_comes_from_a_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("admin");
     std::fs::write(&file, format!("admin:{}\n", password_of("admin"))).unwrap();
@@ -204,8 +204,8 @@ async fn where_everybody_has_to_log_in_the_first_user_comes_from_a_file() {
         config.security = Security::Required;
         config.bootstrap_user.0 = Some(file);
     });
-    let stranger = rig.client().await;
-    let refused = code(stranger.create_topic("t", Some(1), &[]).await);
+    let anonymous = rig.client().await;
+    let refused = code(anonymous.create_topic("t", Some(1), &[]).await);
     assert_eq!(refused, ErrorCode::TopicAuthorizationFailed);
     let admin = connect_as(&rig, "admin").await;
     admin.create_topic("t", Some(1), &[]).await.unwrap();

@@ -8,7 +8,7 @@ mod connections;
 mod console;
 mod damage;
 mod deletion;
-mod doors;
+mod entry_points;
 mod forwarding;
 mod http;
 mod logins;

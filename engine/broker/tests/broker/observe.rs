@@ -84,13 +84,13 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
     assert_eq!(Some(counts), all.shards[1].stage(Stage::Device));
     assert_eq!(one.stages.len(), 1);
 
-    let told = client
+    let json = client
         .observe("/hist?format=json&window=10m")
         .await
         .unwrap();
-    let told: Document = serde_json::from_str(&told).unwrap();
+    let json: Document = serde_json::from_str(&json).unwrap();
     assert_eq!(
-        count(&told, Stage::Append),
+        count(&json, Stage::Append),
         40,
         "a young broker's window goes back to its start"
     );
@@ -109,7 +109,7 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_counted_stays_counted() {
+async fn counts_are_never_lost() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
@@ -203,7 +203,7 @@ async fn the_slowest_batches_are_kept_with_their_stages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_told_is_explained() {
+async fn an_unavailable_report_is_explained() {
     let rig = Rig::start();
     let client = rig.client().await;
     for (path, status, why) in [
@@ -257,21 +257,21 @@ fn hello(rig: &Rig, client_id: &str) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_connected_is_told_with_what_they_do() {
+async fn connections_are_listed_with_their_activity() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
     send(&client, "t", 10).await;
     let kafka = hello(&rig, "one\ntwo\r\x1b[2J");
-    let told = body(&rig, "/connections?format=json");
-    let told: ConnectionsDocument = serde_json::from_str(&told).unwrap();
-    assert_eq!(told.total, told.connections.len() as u64);
+    let document = body(&rig, "/connections?format=json");
+    let document: ConnectionsDocument = serde_json::from_str(&document).unwrap();
+    assert_eq!(document.total, document.connections.len() as u64);
     let of = |protocol: &str| -> Vec<&ConnectionEntry> {
-        let all = told.connections.iter();
+        let all = document.connections.iter();
         all.filter(|it| it.protocol == protocol).collect()
     };
     let [entry] = of("kafka")[..] else {
-        panic!("one connection of Kafka's in {told:?}");
+        panic!("one connection of Kafka's in {document:?}");
     };
     assert_eq!(entry.peer, kafka.local_addr().unwrap().to_string());
     assert_eq!(entry.client_id.as_deref(), Some("one\ntwo\r\x1b[2J"));
@@ -284,7 +284,7 @@ async fn who_is_connected_is_told_with_what_they_do() {
         native
             .iter()
             .any(|it| it.requests > 1 && it.bytes_in > 1_000),
-        "{told:?}"
+        "{document:?}"
     );
     assert!(
         native
@@ -293,7 +293,11 @@ async fn who_is_connected_is_told_with_what_they_do() {
     );
 
     let text = client.observe("/connections").await.unwrap();
-    assert_eq!(text.lines().count(), told.connections.len() + 1, "{text}");
+    assert_eq!(
+        text.lines().count(),
+        document.connections.len() + 1,
+        "{text}"
+    );
     assert!(text.contains(r"one\ntwo\r\u{1b}[2J"), "{text}");
     drop(kafka);
 }

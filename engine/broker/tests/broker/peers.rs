@@ -8,7 +8,7 @@ use millrace_model::{
 };
 use millrace_net::{PeerFiles, PeerIdentity};
 use millrace_wire::{
-    FollowerRecord, FollowerSaid, MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, Record as _,
+    FollowerBody, FollowerRecord, MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, Record as _,
     ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind, encode,
     put_quorum_message, reset_code,
 };
@@ -46,14 +46,14 @@ fn member(authority: &Authority) -> Rig {
     Rig::start_with(|config| make_member(config, &files))
 }
 
-async fn peer(rig: &Rig, authority: &Authority, who: PeerName) -> Raw {
-    let files = authority.broker(who);
+async fn peer(rig: &Rig, authority: &Authority, peer: PeerName) -> Raw {
+    let files = authority.broker(peer);
     let files = PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
         authority: &files.authority,
     };
-    let identity = PeerIdentity::from_files(files, who).unwrap();
+    let identity = PeerIdentity::from_files(files, peer).unwrap();
     Raw::connect_as_peer(rig.addr(), &identity, name(ONE, CLUSTER)).await
 }
 
@@ -114,7 +114,7 @@ async fn a_broker_alone_has_no_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_not_proved_to_be_a_broker_of_the_cluster_is_none() {
+async fn an_unauthenticated_peer_is_not_treated_as_a_broker() {
     let authority = Authority::new("ours");
     let rig = member(&authority);
     let without = Raw::connect(rig.addr(), 0, 2).await;
@@ -140,7 +140,7 @@ async fn a_peer_that_lies_about_itself_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_talks_nonsense_harms_nobody() {
+async fn invalid_peer_messages_do_no_harm() {
     let authority = Authority::new("ours");
     let rig = member(&authority);
     let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
@@ -185,7 +185,7 @@ async fn a_routed_replica_stream_is_authorized_and_read_to_its_end() {
         },
         session: 1,
         epoch: LeaderEpoch(1),
-        said: FollowerSaid::Unsubscribe,
+        body: FollowerBody::Unsubscribe,
     };
     // More than may be queued between the shards.
     let mut records = BytesMut::new();

@@ -23,7 +23,7 @@ use crate::logins::{connect_as, stored};
 use crate::raw::Raw;
 use crate::rig::Rig;
 
-const WHO: &str = "User:ANONYMOUS";
+const PRINCIPAL: &str = "User:ANONYMOUS";
 
 /// The error codes of authorization failures.
 const REFUSALS: [ErrorCode; 4] = [
@@ -33,7 +33,7 @@ const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::TransactionalIdAuthorizationFailed,
 ];
 
-enum Ask {
+enum SampleRequest {
     Request(Request),
     Produce(ProduceOpen),
     ProduceInTransaction(TransactionalProduceOpen),
@@ -43,7 +43,7 @@ enum Ask {
 
 /// A request and the required permissions that apply to it.
 struct Sample {
-    ask: Ask,
+    request: SampleRequest,
     when: &'static [When],
     /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
@@ -51,9 +51,9 @@ struct Sample {
 }
 
 impl Sample {
-    fn new(ask: Ask) -> Self {
+    fn new(request: SampleRequest) -> Self {
         Self {
-            ask,
+            request,
             when: &[],
             shown: "",
             topic: "t",
@@ -73,14 +73,20 @@ impl Sample {
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
-            _ if matches!(self.ask, Ask::Queue(..) | Ask::Request(Request::Queue(_))) => "q",
+            _ if matches!(
+                self.request,
+                SampleRequest::Queue(..) | SampleRequest::Request(Request::Queue(_))
+            ) =>
+            {
+                "q"
+            }
             _ => "g",
         };
         AccessRule {
             resource: kind.number(),
             name: name.to_owned(),
             pattern: 3,
-            principal: WHO.to_owned(),
+            principal: PRINCIPAL.to_owned(),
             host: "*".to_owned(),
             operation: right.operation.number(),
             permission: 3,
@@ -89,23 +95,23 @@ impl Sample {
 }
 
 fn request(request: Request) -> Sample {
-    Sample::new(Ask::Request(request))
+    Sample::new(SampleRequest::Request(request))
 }
 
-fn group(asked: GroupRequest) -> Sample {
-    request(Request::Group(Box::new(asked)))
+fn group(requested: GroupRequest) -> Sample {
+    request(Request::Group(Box::new(requested)))
 }
 
-fn transaction(asked: TransactionRequest) -> Sample {
-    request(Request::Transaction(Box::new(asked)))
+fn transaction(requested: TransactionRequest) -> Sample {
+    request(Request::Transaction(Box::new(requested)))
 }
 
-fn queue(asked: QueueRequest) -> Sample {
-    request(Request::Queue(Box::new(asked))).when(&[When::FindsTopics])
+fn queue(requested: QueueRequest) -> Sample {
+    request(Request::Queue(Box::new(requested))).when(&[When::FindsTopics])
 }
 
-fn access(asked: AccessAsk) -> Sample {
-    request(Request::Access(Box::new(asked)))
+fn access(requested: AccessAsk) -> Sample {
+    request(Request::Access(Box::new(requested)))
 }
 
 fn commit() -> GroupCommit {
@@ -153,9 +159,9 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         configs,
     };
     match api {
-        NativeApi::Produce => vec![Sample::new(Ask::Produce(produce))],
+        NativeApi::Produce => vec![Sample::new(SampleRequest::Produce(produce))],
         NativeApi::ProduceInTransaction => {
-            vec![Sample::new(Ask::ProduceInTransaction(
+            vec![Sample::new(SampleRequest::ProduceInTransaction(
                 TransactionalProduceOpen {
                     open: produce,
                     transactional_id: g(),
@@ -168,14 +174,14 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             StreamKind::ConsumeUncommitted,
             StreamKind::ConsumeReplicaUncommitted,
         ]
-        .map(|kind| Sample::new(Ask::Consume(kind, consume)))
+        .map(|kind| Sample::new(SampleRequest::Consume(kind, consume)))
         .into(),
         NativeApi::Metadata => {
             // The existence of a topic is hidden from unauthorized clients, even if they name it.
-            let ask = |topics| request(Request::Metadata { topics }).shows("name: \"t\"");
+            let requested = |topics| request(Request::Metadata { topics }).shows("name: \"t\"");
             vec![
-                ask(None).when(&[When::FindsTopics]),
-                ask(Some(vec![t()])).when(&[When::NamesTopics]),
+                requested(None).when(&[When::FindsTopics]),
+                requested(Some(vec![t()])).when(&[When::NamesTopics]),
             ]
         }
         NativeApi::CreateTopic => vec![Sample {
@@ -270,7 +276,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 group: q(),
                 member: "m".to_owned(),
             };
-            vec![Sample::new(Ask::Queue(open, log)).when(&[When::NamesTopics])]
+            vec![Sample::new(SampleRequest::Queue(open, log)).when(&[When::NamesTopics])]
         }
         NativeApi::QueueHeartbeat => vec![queue(QueueRequest::Heartbeat {
             group: q(),
@@ -345,17 +351,19 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             .when(&[When::NamesTopics]),
         ],
         NativeApi::DescribeCluster => {
-            let asks = [
+            let requests = [
                 ClusterAsk::Describe,
                 ClusterAsk::Voters,
                 ClusterAsk::Compare,
             ];
-            asks.map(|ask| request(Request::Cluster(ask))).into()
+            requests
+                .map(|requested| request(Request::Cluster(requested)))
+                .into()
         }
         NativeApi::AlterCluster => {
             // With a single broker, most of these requests fail for another reason.
             let (this, other) = (BrokerId(0), BrokerId(7));
-            let asks = [
+            let requests = [
                 ClusterAsk::Cordon {
                     broker: this,
                     cordoned: false,
@@ -379,7 +387,8 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             ];
             let restore = Request::Restore(r#"{"topics":{}}"#.to_owned());
             let scrub = Request::Logs(Box::new(millrace_wire::LogRequest::Scrub { start: false }));
-            asks.into_iter()
+            requests
+                .into_iter()
                 .map(Request::Cluster)
                 .chain([restore, scrub])
                 .map(request)
@@ -389,7 +398,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             access(AccessAsk::ListUsers),
             access(AccessAsk::FindRules(RuleFilter::default())),
             access(AccessAsk::Explain {
-                principal: WHO.to_owned(),
+                principal: PRINCIPAL.to_owned(),
                 address: None,
                 operation: 3,
                 resource: 2,
@@ -451,7 +460,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
 
 struct Cast {
     admin: Client,
-    somebody: Raw,
+    unprivileged: Raw,
     /// Deviations from the permission table.
     faults: Vec<String>,
 }
@@ -460,7 +469,7 @@ impl Cast {
     /// Replaces the user's ACLs with these.
     async fn allow(&self, rules: Vec<AccessRule>) {
         let all = RuleFilter {
-            principal: Some(WHO.to_owned()),
+            principal: Some(PRINCIPAL.to_owned()),
             ..RuleFilter::default()
         };
         let exchanged = self.admin.exchange_access_rules(vec![all], rules);
@@ -478,21 +487,25 @@ impl Cast {
         }
     }
 
-    async fn ask(&self, sample: &Sample) -> String {
-        let somebody = &self.somebody;
-        let mut stream = match &sample.ask {
-            Ask::Request(request) => return format!("{:?}", somebody.request(request).await),
-            Ask::Produce(open) => somebody.open(StreamKind::Produce, open).await,
-            Ask::ProduceInTransaction(open) => {
-                somebody.open(StreamKind::ProduceInTransaction, open).await
+    async fn call(&self, sample: &Sample) -> String {
+        let unprivileged = &self.unprivileged;
+        let mut stream = match &sample.request {
+            SampleRequest::Request(request) => {
+                return format!("{:?}", unprivileged.request(request).await);
             }
-            Ask::Queue(open, _) => somebody.open(StreamKind::Queue, open).await,
-            Ask::Consume(kind, open) => somebody.open(*kind, open).await,
+            SampleRequest::Produce(open) => unprivileged.open(StreamKind::Produce, open).await,
+            SampleRequest::ProduceInTransaction(open) => {
+                unprivileged
+                    .open(StreamKind::ProduceInTransaction, open)
+                    .await
+            }
+            SampleRequest::Queue(open, _) => unprivileged.open(StreamKind::Queue, open).await,
+            SampleRequest::Consume(kind, open) => unprivileged.open(*kind, open).await,
         };
         let mut preface = [0; millrace_wire::PREFACE_LEN];
         stream.read(&mut preface).await.unwrap();
         let preface = millrace_wire::Preface::from_bytes(&preface).unwrap();
-        if let (Ask::Queue(_, log), StreamKind::Queue) = (&sample.ask, preface.kind) {
+        if let (SampleRequest::Queue(_, log), StreamKind::Queue) = (&sample.request, preface.kind) {
             stream
                 .read(&mut vec![0; preface.message_len as usize])
                 .await
@@ -528,18 +541,18 @@ impl Cast {
         let needs = match needs_of_native(api) {
             Requirement::Nothing => {
                 self.allow(Vec::new()).await;
-                let text = self.ask(sample).await;
+                let text = self.call(sample).await;
                 assert!(refusals(&text).is_empty(), "{api:?}: {text}");
                 return;
             }
-            Requirement::Broker => return self.check_that_nobody_may(api, sample).await,
+            Requirement::Broker => return self.check_denied_to_all(api, sample).await,
             Requirement::Needs(needs) => needs,
         };
         let applies = |need: &&Need| need.when == When::Always || sample.when.contains(&need.when);
         let needs: Vec<&Need> = needs.iter().filter(applies).collect();
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new()).await;
-        let text = self.ask(sample).await;
+        let text = self.call(sample).await;
         let is_left_out = |need: &&Need| need.refusal == RefusedBy::LeftOut;
         let is_refused = match needs.iter().all(is_left_out) {
             true => refusals(&text).is_empty() && !text.contains(sample.shown),
@@ -554,8 +567,8 @@ impl Cast {
             let others = needs.iter().enumerate().filter(|(other, _)| *other != at);
             let rules: Vec<_> = others.map(|(_, need)| first(need)).collect();
             self.allow(rules).await;
-            let text = self.ask(sample).await;
-            let is_told = match missing.refusal {
+            let text = self.call(sample).await;
+            let is_reported = match missing.refusal {
                 RefusedBy::Each(code) | RefusedBy::Whole(code) | RefusedBy::Part(code) => {
                     refusals(&text).contains(&code)
                 }
@@ -563,7 +576,7 @@ impl Cast {
             };
             // A permission that another one implies cannot be missing.
             let is_implied = implies(&needs, at);
-            if !is_told && !is_implied {
+            if !is_reported && !is_implied {
                 self.faults
                     .push(format!("{api:?} without {missing:?}: {text}"));
             }
@@ -575,7 +588,7 @@ impl Cast {
             let right = |need: &&Need| need.any_of[alternative.min(need.any_of.len() - 1)];
             let rules = needs.iter().map(|need| sample.rule(right(need)));
             self.allow(rules.collect()).await;
-            let text = self.ask(sample).await;
+            let text = self.call(sample).await;
             if !refusals(&text).is_empty() || !text.contains(sample.shown) {
                 self.faults
                     .push(format!("{api:?} with {alternative}: {text}"));
@@ -583,7 +596,7 @@ impl Cast {
         }
     }
 
-    async fn check_that_nobody_may(&mut self, api: NativeApi, sample: &Sample) {
+    async fn check_denied_to_all(&mut self, api: NativeApi, sample: &Sample) {
         let all = ResourceType::ALL.iter().map(|kind| AccessRule {
             resource: kind.number(),
             name: match kind {
@@ -591,13 +604,13 @@ impl Cast {
                 _ => "*".to_owned(),
             },
             pattern: 3,
-            principal: WHO.to_owned(),
+            principal: PRINCIPAL.to_owned(),
             host: "*".to_owned(),
             operation: 2,
             permission: 3,
         });
         self.allow(all.collect()).await;
-        let text = self.ask(sample).await;
+        let text = self.call(sample).await;
         if !refusals(&text).contains(&ErrorCode::ClusterAuthorizationFailed) {
             self.faults.push(format!("{api:?} by a user: {text}"));
         }
@@ -623,8 +636,8 @@ fn refusals(text: &str) -> Vec<ErrorCode> {
     // Match whole words, because digits inside an id are not an error code.
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     let is_group = text.starts_with("Group(") || text.starts_with("Error(");
-    let told: Vec<&str> = words.filter(|_| is_group).collect();
-    let has = |code: &ErrorCode| told.contains(&(*code as i16).to_string().as_str());
+    let reported: Vec<&str> = words.filter(|_| is_group).collect();
+    let has = |code: &ErrorCode| reported.contains(&(*code as i16).to_string().as_str());
     REFUSALS.into_iter().filter(has).collect()
 }
 
@@ -635,8 +648,8 @@ fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
     };
     let kinds = needs.iter().map(|need| need.when);
     let has_sample = |when: &When| {
-        let is_told = samples.iter().any(|sample| sample.when.contains(when));
-        is_told || *when == When::Always
+        let is_covered = samples.iter().any(|sample| sample.when.contains(when));
+        is_covered || *when == When::Always
     };
     kinds.filter(|when| !has_sample(when)).collect()
 }
@@ -653,14 +666,14 @@ async fn start() -> (Rig, Cast) {
     rig.broker().reconfigure(&config);
     let cast = Cast {
         admin: connect_as(&rig, "admin").await,
-        somebody: Raw::connect(rig.addr(), 0, 2).await,
+        unprivileged: Raw::connect(rig.addr(), 0, 2).await,
         faults: Vec::new(),
     };
     (rig, cast)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_request_asks_for_the_rights_of_the_table_and_for_no_others() {
+async fn each_request_requires_exactly_the_rights_in_the_table() {
     let (_rig, mut cast) = start().await;
     for api in NATIVE_APIS {
         let log = cast.prepare().await;
@@ -679,11 +692,11 @@ async fn each_request_asks_for_the_rights_of_the_table_and_for_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_right_that_is_gone_helps_no_request_that_was_begun_before() {
+async fn a_revoked_right_does_not_apply_to_a_partly_received_request() {
     let (_rig, cast) = start().await;
     let log = cast.prepare().await;
     let create = &samples(NativeApi::CreateTopic, log)[0];
-    let Ask::Request(request) = &create.ask else {
+    let SampleRequest::Request(request) = &create.request else {
         panic!("topics are created by request");
     };
     let Requirement::Needs([need]) = needs_of_native(NativeApi::CreateTopic) else {
@@ -692,10 +705,10 @@ async fn a_right_that_is_gone_helps_no_request_that_was_begun_before() {
     let rules = need.any_of.iter().map(|right| create.rule(*right));
     cast.allow(rules.collect()).await;
     let bytes = millrace_wire::encode(StreamKind::Control, request).unwrap();
-    let (begun, rest) = bytes.split_at(bytes.len() / 2);
-    let mut stream = cast.somebody.open_with(begun).await;
+    let (prefix, rest) = bytes.split_at(bytes.len() / 2);
+    let mut stream = cast.unprivileged.open_with(prefix).await;
     // A response to a later request shows that the broker has seen the earlier ones.
-    cast.somebody.request(&Request::InitProducerId).await;
+    cast.unprivileged.request(&Request::InitProducerId).await;
     cast.allow(Vec::new()).await;
     stream.send.write_all(rest).await.unwrap();
     let refusal = stream.refusal().await;

@@ -34,17 +34,17 @@ async fn a_shutdown_under_load_keeps_every_acknowledged_record() {
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
     let producer = producer(&client, "t").await;
-    let (say, acknowledged) = std::sync::mpsc::channel();
+    let (sender, acknowledged) = std::sync::mpsc::channel();
     let load = tokio::spawn(async move {
         for number in 0_u64.. {
             let record = ProducerRecord::new(number.to_string());
             let Ok(delivery) = producer.send(record).await else {
                 return;
             };
-            let say = say.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 if delivery.await.is_ok() {
-                    let _ = say.send(number);
+                    let _ = sender.send(number);
                 }
             });
         }

@@ -9,7 +9,7 @@ use millrace_testkit::client::{Kafka, PRODUCE, only, produce_request};
 use millrace_testkit::delays::{TOPIC, YEAR_MS, builder, create, delayed, visible, wait_until};
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
-use crate::{DAY_MS, Dev, ask_text};
+use crate::{DAY_MS, Dev, call_text};
 
 fn start(settings: &[(&str, &str)]) -> (Dev, Kafka) {
     let dev = Dev::start(&["--clock", "manual"]);
@@ -19,7 +19,7 @@ fn start(settings: &[(&str, &str)]) -> (Dev, Kafka) {
 }
 
 fn metric(dev: &Dev, name: &str) -> u64 {
-    let (_, page) = ask_text(dev.address("http"), "GET", "/metrics", "");
+    let (_, page) = call_text(dev.address("http"), "GET", "/metrics", "");
     let prefix = format!("millrace_{name}{{");
     let lines = page.lines().filter(|line| line.starts_with(&prefix));
     let values = lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
@@ -85,7 +85,7 @@ fn an_overdue_transaction_is_delivered_at_its_commit_and_an_aborted_one_never() 
         name: TOPIC.to_owned(),
         partition_indexes: vec![0],
     }];
-    let Response::DescribeProducers(found) = kafka.ask(0, DescribeProducersRequest { topics })
+    let Response::DescribeProducers(found) = kafka.call(0, DescribeProducersRequest { topics })
     else {
         panic!("another response");
     };
@@ -93,7 +93,7 @@ fn an_overdue_transaction_is_delivered_at_its_commit_and_an_aborted_one_never() 
     let mut starts: Vec<_> = producers.map(|it| it.current_txn_start_offset).collect();
     starts.sort_unstable();
     assert_eq!(starts, [1, 2]);
-    let held_back = &dev.ask("GET", "/held-back?format=json", "").1["partitions"][0];
+    let held_back = &dev.call("GET", "/held-back?format=json", "").1["partitions"][0];
     assert_eq!(held_back["partition"], 0);
     assert_eq!(held_back["start_offset"], 1);
 
@@ -112,7 +112,7 @@ fn a_full_backlog_rejects_producers_until_it_is_delivered() {
         kafka.produce(TOPIC, 0, batch.clone());
     }
     wait_until("the limit", || metric(&dev, "delayed_full_partitions") == 1);
-    let refused = only(kafka.ask(
+    let refused = only(kafka.call(
         PRODUCE,
         produce_request(-1, TOPIC, [(0, Some(batch.clone()))]),
     ));
@@ -169,7 +169,7 @@ fn an_idle_partition_returns_the_memory_that_others_need() {
         count: 4,
         assignments: None,
     }];
-    kafka.ask(
+    kafka.call(
         3,
         CreatePartitionsRequest {
             topics,

@@ -275,7 +275,7 @@ fn a_new_group_starts_exactly_at_its_first_join() {
     let mut kafka = Kafka::connect(dev.address("kafka"));
     create_topic(&mut kafka, "t", &[], &[("write.caching", "true")]);
     produce(&mut kafka, 0..3);
-    until(|| match kafka.ask(1, join("g", "t")) {
+    until(|| match kafka.call(1, join("g", "t")) {
         Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
         other => panic!("{other:?}"),
     });

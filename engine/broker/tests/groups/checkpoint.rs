@@ -41,13 +41,16 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
     kafka.make_topic("t");
     kafka.commit("other", "t", &[(0, 77)]);
     let mut round = 0;
-    for life in 1..=3 {
+    for incarnation in 1..=3 {
         // More than the 4 MiB after which a checkpoint is made.
         commit_much(&mut kafka, round..round + 60);
         round += 60;
         let since = Instant::now();
         while rig.metric("millrace_group_checkpoints_total") == 0 {
-            assert!(since.elapsed() < Duration::from_secs(20), "life {life}");
+            assert!(
+                since.elapsed() < Duration::from_secs(20),
+                "life {incarnation}"
+            );
         }
         rig.kill();
         rig.start_again();

@@ -27,18 +27,18 @@ fn commits_survive_a_clean_end_and_a_kill() {
     for (number, group) in (0..).zip(groups()) {
         kafka.commit(&group, "t", &[(0, number), (2, 100 + number)]);
     }
-    for life in 0..3 {
+    for round in 0..3 {
         let mut kafka = rig.kafka();
         for (number, group) in (0..).zip(groups()) {
-            let expected = vec![number, -1, 100 + number + life];
+            let expected = vec![number, -1, 100 + number + round];
             assert_eq!(
                 kafka.committed(&group, "t", &[0, 1, 2]),
                 expected,
                 "{group}"
             );
-            kafka.commit(&group, "t", &[(2, 101 + number + life)]);
+            kafka.commit(&group, "t", &[(2, 101 + number + round)]);
         }
-        match life {
+        match round {
             0 => rig.stop(),
             _ => rig.kill(),
         }
@@ -54,7 +54,7 @@ fn every_version_commits_and_fetches() {
     for version in 2..=9 {
         let offset = i64::from(version);
         let request = commit("g", "t", &[(1, offset)], "words");
-        let Response::OffsetCommit(response) = kafka.ask(version, request) else {
+        let Response::OffsetCommit(response) = kafka.call(version, request) else {
             panic!("another answer");
         };
         assert_eq!(response.topics[0].name, "t");
@@ -71,7 +71,7 @@ fn every_version_commits_and_fetches() {
             }]),
             ..OffsetFetchRequest::default()
         };
-        let Response::OffsetFetch(response) = kafka.ask(version, request) else {
+        let Response::OffsetFetch(response) = kafka.call(version, request) else {
             panic!("another answer");
         };
         let fetched = &response.topics[0].partitions;
@@ -90,7 +90,7 @@ fn every_version_commits_and_fetches() {
             require_stable: true,
             ..OffsetFetchRequest::default()
         };
-        let Response::OffsetFetch(response) = kafka.ask(version, request) else {
+        let Response::OffsetFetch(response) = kafka.call(version, request) else {
             panic!("another answer");
         };
         assert_eq!(
@@ -102,7 +102,7 @@ fn every_version_commits_and_fetches() {
 }
 
 #[test]
-fn what_is_no_offset_is_kept_as_it_was_said() {
+fn an_invalid_offset_is_stored_as_sent() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
     partitions(&mut kafka);
@@ -129,7 +129,7 @@ fn a_topic_that_was_just_made_takes_commits() {
 }
 
 #[test]
-fn a_topic_that_was_just_made_is_given_to_who_subscribes_to_it() {
+fn a_new_topic_is_assigned_to_its_subscribers() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
     kafka.make_topic("first");
@@ -145,7 +145,7 @@ fn a_topic_that_was_just_made_is_given_to_who_subscribes_to_it() {
             topic_partitions: Some(Vec::new()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let Response::ConsumerGroupHeartbeat(joined) = kafka.ask(1, join) else {
+        let Response::ConsumerGroupHeartbeat(joined) = kafka.call(1, join) else {
             panic!("another answer");
         };
         assert_eq!(joined.error_code, 0, "{:?}", joined.error_message);
@@ -158,7 +158,7 @@ fn a_topic_that_was_just_made_is_given_to_who_subscribes_to_it() {
 }
 
 #[test]
-fn what_does_not_exist_is_refused_and_the_rest_is_committed() {
+fn unknown_partitions_are_refused_and_the_rest_is_committed() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
     partitions(&mut kafka);
@@ -173,7 +173,7 @@ fn what_does_not_exist_is_refused_and_the_rest_is_committed() {
     let too_long = "x".repeat(5_000);
     let codes = kafka.try_commit("g", "t", &[(0, 6)], &too_long).unwrap();
     assert_eq!(codes, [ErrorCode::OffsetMetadataTooLarge]);
-    let Response::OffsetCommit(response) = kafka.ask(9, OffsetCommitRequest::default()) else {
+    let Response::OffsetCommit(response) = kafka.call(9, OffsetCommitRequest::default()) else {
         panic!("another answer");
     };
     assert!(response.topics.is_empty());
@@ -193,7 +193,7 @@ fn deleted_offsets_are_gone_for_good() {
             partitions: vec![partition(5), partition(1)],
         }],
     };
-    let Response::OffsetDelete(response) = kafka.ask(0, request) else {
+    let Response::OffsetDelete(response) = kafka.call(0, request) else {
         panic!("another answer");
     };
     assert_eq!(response.error_code, 0);

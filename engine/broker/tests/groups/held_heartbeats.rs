@@ -26,7 +26,7 @@ impl Member {
     fn first(rig: &Rig, software: &str) -> Self {
         let mut kafka = connect(rig, software);
         let request = with_id(&mut kafka);
-        let Response::JoinGroup(joined) = kafka.ask(7, request) else {
+        let Response::JoinGroup(joined) = kafka.call(7, request) else {
             panic!("another answer");
         };
         assert_eq!(joined.error_code, 0);
@@ -46,7 +46,7 @@ impl Member {
             ErrorCode::RebalanceInProgress
         );
         let again = long_join(&self.joined.member_id);
-        let Response::JoinGroup(joined) = self.kafka.ask(7, again) else {
+        let Response::JoinGroup(joined) = self.kafka.call(7, again) else {
             panic!("another answer");
         };
         self.joined = joined;
@@ -80,14 +80,14 @@ fn long_join(member: &str) -> JoinGroupRequest {
 
 /// Builds a join with the member id that the broker assigns.
 fn with_id(kafka: &mut Kafka) -> JoinGroupRequest {
-    let Response::JoinGroup(told) = kafka.ask(7, long_join("")) else {
+    let Response::JoinGroup(response) = kafka.call(7, long_join("")) else {
         panic!("another answer");
     };
-    long_join(&told.member_id)
+    long_join(&response.member_id)
 }
 
 #[test]
-fn members_hear_of_a_rebalance_when_it_begins() {
+fn members_are_notified_when_a_rebalance_begins() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     let (mut first, mut second) = Member::first(&rig, "apache-kafka-java").and_second(&rig);
     first.kafka.send_heartbeat("g", &first.joined);
@@ -100,7 +100,7 @@ fn members_hear_of_a_rebalance_when_it_begins() {
 }
 
 #[test]
-fn a_member_that_is_removed_hears_of_it() {
+fn a_removed_member_is_notified() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     let mut member = Member::first(&rig, "apache-kafka-java");
     member.kafka.send_heartbeat("g", &member.joined);
@@ -128,10 +128,10 @@ fn nothing_waits_behind_a_heartbeat() {
         let id = member.joined.member_id.clone();
         member.kafka.send_leave("g", &id);
         // If the leave was processed first, the heartbeat reports that the member is gone.
-        let told = member.kafka.receive_heartbeat();
+        let response = member.kafka.receive_heartbeat();
         assert!(
-            matches!(told, ErrorCode::None | ErrorCode::UnknownMemberId),
-            "{told}"
+            matches!(response, ErrorCode::None | ErrorCode::UnknownMemberId),
+            "{response}"
         );
         assert_eq!(member.kafka.receive_leave(), ErrorCode::None);
     }

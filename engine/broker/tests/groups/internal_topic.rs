@@ -17,7 +17,7 @@ fn it_is_made_on_first_use_and_shown_as_internal() {
             topics: None,
             ..MetadataRequest::default()
         };
-        let Response::Metadata(response) = kafka.ask(9, request) else {
+        let Response::Metadata(response) = kafka.call(9, request) else {
             panic!("another answer");
         };
         let topics = response.topics.into_iter();

@@ -11,7 +11,7 @@ use millrace_model::ErrorCode;
 use crate::client::Kafka;
 use crate::rig::Rig;
 
-const LIVES: usize = 10;
+const INCARNATIONS: usize = 10;
 const GROUPS: usize = 4;
 const PARTITIONS: i32 = 3;
 
@@ -51,7 +51,7 @@ fn acknowledged_commits_survive_ten_kills() {
     rig.kafka().make_topic("t");
     let mut ledger = Ledger::new();
     let mut next = 0;
-    for life in 0..LIVES {
+    for round in 0..INCARNATIONS {
         let done = Arc::new(AtomicBool::new(false));
         let threads: Vec<_> = (0..GROUPS)
             .map(|group| {
@@ -74,7 +74,7 @@ fn acknowledged_commits_survive_ten_kills() {
             let found = kafka.committed(&name(group), "t", &[partition])[0];
             assert!(
                 (acknowledged..=sent).contains(&found),
-                "life {life}, group {group}, partition {partition}: {found} is not within \
+                "life {round}, group {group}, partition {partition}: {found} is not within \
                  {acknowledged} and {sent}"
             );
             next = next.max(sent + 1);

@@ -14,7 +14,7 @@ fn list(kafka: &mut Kafka, states: &[&str], types: &[&str]) -> Vec<String> {
         states_filter: owned(states),
         types_filter: owned(types),
     };
-    let Response::ListGroups(response) = kafka.ask(5, request) else {
+    let Response::ListGroups(response) = kafka.call(5, request) else {
         panic!("another answer");
     };
     assert_eq!(response.error_code, 0);
@@ -28,7 +28,7 @@ fn describe(kafka: &mut Kafka, version: i16, group: &str) -> DescribeGroupsRespo
         groups: vec![group.to_owned()],
         include_authorized_operations: false,
     };
-    match kafka.ask(version, request) {
+    match kafka.call(version, request) {
         Response::DescribeGroups(response) => response,
         other => panic!("{other:?}"),
     }
@@ -95,7 +95,7 @@ fn a_group_is_described_and_an_empty_one_deleted() {
         groups_names: vec!["g".to_owned(), "nobody".to_owned()],
     };
     let mut codes = || {
-        let Response::DeleteGroups(response) = kafka.ask(2, delete()) else {
+        let Response::DeleteGroups(response) = kafka.call(2, delete()) else {
             panic!("another answer");
         };
         let codes = response.results.iter();

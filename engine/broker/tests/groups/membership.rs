@@ -105,8 +105,8 @@ fn three_members_agree_and_the_rest_goes_on_when_one_leaves() {
     );
     for member in &mut members {
         assert_eq!(member.heartbeat(), ErrorCode::None);
-        let told = if member.is_leader() { 3 } else { 0 };
-        assert_eq!(member.joined.members.len(), told);
+        let expected_members = if member.is_leader() { 3 } else { 0 };
+        assert_eq!(member.joined.members.len(), expected_members);
     }
     let mut leaving = members.remove(0);
     let id = leaving.joined.member_id.clone();
@@ -130,11 +130,11 @@ fn a_silent_member_is_let_go() {
     let mut silent = rig.kafka();
     let mut request = join("g", "");
     request.session_timeout_ms = 300;
-    let Response::JoinGroup(told) = silent.ask(7, request.clone()) else {
+    let Response::JoinGroup(response) = silent.call(7, request.clone()) else {
         panic!("another answer");
     };
-    request.member_id = told.member_id;
-    let Response::JoinGroup(joined) = silent.ask(7, request) else {
+    request.member_id = response.member_id;
+    let Response::JoinGroup(joined) = silent.call(7, request) else {
         panic!("another answer");
     };
     silent.sync("g", &joined).unwrap();
@@ -148,16 +148,16 @@ fn a_silent_member_is_let_go() {
 }
 
 #[test]
-fn members_that_died_with_the_broker_are_let_go_without_being_asked_for() {
+fn members_that_died_with_the_broker_expire_without_a_request() {
     let mut rig = Rig::start_with(&[DELAY, ("group.min.session.timeout.ms", "300")]);
     let mut kafka = rig.kafka();
     let mut request = join("g", "");
     request.session_timeout_ms = 1_000;
-    let Response::JoinGroup(told) = kafka.ask(7, request.clone()) else {
+    let Response::JoinGroup(response) = kafka.call(7, request.clone()) else {
         panic!("another answer");
     };
-    request.member_id = told.member_id;
-    let Response::JoinGroup(joined) = kafka.ask(7, request) else {
+    request.member_id = response.member_id;
+    let Response::JoinGroup(joined) = kafka.call(7, request) else {
         panic!("another answer");
     };
     kafka.sync("g", &joined).unwrap();
@@ -192,14 +192,14 @@ fn a_generation_goes_on_over_a_restart() {
 }
 
 #[test]
-fn a_join_whose_connection_is_gone_keeps_nobody_waiting() {
+fn a_join_from_a_closed_connection_does_not_block_the_group() {
     let rig = Rig::start_with(&[("group.initial.rebalance.delay.ms", "300")]);
     let mut first = rig.kafka();
-    let Response::JoinGroup(told) = first.ask(7, join("g", "")) else {
+    let Response::JoinGroup(response) = first.call(7, join("g", "")) else {
         panic!("another answer");
     };
     // The member disconnects while its join waits for the delay.
-    first.send(7, join("g", &told.member_id)).unwrap();
+    first.send(7, join("g", &response.member_id)).unwrap();
     drop(first);
     let mut second = rig.kafka();
     let joined = second.join("g", "");
@@ -212,11 +212,11 @@ fn a_stop_does_not_wait_for_a_rebalance() {
     let mut rig = Rig::start_with(&[DELAY]);
     let mut member = members(rig.kafka_address(), 1).remove(0);
     let mut second = rig.kafka();
-    let Response::JoinGroup(told) = second.ask(7, join("g", "")) else {
+    let Response::JoinGroup(response) = second.call(7, join("g", "")) else {
         panic!("another answer");
     };
     // This join waits for the first member, which never rejoins.
-    second.send(7, join("g", &told.member_id)).unwrap();
+    second.send(7, join("g", &response.member_id)).unwrap();
     wait_for("the rebalance has begun", || {
         member.heartbeat() == ErrorCode::RebalanceInProgress
     });

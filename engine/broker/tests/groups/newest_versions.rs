@@ -7,9 +7,9 @@ use crate::client::{Kafka, commit};
 use crate::rig::Rig;
 
 /// Sends a request and unwraps the response of its API.
-macro_rules! ask {
+macro_rules! call {
     ($kafka:ident, $api:ident, $version:literal, $request:expr) => {
-        match $kafka.ask($version, $request) {
+        match $kafka.call($version, $request) {
             Response::$api(response) => response,
             other => panic!("{other:?}"),
         }
@@ -24,7 +24,7 @@ fn start() -> (Rig, Kafka, MetadataResponse) {
         topics: None,
         ..Default::default()
     };
-    let metadata = ask!(kafka, Metadata, 12, all);
+    let metadata = call!(kafka, Metadata, 12, all);
     (rig, kafka, metadata)
 }
 
@@ -38,7 +38,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
     ] {
         let mut request = commit("g", "", &[(0, 7)], "");
         request.topics[0].topic_id = topic_id;
-        let topic = ask!(kafka, OffsetCommit, 10, request).topics.remove(0);
+        let topic = call!(kafka, OffsetCommit, 10, request).topics.remove(0);
         assert_eq!(
             (topic.topic_id, topic.partitions[0].error_code),
             (topic_id, code as i16)
@@ -59,7 +59,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
                 groups,
                 ..Default::default()
             };
-            let topic = ask!(kafka, OffsetFetch, 10, request).groups[0]
+            let topic = call!(kafka, OffsetFetch, 10, request).groups[0]
                 .topics
                 .remove(0);
             let partition = &topic.partitions[0];
@@ -94,7 +94,10 @@ fn a_misrouted_client_must_bootstrap_again() {
             node_id,
         };
         let mut kafka = rig.kafka();
-        assert_eq!(ask!(kafka, ApiVersions, 5, request).error_code, code as i16);
+        assert_eq!(
+            call!(kafka, ApiVersions, 5, request).error_code,
+            code as i16
+        );
     }
 }
 
@@ -113,11 +116,11 @@ fn no_offset_awaits_an_upload() {
         }],
         ..Default::default()
     };
-    let old = ask!(kafka, ListOffsets, 10, request.clone()).topics[0]
+    let old = call!(kafka, ListOffsets, 10, request.clone()).topics[0]
         .partitions
         .remove(0);
     assert_eq!(old.error_code, ErrorCode::UnsupportedVersion as i16);
-    let new = ask!(kafka, ListOffsets, 11, request).topics[0]
+    let new = call!(kafka, ListOffsets, 11, request).topics[0]
         .partitions
         .remove(0);
     assert_eq!((new.error_code, new.offset), (0, -1));
@@ -126,7 +129,7 @@ fn no_offset_awaits_an_upload() {
 #[test]
 fn the_data_directory_is_the_only_destination_of_a_replica() {
     let (_rig, mut kafka, _) = start();
-    let dir = ask!(kafka, DescribeLogDirs, 5, DescribeLogDirsRequest::default())
+    let dir = call!(kafka, DescribeLogDirs, 5, DescribeLogDirsRequest::default())
         .results
         .remove(0);
     assert!(!dir.is_cordoned);
@@ -143,7 +146,7 @@ fn the_data_directory_is_the_only_destination_of_a_replica() {
             path: path.to_owned(),
             topics,
         }];
-        let response = ask!(
+        let response = call!(
             kafka,
             AlterReplicaLogDirs,
             2,

@@ -142,8 +142,8 @@ impl Rig {
     pub(crate) fn stop(&mut self) {
         let mut broker = self.broker.take().unwrap();
         let pid = broker.child.id().to_string();
-        let told = Command::new("kill").args(["-s", "TERM", &pid]).status();
-        assert!(told.unwrap().success());
+        let kill_status = Command::new("kill").args(["-s", "TERM", &pid]).status();
+        assert!(kill_status.unwrap().success());
         assert!(broker.child.wait().unwrap().success());
     }
 

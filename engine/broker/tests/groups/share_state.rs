@@ -157,7 +157,7 @@ fn a_late_initialization_starts_at_the_time_of_the_join() {
     // This file prevents the creation of the share log.
     let obstacle = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
     std::fs::write(&obstacle, "").unwrap();
-    until(|| match kafka.ask(1, join("g", "t")) {
+    until(|| match kafka.call(1, join("g", "t")) {
         Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
         other => panic!("{other:?}"),
     });

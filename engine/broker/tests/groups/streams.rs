@@ -19,7 +19,7 @@ fn start() -> (Rig, Kafka) {
 }
 
 fn send(kafka: &mut Kafka, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
-    match kafka.ask(0, request) {
+    match kafka.call(0, request) {
         Response::StreamsGroupHeartbeat(response) => response,
         other => panic!("{other:?}"),
     }
@@ -49,7 +49,7 @@ fn join(kafka: &mut Kafka) -> StreamsGroupHeartbeatResponse {
 }
 
 fn listed(kafka: &mut Kafka) -> String {
-    match kafka.ask(5, ListGroupsRequest::default()) {
+    match kafka.call(5, ListGroupsRequest::default()) {
         Response::ListGroups(it) => {
             format!("{} {}", it.groups[0].group_type, it.groups[0].group_state)
         }
@@ -63,7 +63,7 @@ fn feature_level(kafka: &mut Kafka) -> i16 {
         client_software_version: "1".to_owned(),
         ..Default::default()
     };
-    let Response::ApiVersions(response) = kafka.ask(4, request) else {
+    let Response::ApiVersions(response) = kafka.call(4, request) else {
         panic!("another answer");
     };
     let mut features = response.finalized_features.iter();

@@ -32,13 +32,13 @@ impl Producer {
             producer_id: -1,
             producer_epoch: -1,
         };
-        let Response::InitProducerId(begun) = kafka.ask(4, request) else {
+        let Response::InitProducerId(response) = kafka.call(4, request) else {
             panic!("another answer");
         };
-        assert_eq!(begun.error_code, 0);
+        assert_eq!(response.error_code, 0);
         Self {
-            id: begun.producer_id,
-            epoch: begun.producer_epoch,
+            id: response.producer_id,
+            epoch: response.producer_epoch,
         }
     }
 
@@ -57,9 +57,9 @@ impl Producer {
             }],
             ..Default::default()
         };
-        match kafka.ask(5, request) {
-            Response::TxnOffsetCommit(told) => {
-                ErrorCode::from_i16(told.topics[0].partitions[0].error_code)
+        match kafka.call(5, request) {
+            Response::TxnOffsetCommit(response) => {
+                ErrorCode::from_i16(response.topics[0].partitions[0].error_code)
             }
             other => panic!("{other:?}"),
         }
@@ -72,7 +72,7 @@ impl Producer {
             producer_epoch: self.epoch,
             committed,
         };
-        match kafka.ask(5, request) {
+        match kafka.call(5, request) {
             Response::EndTxn(ended) => ErrorCode::from_i16(ended.error_code),
             other => panic!("{other:?}"),
         }
@@ -94,10 +94,10 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
         require_stable: true,
         ..Default::default()
     };
-    let Response::OffsetFetch(told) = kafka.ask(8, request) else {
+    let Response::OffsetFetch(response) = kafka.call(8, request) else {
         panic!("another answer");
     };
-    let partition = &told.groups[0].topics[0].partitions[0];
+    let partition = &response.groups[0].topics[0].partitions[0];
     match ErrorCode::from_i16(partition.error_code) {
         ErrorCode::None => Ok(partition.committed_offset),
         code => Err(code),

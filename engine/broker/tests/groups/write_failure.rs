@@ -74,7 +74,7 @@ fn a_group_that_is_larger_than_a_batch_is_refused_and_the_others_go_on() {
         assignments: vec![assignment],
         ..SyncGroupRequest::default()
     };
-    let Response::SyncGroup(refused) = kafka.ask(5, request) else {
+    let Response::SyncGroup(refused) = kafka.call(5, request) else {
         panic!("another answer");
     };
     let code = ErrorCode::from_i16(refused.error_code);

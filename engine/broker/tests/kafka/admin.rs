@@ -21,9 +21,9 @@ fn start() -> (Rig, Kafka) {
     (rig, kafka)
 }
 
-macro_rules! ask {
+macro_rules! call {
     ($kafka:expr, $version:expr, $api:ident, $request:expr) => {
-        match $kafka.ask($version, $request) {
+        match $kafka.call($version, $request) {
             Response::$api(response) => response,
             other => panic!("{other:?}"),
         }
@@ -47,7 +47,7 @@ fn create(kafka: &mut Kafka, topics: &[CreatableTopic]) -> Vec<ErrorCode> {
             timeout_ms: 10_000,
             validate_only,
         };
-        let response = ask!(kafka, 7, CreateTopics, request);
+        let response = call!(kafka, 7, CreateTopics, request);
         let topics = response.topics.into_iter();
         topics
             .map(|it| ErrorCode::from_i16(it.error_code))
@@ -122,8 +122,8 @@ fn topics_are_refused_as_kafka_refuses_them_and_so_by_a_dry_run() {
         ("a_b_c", ErrorCode::InvalidTopicException),
         ("__cluster_metadata", ErrorCode::UnknownTopicOrPartition),
     ] {
-        let asked = kafka.topic(name).error_code;
-        assert_eq!(ErrorCode::from_i16(asked), code, "{name}");
+        let metadata_code = kafka.topic(name).error_code;
+        assert_eq!(ErrorCode::from_i16(metadata_code), code, "{name}");
     }
 }
 
@@ -142,9 +142,9 @@ fn of_a_setting_that_is_named_twice_the_last_value_counts() {
         timeout_ms: 10_000,
         validate_only: false,
     };
-    let told = ask!(kafka, 7, CreateTopics, request).topics.remove(0);
-    assert_eq!(told.error_code, 0, "{:?}", told.error_message);
-    let configs = told.configs.unwrap().into_iter();
+    let response = call!(kafka, 7, CreateTopics, request).topics.remove(0);
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+    let configs = response.configs.unwrap().into_iter();
     let retention = configs.filter(|it| it.name == "retention.ms");
     let retention: Vec<_> = retention.map(|it| it.value.unwrap()).collect();
     assert_eq!(retention, ["6000"]);
@@ -170,7 +170,7 @@ fn partitions_are_refused_by_a_dry_run_too() {
                 timeout_ms: 10_000,
                 validate_only,
             };
-            let response = ask!(kafka, 3, CreatePartitions, request);
+            let response = call!(kafka, 3, CreatePartitions, request);
             ErrorCode::from_i16(response.results[0].error_code)
         });
         assert_eq!(codes[0], codes[1]);
@@ -211,7 +211,7 @@ fn a_topic_is_deleted_once() {
         timeout_ms: 10_000,
         ..DeleteTopicsRequest::default()
     };
-    let response = ask!(kafka, 6, DeleteTopics, request);
+    let response = call!(kafka, 6, DeleteTopics, request);
     let codes = response.responses.iter();
     let codes: Vec<_> = codes.map(|it| ErrorCode::from_i16(it.error_code)).collect();
     let twice = ErrorCode::InvalidRequest;
@@ -220,7 +220,7 @@ fn a_topic_is_deleted_once() {
 }
 
 #[test]
-fn what_may_be_done_is_told() {
+fn authorized_operations_are_returned() {
     const DESCRIBE_CONFIGS: i32 = 1 << 10;
     let (_rig, mut kafka) = start();
     kafka.topic("t");
@@ -229,16 +229,16 @@ fn what_may_be_done_is_told() {
         include_cluster_authorized_operations,
         ..DescribeClusterRequest::default()
     };
-    let told = ask!(kafka, 1, DescribeCluster, cluster(1, true));
-    assert_ne!(told.cluster_authorized_operations & DESCRIBE_CONFIGS, 0);
-    let told = ask!(kafka, 1, DescribeCluster, cluster(1, false));
-    assert_eq!(told.cluster_authorized_operations, i32::MIN);
+    let response = call!(kafka, 1, DescribeCluster, cluster(1, true));
+    assert_ne!(response.cluster_authorized_operations & DESCRIBE_CONFIGS, 0);
+    let response = call!(kafka, 1, DescribeCluster, cluster(1, false));
+    assert_eq!(response.cluster_authorized_operations, i32::MIN);
     for (endpoint, code) in [
         (2, ErrorCode::MismatchedEndpointType),
         (3, ErrorCode::UnsupportedEndpointType),
     ] {
-        let told = ask!(kafka, 1, DescribeCluster, cluster(endpoint, false));
-        assert_eq!(ErrorCode::from_i16(told.error_code), code);
+        let response = call!(kafka, 1, DescribeCluster, cluster(endpoint, false));
+        assert_eq!(ErrorCode::from_i16(response.error_code), code);
     }
     let request = DescribeTopicPartitionsRequest {
         topics: vec![DescribeTopicPartitionsTopicRequest {
@@ -246,8 +246,8 @@ fn what_may_be_done_is_told() {
         }],
         ..DescribeTopicPartitionsRequest::default()
     };
-    let told = ask!(kafka, 0, DescribeTopicPartitions, request);
-    let operations = told.topics[0].topic_authorized_operations;
+    let response = call!(kafka, 0, DescribeTopicPartitions, request);
+    let operations = response.topics[0].topic_authorized_operations;
     assert!(operations > 0 && operations & DESCRIBE_CONFIGS != 0);
     for (name, code) in [
         ("nowhere", ErrorCode::UnknownTopicOrPartition),
@@ -259,33 +259,39 @@ fn what_may_be_done_is_told() {
             }],
             ..DescribeTopicPartitionsRequest::default()
         };
-        let told = ask!(kafka, 0, DescribeTopicPartitions, request);
-        assert_eq!(ErrorCode::from_i16(told.topics[0].error_code), code);
+        let response = call!(kafka, 0, DescribeTopicPartitions, request);
+        assert_eq!(ErrorCode::from_i16(response.topics[0].error_code), code);
     }
 }
 
 #[test]
-fn what_is_not_there_is_answered_as_by_a_kafka_without_it() {
+fn absent_features_respond_as_kafka_does_without_them() {
     let (_rig, mut kafka) = start();
     let request = DescribeClientQuotasRequest::default();
-    let told = ask!(kafka, 1, DescribeClientQuotas, request);
-    assert_eq!((told.error_code, told.entries), (0, Some(Vec::new())));
+    let response = call!(kafka, 1, DescribeClientQuotas, request);
+    assert_eq!(
+        (response.error_code, response.entries),
+        (0, Some(Vec::new()))
+    );
     let request = AlterClientQuotasRequest {
         entries: vec![AlterQuotaEntry::default()],
         validate_only: false,
     };
-    let told = ask!(kafka, 0, AlterClientQuotas, request);
-    assert_eq!(told.entries[0].error_code, ErrorCode::InvalidRequest as i16);
+    let response = call!(kafka, 0, AlterClientQuotas, request);
+    assert_eq!(
+        response.entries[0].error_code,
+        ErrorCode::InvalidRequest as i16
+    );
 
     let request = DescribeUserScramCredentialsRequest { users: None };
-    let told = ask!(kafka, 0, DescribeUserScramCredentials, request);
-    assert!(told.error_code == 0 && told.results.is_empty());
+    let response = call!(kafka, 0, DescribeUserScramCredentials, request);
+    assert!(response.error_code == 0 && response.results.is_empty());
     let request = DescribeUserScramCredentialsRequest {
         users: Some(vec![ScramUserName { name: "u".into() }]),
     };
-    let told = ask!(kafka, 0, DescribeUserScramCredentials, request);
+    let response = call!(kafka, 0, DescribeUserScramCredentials, request);
     let absent = ErrorCode::ResourceNotFound as i16;
-    assert_eq!(told.results[0].error_code, absent);
+    assert_eq!(response.results[0].error_code, absent);
     let request = AlterUserScramCredentialsRequest {
         deletions: vec![ScramCredentialDeletion {
             name: "u".to_owned(),
@@ -293,20 +299,23 @@ fn what_is_not_there_is_answered_as_by_a_kafka_without_it() {
         }],
         ..AlterUserScramCredentialsRequest::default()
     };
-    let told = ask!(kafka, 0, AlterUserScramCredentials, request);
-    assert_eq!(told.results[0].error_code, absent);
+    let response = call!(kafka, 0, AlterUserScramCredentials, request);
+    assert_eq!(response.results[0].error_code, absent);
 
     let request = ListTransactionsRequest {
         state_filters: vec!["Ongoing".into(), "Sleeping".into()],
         ..ListTransactionsRequest::default()
     };
-    let told = ask!(kafka, 2, ListTransactions, request);
-    assert_eq!((told.error_code, told.transaction_states.len()), (0, 0));
-    assert_eq!(told.unknown_state_filters, ["Sleeping"]);
+    let response = call!(kafka, 2, ListTransactions, request);
+    assert_eq!(
+        (response.error_code, response.transaction_states.len()),
+        (0, 0)
+    );
+    assert_eq!(response.unknown_state_filters, ["Sleeping"]);
     let request = DescribeTransactionsRequest {
         transactional_ids: vec!["tx".into()],
     };
-    let told = ask!(kafka, 0, DescribeTransactions, request);
+    let response = call!(kafka, 0, DescribeTransactions, request);
     let unknown = ErrorCode::TransactionalIdNotFound as i16;
-    assert_eq!(told.transaction_states[0].error_code, unknown);
+    assert_eq!(response.transaction_states[0].error_code, unknown);
 }

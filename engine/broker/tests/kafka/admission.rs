@@ -59,7 +59,7 @@ fn is_served(kafka: &mut Kafka) -> bool {
 
 fn shake_hands(kafka: &mut Kafka, version: i16, mechanism: &str) -> (ErrorCode, Vec<String>) {
     let mechanism = mechanism.to_owned();
-    let Response::SaslHandshake(answer) = kafka.ask(version, SaslHandshakeRequest { mechanism })
+    let Response::SaslHandshake(answer) = kafka.call(version, SaslHandshakeRequest { mechanism })
     else {
         panic!("another response");
     };
@@ -77,7 +77,7 @@ fn create_acl(kafka: &mut Kafka, user: &str, permission: Permission) -> (ErrorCo
         operation: Operation::Read.number(),
         permission_type: permission.number(),
     }];
-    let Response::CreateAcls(mut created) = kafka.ask(2, CreateAclsRequest { creations }) else {
+    let Response::CreateAcls(mut created) = kafka.call(2, CreateAclsRequest { creations }) else {
         panic!("another response");
     };
     let result = created.results.remove(0);
@@ -145,7 +145,7 @@ fn the_session_lifetime_is_that_of_the_listener() {
         let request = SaslAuthenticateRequest {
             auth_bytes: format!("\0app\0{}", password_of("app")).into_bytes().into(),
         };
-        let Response::SaslAuthenticate(answer) = kafka.ask(2, request) else {
+        let Response::SaslAuthenticate(answer) = kafka.call(2, request) else {
             panic!("another response");
         };
         let found = (answer.error_code, answer.session_lifetime_ms);
@@ -223,7 +223,7 @@ fn the_last_acl_stays_if_enforcement_depends_on_it() {
         operation: 1,
         permission_type: 1,
     }];
-    let Response::DeleteAcls(deleted) = admin.ask(2, DeleteAclsRequest { filters }) else {
+    let Response::DeleteAcls(deleted) = admin.call(2, DeleteAclsRequest { filters }) else {
         panic!("another response");
     };
     let code = ErrorCode::from_i16(deleted.filter_results[0].error_code);

@@ -34,7 +34,7 @@ fn each_transaction_of_a_batch_is_added_to_or_verified_separately() {
             transactions,
             ..Default::default()
         };
-        let Response::AddPartitionsToTxn(response) = kafka.ask(version, request) else {
+        let Response::AddPartitionsToTxn(response) = kafka.call(version, request) else {
             panic!("another response");
         };
         let results = response.results_by_transaction.iter();
@@ -80,7 +80,7 @@ fn each_transaction_of_a_batch_is_added_to_or_verified_separately() {
 fn a_voter_is_removed_and_added_again() {
     let rigs = start_three(|config| config.controller_quorum_voter_target.0 = 0);
     let send = |version, request: Request| {
-        ErrorCode::from_i16(match connect(&rigs[0]).ask(version, request) {
+        ErrorCode::from_i16(match connect(&rigs[0]).call(version, request) {
             Response::AddRaftVoter(it) => it.error_code,
             Response::RemoveRaftVoter(it) => it.error_code,
             other => panic!("{other:?}"),

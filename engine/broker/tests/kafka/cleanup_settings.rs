@@ -29,7 +29,7 @@ fn described(kafka: &mut Kafka, topic: &str, setting: &str) -> DescribeConfigsRe
         include_synonyms: true,
         ..Default::default()
     };
-    match kafka.ask(4, request) {
+    match kafka.call(4, request) {
         Response::DescribeConfigs(mut response) => response.results.remove(0).configs.remove(0),
         other => panic!("{other:?}"),
     }
@@ -51,7 +51,7 @@ fn alter(kafka: &mut Kafka, changes: &[(&str, i8, &str)]) -> ErrorCode {
         }],
         ..Default::default()
     };
-    match kafka.ask(1, request) {
+    match kafka.call(1, request) {
         Response::IncrementalAlterConfigs(response) => {
             ErrorCode::from_i16(response.responses[0].error_code)
         }
@@ -104,7 +104,7 @@ fn lags_that_a_topic_has_already_count_when_another_is_changed() {
 }
 
 #[test]
-fn the_brokers_own_topic_is_not_compacted_whatever_the_default() {
+fn the_internal_topic_is_not_compacted_under_any_default() {
     let rig = Rig::start_with(|config| config.log_cleanup_policy = "compact".to_owned());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -113,7 +113,7 @@ fn the_brokers_own_topic_is_not_compacted_whatever_the_default() {
         coordinator_keys: vec!["group".to_owned()],
         ..Default::default()
     };
-    kafka.ask(4, coordinator);
+    kafka.call(4, coordinator);
     for (topic, policy) in [("t", "compact"), ("__consumer_offsets", "delete")] {
         let described = described(&mut kafka, topic, "cleanup.policy");
         assert_eq!(described.value.as_deref(), Some(policy), "{topic}");

@@ -48,16 +48,16 @@ fn a_batch_is_refused_for_records_without_a_key_and_these_are_named() {
         let bad = keyed(&records, &compressed(compression));
         for version in [7, 8, 12] {
             let request = produce_request(-1, "t", [(0, Some(bad.clone()))]);
-            let refused = only(kafka.ask(version, request));
+            let refused = only(kafka.call(version, request));
             assert_eq!(refused.error_code, ErrorCode::InvalidRecord as i16);
             let named = refused.record_errors.iter().map(|one| one.batch_index);
             let named: Vec<i32> = named.collect();
-            let (expected, says) = match version {
+            let (expected, has_message) = match version {
                 7 => (vec![], false),
                 _ => (vec![1, 3], true),
             };
             assert_eq!(named, expected, "version {version}");
-            assert_eq!(refused.error_message.is_some(), says);
+            assert_eq!(refused.error_message.is_some(), has_message);
         }
         let good = keyed(&records[..1], &compressed(compression));
         kafka.produce("t", 0, good);
@@ -95,7 +95,7 @@ fn batches_that_take_long_to_be_looked_at_keep_their_order() {
 }
 
 #[test]
-fn a_batch_that_nobody_could_read_is_refused() {
+fn an_unreadable_batch_is_refused() {
     let (_rig, mut kafka) = start();
     let long = "\0".repeat(1 << 20);
     let whole = keyed(&[(Some("k"), Some(&long))], &compressed(Compression::Gzip));
@@ -107,7 +107,7 @@ fn a_batch_that_nobody_could_read_is_refused() {
     let crc = crc32c::crc32c(&bomb[21..]);
     bomb[17..21].copy_from_slice(&crc.to_be_bytes());
     let request = produce_request(-1, "t", [(0, Some(bomb.into()))]);
-    let refused = only(kafka.ask(PRODUCE, request));
+    let refused = only(kafka.call(PRODUCE, request));
     assert_eq!(refused.error_code, ErrorCode::MessageTooLarge as i16);
     assert!(refused.error_message.unwrap().contains("decompress"));
 }
@@ -187,14 +187,18 @@ async fn of_each_key_the_newest_record_stays_for_consumers_of_both_protocols() {
     let (keys, rounds) = (40, 20);
     let expected = update(&mut kafka, "t", (keys, rounds));
     let end = (keys * rounds) as u64;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let compacted = loop {
         let all = read_all(&mut kafka, "t", end);
         // Records in the open segment are not compacted.
         if all.len() < 4 * keys {
             break all;
         }
-        assert!(begun.elapsed() < TIMEOUT, "{} records are left", all.len());
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "{} records are left",
+            all.len()
+        );
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
     assert_eq!(state_of(compacted), expected);

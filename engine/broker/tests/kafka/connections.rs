@@ -30,7 +30,7 @@ fn affordable(wanted: usize) -> usize {
 }
 
 #[test]
-fn a_thousand_silent_connections_disturb_nobody() {
+fn a_thousand_idle_connections_do_not_affect_other_clients() {
     let rig = Rig::start();
     let silent: Vec<Kafka> = (0..affordable(1_000)).map(|_| connect(&rig)).collect();
     assert!(!silent.is_empty());
@@ -100,7 +100,7 @@ fn idle_connections_are_closed_and_those_that_wait_for_an_answer_are_not() {
 }
 
 #[test]
-fn a_client_that_never_reads_costs_little_and_nobody_notices() {
+fn a_client_that_never_reads_costs_little_and_does_not_affect_others() {
     let rig = Rig::start();
     let mut other = connect(&rig);
     other.topic("t");
@@ -108,15 +108,17 @@ fn a_client_that_never_reads_costs_little_and_nobody_notices() {
     for _ in 0..8 {
         other.produce("t", 0, batch(&[&long]));
     }
-    let mut deaf = connect(&rig);
+    let mut non_reading = connect(&rig);
     let timeout = Some(Duration::from_millis(200));
-    deaf.stream().set_write_timeout(timeout).unwrap();
-    let (_, fetch) = deaf.frame(FETCH, &fetch_request("t", [(0, 0)]).into());
-    let (_, metadata) = deaf.frame(12, &MetadataRequest::default().into());
+    non_reading.stream().set_write_timeout(timeout).unwrap();
+    let (_, fetch) = non_reading.frame(FETCH, &fetch_request("t", [(0, 0)]).into());
+    let (_, metadata) = non_reading.frame(12, &MetadataRequest::default().into());
     // Send until the broker stops reading.
     let mut sent = 0;
     for _ in 0..1_000_000 {
-        if deaf.stream().write_all(&fetch).is_err() || deaf.stream().write_all(&metadata).is_err() {
+        if non_reading.stream().write_all(&fetch).is_err()
+            || non_reading.stream().write_all(&metadata).is_err()
+        {
             break;
         }
         sent += 1;
@@ -186,7 +188,7 @@ fn frames_are_found_however_their_bytes_arrive() {
 }
 
 #[test]
-fn a_shutdown_answers_what_was_begun_and_closes() {
+fn shutdown_completes_started_requests_and_closes() {
     let mut rig = Rig::start();
     let mut producing = connect(&rig);
     producing.topic("t");

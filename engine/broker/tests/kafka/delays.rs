@@ -28,7 +28,7 @@ fn restart(rig: &mut Rig) -> Kafka {
 
 fn code(kafka: &mut Kafka, batch: Bytes) -> ErrorCode {
     let request = produce_request(-1, TOPIC, [(0, Some(batch))]);
-    ErrorCode::from_i16(only(kafka.ask(PRODUCE, request)).error_code)
+    ErrorCode::from_i16(only(kafka.call(PRODUCE, request)).error_code)
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn one_invalid_delay_rejects_its_batch_in_every_codec() {
                 ..BatchSpec::default()
             });
             let request = produce_request(-1, TOPIC, [(0, Some(batch.unwrap().into()))]);
-            let refused = only(kafka.ask(PRODUCE, request));
+            let refused = only(kafka.call(PRODUCE, request));
             assert_eq!(refused.error_code, ErrorCode::InvalidRecord as i16);
             assert_eq!(refused.record_errors[0].batch_index, 1);
         }
@@ -158,7 +158,7 @@ async fn nothing_comes_twice_after_delete_records_has_emptied_the_visible_log() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn delays_are_on_or_off_for_the_life_of_a_topic() {
+async fn delays_are_fixed_at_topic_creation() {
     let (rig, mut kafka) = start(&[]);
     let client = rig.client().await;
     kafka.topic("plain");

@@ -58,7 +58,7 @@ fn result<T>(code: i16, value: T) -> Result<T, ErrorCode> {
 }
 
 fn create(kafka: &mut Kafka, request: CreateDelegationTokenRequest) -> Result<Token, ErrorCode> {
-    let Response::CreateDelegationToken(token) = kafka.ask(3, request) else {
+    let Response::CreateDelegationToken(token) = kafka.call(3, request) else {
         panic!("another response");
     };
     result(token.error_code, token)
@@ -69,7 +69,7 @@ fn renew(kafka: &mut Kafka, token: &Token, period_ms: i64) -> Result<i64, ErrorC
         hmac: token.hmac.clone(),
         renew_period_ms: period_ms,
     };
-    let Response::RenewDelegationToken(response) = kafka.ask(2, request) else {
+    let Response::RenewDelegationToken(response) = kafka.call(2, request) else {
         panic!("another response");
     };
     result(response.error_code, response.expiry_timestamp_ms)
@@ -80,7 +80,7 @@ fn expire(kafka: &mut Kafka, token: &Token, period_ms: i64) -> Result<i64, Error
         hmac: token.hmac.clone(),
         expiry_time_period_ms: period_ms,
     };
-    let Response::ExpireDelegationToken(response) = kafka.ask(2, request) else {
+    let Response::ExpireDelegationToken(response) = kafka.call(2, request) else {
         panic!("another response");
     };
     result(response.error_code, response.expiry_timestamp_ms)
@@ -90,7 +90,7 @@ fn count(kafka: &mut Kafka, users: Option<&[&str]>) -> Result<usize, ErrorCode> 
     let request = DescribeDelegationTokenRequest {
         owners: users.map(principals),
     };
-    let Response::DescribeDelegationToken(response) = kafka.ask(1, request) else {
+    let Response::DescribeDelegationToken(response) = kafka.call(1, request) else {
         panic!("another response");
     };
     result(response.error_code, response.tokens.len())
@@ -99,7 +99,7 @@ fn count(kafka: &mut Kafka, users: Option<&[&str]>) -> Result<usize, ErrorCode> 
 /// Runs SCRAM-SHA-256, and returns the connection and its session lifetime.
 fn scram(rig: &Rig, token: &Token, extensions: &str) -> Option<(Kafka, i64)> {
     let mut kafka = connect(rig);
-    kafka.ask(
+    kafka.call(
         1,
         SaslHandshakeRequest {
             mechanism: "SCRAM-SHA-256".to_owned(),
@@ -109,7 +109,7 @@ fn scram(rig: &Rig, token: &Token, extensions: &str) -> Option<(Kafka, i64)> {
         let request = SaslAuthenticateRequest {
             auth_bytes: message.into(),
         };
-        let Response::SaslAuthenticate(response) = kafka.ask(2, request) else {
+        let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
             panic!("another response");
         };
         response
@@ -197,7 +197,7 @@ fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
     // With two shards, at least one of three logins uses a cached credential.
     for _ in 0..3 {
         let request = produce_request(-1, "t", [(0, Some(batch(&["b"])))]);
-        let refused = only(log_in(&rig, &of_alice).unwrap().ask(9, request));
+        let refused = only(log_in(&rig, &of_alice).unwrap().call(9, request));
         assert_eq!(
             refused.error_code,
             ErrorCode::TopicAuthorizationFailed as i16
@@ -267,7 +267,7 @@ fn only_the_owner_and_renewers_change_a_token_until_it_expires() {
     assert_eq!(expire(alice, token, i64::MAX), Ok(token.max_timestamp_ms));
     let renewed = renew(bob, token, i64::MAX).unwrap();
     assert!((token.expiry_timestamp_ms..token.max_timestamp_ms).contains(&renewed));
-    session.ask(12, MetadataRequest::default());
+    session.call(12, MetadataRequest::default());
 
     expire(bob, token, 1_000).unwrap();
     assert!(session.is_closed());
@@ -325,7 +325,7 @@ fn a_token_uses_the_quota_of_its_owner() {
         Some(1_000.0),
     );
     let request = produce_request(-1, "t", [(0, Some(batch(&[&"x".repeat(100_000)])))]);
-    let Response::Produce(response) = log_in(&rig, &token).unwrap().ask(9, request) else {
+    let Response::Produce(response) = log_in(&rig, &token).unwrap().call(9, request) else {
         panic!("another response");
     };
     assert!(response.throttle_time_ms > 0, "{response:?}");

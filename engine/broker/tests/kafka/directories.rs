@@ -63,7 +63,7 @@ fn wait_offline(rig: &Rig, expected: &[i32]) {
 
 fn try_produce(rig: &Rig, topic: &str, partition: i32, value: &str) -> bool {
     let request = produce_request(-1, topic, [(partition, Some(batch(&[value])))]);
-    only(connect(rig).ask(9, request)).error_code == 0
+    only(connect(rig).call(9, request)).error_code == 0
 }
 
 /// Writes a value to each partition, on whichever broker leads it.

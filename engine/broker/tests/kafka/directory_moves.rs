@@ -81,14 +81,14 @@ impl Broker {
             timeout_ms: 60_000,
             validate_only: false,
         };
-        let Response::CreateTopics(response) = self.kafka.ask(7, request) else {
+        let Response::CreateTopics(response) = self.kafka.call(7, request) else {
             panic!("another response")
         };
         ErrorCode::from_i16(response.topics[0].error_code)
     }
 
     fn id(&mut self) -> i32 {
-        metadata(self.kafka.ask(12, MetadataRequest::default())).brokers[0].node_id
+        metadata(self.kafka.call(12, MetadataRequest::default())).brokers[0].node_id
     }
 
     fn set(&mut self, name: &str, value: Option<&str>) -> ErrorCode {
@@ -105,7 +105,7 @@ impl Broker {
             }],
         }];
         let Response::AlterReplicaLogDirs(response) =
-            self.kafka.ask(2, AlterReplicaLogDirsRequest { dirs })
+            self.kafka.call(2, AlterReplicaLogDirsRequest { dirs })
         else {
             panic!("another response")
         };
@@ -135,7 +135,7 @@ impl Broker {
 
     fn describe(&mut self) -> Vec<DescribeLogDirsResult> {
         let Response::DescribeLogDirs(response) =
-            self.kafka.ask(5, DescribeLogDirsRequest { topics: None })
+            self.kafka.call(5, DescribeLogDirsRequest { topics: None })
         else {
             panic!("another response")
         };
@@ -237,7 +237,7 @@ fn a_restart_or_a_deletion_removes_the_future_copy() {
     broker.assert_records(100);
     broker.begin_stalled_move(2);
     let topic_names = vec!["t".to_owned()];
-    broker.kafka.ask(
+    broker.kafka.call(
         5,
         DeleteTopicsRequest {
             topic_names,

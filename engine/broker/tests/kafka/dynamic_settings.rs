@@ -39,7 +39,7 @@ fn described(kafka: &mut Kafka, (kind, name): (i8, &str)) -> Described {
         include_synonyms: true,
         include_documentation: true,
     };
-    let Response::DescribeConfigs(mut response) = kafka.ask(4, request) else {
+    let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
         panic!("another answer");
     };
     let result = response.results.remove(0);
@@ -78,7 +78,7 @@ fn incrementally(
         }],
         ..Default::default()
     };
-    match kafka.ask(1, request) {
+    match kafka.call(1, request) {
         Response::IncrementalAlterConfigs(response) => {
             ErrorCode::from_i16(response.responses[0].error_code)
         }
@@ -105,9 +105,9 @@ fn a_brokers_settings_count_at_once_and_after_a_restart() {
         alter(&mut kafka, own, name, Some("123456789")),
         ErrorCode::None
     );
-    for life in 0..2 {
+    for round in 0..2 {
         let broker = &described(&mut kafka, own)[name];
-        assert_eq!(broker.value.as_deref(), Some("123456789"), "life {life}");
+        assert_eq!(broker.value.as_deref(), Some("123456789"), "life {round}");
         assert_eq!(sources(broker), [OF_BROKER, OF_ALL, BUILT_IN]);
         assert!(!broker.read_only && broker.documentation.is_some());
         let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
@@ -130,7 +130,7 @@ fn a_brokers_settings_count_at_once_and_after_a_restart() {
 }
 
 #[test]
-fn what_kafka_refuses_is_refused_with_its_code() {
+fn invalid_settings_are_refused_with_kafka_codes() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -223,7 +223,7 @@ fn what_kafka_refuses_is_refused_with_its_code() {
         }],
         ..Default::default()
     };
-    let Response::AlterConfigs(response) = kafka.ask(1, replaced) else {
+    let Response::AlterConfigs(response) = kafka.call(1, replaced) else {
         panic!("another answer");
     };
     let code = ErrorCode::from_i16(response.responses[0].error_code);
@@ -246,7 +246,7 @@ fn groups_have_settings_before_they_have_members() {
     let request = ListConfigResourcesRequest {
         resource_types: vec![BROKER, GROUP],
     };
-    let Response::ListConfigResources(listed) = kafka.ask(1, request) else {
+    let Response::ListConfigResources(listed) = kafka.call(1, request) else {
         panic!("another answer");
     };
     let listed = listed.config_resources.into_iter();
@@ -260,14 +260,14 @@ fn groups_have_settings_before_they_have_members() {
     let unknown = ListConfigResourcesRequest {
         resource_types: vec![99],
     };
-    let Response::ListConfigResources(refused) = kafka.ask(1, unknown) else {
+    let Response::ListConfigResources(refused) = kafka.call(1, unknown) else {
         panic!("another answer");
     };
     assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion as i16);
 }
 
 #[test]
-fn members_are_told_the_heartbeat_interval_of_their_group() {
+fn members_receive_the_heartbeat_interval_of_their_group() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -275,7 +275,7 @@ fn members_are_told_the_heartbeat_interval_of_their_group() {
         coordinator_keys: vec!["readers".to_owned()],
         ..Default::default()
     };
-    kafka.ask(4, coordinator);
+    kafka.call(4, coordinator);
     let interval = |kafka: &mut Kafka, member: &str| {
         let join = ConsumerGroupHeartbeatRequest {
             group_id: "readers".to_owned(),
@@ -285,7 +285,7 @@ fn members_are_told_the_heartbeat_interval_of_their_group() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        match kafka.ask(1, join) {
+        match kafka.call(1, join) {
             Response::ConsumerGroupHeartbeat(response) => {
                 assert_eq!(response.error_code, 0, "{:?}", response.error_message);
                 response.heartbeat_interval_ms
@@ -301,7 +301,7 @@ fn members_are_told_the_heartbeat_interval_of_their_group() {
 }
 
 #[test]
-fn every_setting_is_told_with_its_type_and_documentation() {
+fn every_setting_is_described_with_its_type_and_documentation() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

@@ -34,7 +34,7 @@ fn every_version_is_served() {
             request.topics[0].topic = String::new();
             request.topics[0].topic_id = id;
         }
-        let response = fetched(kafka.ask(version, request));
+        let response = fetched(kafka.call(version, request));
         let data = &response.responses[0].partitions[0];
         assert_eq!((data.error_code, data.high_watermark), (0, 1));
         assert_eq!(records(data), from(0, &["x"]));
@@ -94,7 +94,7 @@ fn a_wait_ends_with_its_time_and_without_one_there_is_none() {
     };
     for (max_wait_ms, min_bytes) in [(100, 1), (0, 1), (20_000, 0)] {
         let began = Instant::now();
-        let response = fetched(kafka.ask(FETCH, waiting(max_wait_ms, min_bytes)));
+        let response = fetched(kafka.call(FETCH, waiting(max_wait_ms, min_bytes)));
         let data = &response.responses[0].partitions[0];
         // Null would make some clients drop the connection.
         assert_eq!((data.error_code, &data.records), (0, &RecordSet::default()));
@@ -119,7 +119,7 @@ fn the_first_batch_comes_whole_and_the_limits_hold_for_the_rest() {
         for partition in &mut request.topics[0].partitions {
             partition.partition_max_bytes = partition_max_bytes;
         }
-        let response = fetched(kafka.ask(FETCH, request));
+        let response = fetched(kafka.call(FETCH, request));
         let partitions = response.responses[0].partitions.iter();
         partitions
             .map(|data| records(data).len())
@@ -185,7 +185,7 @@ fn offsets_inside_of_batches_and_at_the_end_are_served_and_others_are_out_of_ran
             max_wait_ms: 0,
             ..fetch_request("t", [(0, offset)])
         };
-        let response = fetched(kafka.ask(FETCH, request));
+        let response = fetched(kafka.call(FETCH, request));
         let data = &response.responses[0].partitions[0];
         assert_eq!(ErrorCode::from_i16(data.error_code), code, "{offset}");
         assert!(data.records.is_empty());
@@ -203,7 +203,7 @@ fn errors_come_at_once_and_for_their_partition_only() {
         let mut request = fetch_request("t", [(0, 0), (1, 0)]);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
         request.topics[0].partitions[0].last_fetched_epoch = last_fetched;
-        let mut response = fetched(kafka.ask(FETCH, request));
+        let mut response = fetched(kafka.call(FETCH, request));
         let other = response.responses[0].partitions.remove(1);
         let unknown = ErrorCode::UnknownTopicOrPartition as i16;
         assert_eq!(other.error_code, unknown);
@@ -240,7 +240,7 @@ fn zstd_is_sent_to_clients_of_every_version() {
     let (_rig, mut kafka) = start(1);
     kafka.produce("t", 0, compressed(&["x"], Compression::Zstd));
     for version in [9, 10] {
-        let response = fetched(kafka.ask(version, fetch_request("t", [(0, 0)])));
+        let response = fetched(kafka.call(version, fetch_request("t", [(0, 0)])));
         let data = &response.responses[0].partitions[0];
         assert_eq!(ErrorCode::from_i16(data.error_code), ErrorCode::None);
         assert!(!data.records.is_empty());

@@ -84,7 +84,7 @@ fn the_connection_of_a_frame_that_is_no_request_is_closed_and_others_go_on() {
 }
 
 #[test]
-fn what_is_named_again_and_again_is_answered_once() {
+fn repeated_names_get_one_response() {
     const TIMES: usize = 20_000;
     let (_rig, mut kafka) = start();
     kafka.topic("t");
@@ -96,10 +96,10 @@ fn what_is_named_again_and_again_is_answered_once() {
         topics: Some(vec![name; TIMES]),
         ..Default::default()
     };
-    assert_eq!(metadata(kafka.ask(12, request)).topics.len(), 1);
+    assert_eq!(metadata(kafka.call(12, request)).topics.len(), 1);
     // Each would wait for the partition to change.
     let request = fetch_request("t", std::iter::repeat_n((0, 0), TIMES));
-    let response = fetched(kafka.ask(FETCH, request));
+    let response = fetched(kafka.call(FETCH, request));
     let partitions = response
         .responses
         .iter()
@@ -144,7 +144,7 @@ fn frames_cut_anywhere_are_put_together_and_a_client_that_leaves_inside_of_one_i
         let mut leaving = connect(&rig);
         leaving.stream().write_all(&bytes[..cut]).unwrap();
     }
-    kafka.ask(12, MetadataRequest::default());
+    kafka.call(12, MetadataRequest::default());
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn versions(kafka: &mut Kafka, version: i16, name: &str) -> ApiVersionsResponse 
         client_software_version: "1.0".to_owned(),
         ..Default::default()
     };
-    match kafka.ask(version, request) {
+    match kafka.call(version, request) {
         Response::ApiVersions(response) => response,
         other => panic!("{other:?}"),
     }

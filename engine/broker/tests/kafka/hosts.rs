@@ -40,7 +40,7 @@ fn allow_from(admin: &mut Kafka, host: &str) {
         permission_type: ANY,
     };
     let filters = vec![others];
-    admin.ask(2, DeleteAclsRequest { filters });
+    admin.call(2, DeleteAclsRequest { filters });
     let rule = AclCreation {
         resource_type: TOPIC,
         resource_name: "t".to_owned(),
@@ -51,7 +51,7 @@ fn allow_from(admin: &mut Kafka, host: &str) {
         permission_type: ALLOW,
     };
     let creations = vec![rule];
-    let Response::CreateAcls(made) = admin.ask(2, CreateAclsRequest { creations }) else {
+    let Response::CreateAcls(made) = admin.call(2, CreateAclsRequest { creations }) else {
         panic!("another answer");
     };
     assert_eq!(made.results[0].error_code, 0, "{host}: {made:?}");
@@ -85,13 +85,13 @@ fn a_rule_for_a_host_holds_however_the_client_comes() {
     ] {
         allow_from(&mut admin, host);
         for address in [V4, V6] {
-            let told = connect_as(&rig, address, "alice").topic("t").error_code;
+            let code = connect_as(&rig, address, "alice").topic("t").error_code;
             let expected = match from.contains(&address) {
                 true => ErrorCode::None,
                 false => ErrorCode::TopicAuthorizationFailed,
             };
             assert_eq!(
-                ErrorCode::from_i16(told),
+                ErrorCode::from_i16(code),
                 expected,
                 "{host}, from {address}"
             );

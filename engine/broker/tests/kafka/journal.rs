@@ -66,8 +66,8 @@ impl Broker {
 
     fn stop(mut self) {
         let id = self.child.id().to_string();
-        let told = Command::new("kill").args(["-s", "TERM", &id]).status();
-        assert!(told.unwrap().success());
+        let kill_status = Command::new("kill").args(["-s", "TERM", &id]).status();
+        assert!(kill_status.unwrap().success());
         assert!(self.child.wait().unwrap().success());
     }
 }
@@ -82,12 +82,12 @@ impl Drop for Broker {
 
 /// The acknowledged values of each partition, by offset.
 #[derive(Default)]
-struct Told {
+struct AcknowledgedValues {
     values: BTreeMap<i32, BTreeMap<u64, String>>,
     rounds: u32,
 }
 
-impl Told {
+impl AcknowledgedValues {
     /// Sends a batch to each partition, in one request.
     fn send(&mut self, kafka: &mut Kafka) -> String {
         self.rounds += 1;
@@ -145,56 +145,59 @@ fn journals(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_kill_keeps_what_the_journal_has_whatever_the_cores() {
+fn journaled_records_survive_a_kill_with_any_core_count() {
     let directory = tempfile::tempdir().unwrap();
-    let mut told = Told::default();
+    let mut acknowledged = AcknowledgedValues::default();
     for cores in [1, 1, 2, 1, 5, 5, 3] {
         let broker = Broker::start(directory.path(), cores);
         let mut kafka = Kafka::connect(broker.kafka);
         kafka.topic("t");
-        told.check(&mut kafka);
-        let first = told.rounds;
+        acknowledged.check(&mut kafka);
+        let first = acknowledged.rounds;
         // The first batches of a log may bypass the journal.
         while broker.metric("millrace_journal_runs_total") < 100 {
-            let value = told.send(&mut kafka);
-            told.receive(&mut kafka, &value);
-            assert!(told.rounds < first + 2_000, "the journal is not used");
+            let value = acknowledged.send(&mut kafka);
+            acknowledged.receive(&mut kafka, &value);
+            assert!(
+                acknowledged.rounds < first + 2_000,
+                "the journal is not used"
+            );
         }
-        let sent: Vec<String> = (0..30).map(|_| told.send(&mut kafka)).collect();
+        let sent: Vec<String> = (0..30).map(|_| acknowledged.send(&mut kafka)).collect();
         for value in &sent[..20] {
-            told.receive(&mut kafka, value);
+            acknowledged.receive(&mut kafka, value);
         }
         // Killed with requests in flight.
     }
     let broker = Broker::start(directory.path(), 1);
     let mut kafka = Kafka::connect(broker.kafka);
-    told.check(&mut kafka);
+    acknowledged.check(&mut kafka);
     assert_eq!(journals(directory.path()), [] as [String; 0]);
 }
 
 #[test]
 fn an_orderly_stop_leaves_the_journal_empty() {
     let directory = tempfile::tempdir().unwrap();
-    let mut told = Told::default();
-    for life in 0..2 {
+    let mut acknowledged = AcknowledgedValues::default();
+    for round in 0..2 {
         let broker = Broker::start(directory.path(), 1);
         let log = fs::read_to_string(directory.path().join("log")).unwrap();
         assert!(!log.contains("the journal holds records"), "{log}");
         let mut kafka = Kafka::connect(broker.kafka);
         kafka.topic("t");
-        told.check(&mut kafka);
+        acknowledged.check(&mut kafka);
         while broker.metric("millrace_journal_runs_total") < 100 {
-            let value = told.send(&mut kafka);
-            told.receive(&mut kafka, &value);
+            let value = acknowledged.send(&mut kafka);
+            acknowledged.receive(&mut kafka, &value);
         }
         drop(kafka);
         broker.stop();
-        assert_eq!(journals(directory.path()), ["1000"], "life {life}");
+        assert_eq!(journals(directory.path()), ["1000"], "life {round}");
     }
     // The journal is empty and can be removed.
     fs::remove_dir_all(directory.path().join("data/journal")).unwrap();
     let broker = Broker::start(directory.path(), 1);
-    told.check(&mut Kafka::connect(broker.kafka));
+    acknowledged.check(&mut Kafka::connect(broker.kafka));
 }
 
 #[test]
@@ -220,11 +223,11 @@ fn a_journal_that_cannot_be_read_is_named_and_nothing_starts_without_it() {
         "none",
     ]);
     let refused = command.output().unwrap();
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(!refused.status.success(), "{said}");
+    let stderr = String::from_utf8(refused.stderr).unwrap();
+    assert!(!refused.status.success(), "{stderr}");
     assert!(
-        said.contains("journal/1000") && said.contains("move it away"),
-        "{said}"
+        stderr.contains("journal/1000") && stderr.contains("move it away"),
+        "{stderr}"
     );
     fs::remove_file(&journal).unwrap();
     Broker::start(directory.path(), 1).stop();

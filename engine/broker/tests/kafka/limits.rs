@@ -18,7 +18,7 @@ fn listed(kafka: &mut Kafka) -> usize {
         topics: None,
         ..MetadataRequest::default()
     };
-    metadata(kafka.ask(9, request)).topics.len()
+    metadata(kafka.call(9, request)).topics.len()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +37,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
             topics: names.iter().map(topic).collect(),
             ..CreateTopicsRequest::default()
         };
-        let Response::CreateTopics(response) = kafka.ask(4, request) else {
+        let Response::CreateTopics(response) = kafka.call(4, request) else {
             panic!("another response");
         };
         let created = response.topics.iter().filter(|it| it.error_code == 0);
@@ -55,7 +55,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
             topic_names: names.to_vec(),
             ..DeleteTopicsRequest::default()
         };
-        kafka.ask(4, request);
+        kafka.call(4, request);
     }
     assert_eq!(listed(&mut kafka), 0);
     // The one log was not opened after the restart.

@@ -43,7 +43,7 @@ fn connect(rig: &Rig, name: &str) -> Kafka {
 
 /// Returns the brokers of a Metadata response, in the order of their ids.
 fn brokers(kafka: &mut Kafka) -> Vec<Address> {
-    let mut brokers = metadata(kafka.ask(12, MetadataRequest::default())).brokers;
+    let mut brokers = metadata(kafka.call(12, MetadataRequest::default())).brokers;
     brokers.sort_by_key(|broker| broker.node_id);
     brokers.into_iter().map(|it| (it.host, it.port)).collect()
 }
@@ -167,9 +167,9 @@ fn connections_above_the_creation_rate_are_delayed_but_served() {
         ..advertised("LIMITED", "a", 1)
     };
     let rig = start(vec![limited]);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut clients: Vec<_> = (0..20).map(|_| connect(&rig, "LIMITED")).collect();
     assert!(clients.iter_mut().all(is_served));
     // A lower bound holds on a machine of any speed.
-    assert!(begun.elapsed() >= Duration::from_millis(900));
+    assert!(started_at.elapsed() >= Duration::from_millis(900));
 }

@@ -68,7 +68,7 @@ pub(crate) fn deletion_of(user: &str) -> AlterUserScramCredentialsRequest {
 }
 
 fn alter(kafka: &mut Kafka, request: AlterUserScramCredentialsRequest) -> ErrorCode {
-    let Response::AlterUserScramCredentials(answer) = kafka.ask(0, request) else {
+    let Response::AlterUserScramCredentials(answer) = kafka.call(0, request) else {
         panic!("another answer");
     };
     ErrorCode::from_i16(answer.results[0].error_code)
@@ -86,8 +86,8 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
     assert!(before.is_closed());
     rig.shut_down();
     rig.start_again();
-    let mut stranger = connect(&rig);
-    stranger.ask(
+    let mut anonymous = connect(&rig);
+    anonymous.call(
         3,
         ApiVersionsRequest {
             client_software_name: "test".to_owned(),
@@ -95,21 +95,21 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
             ..Default::default()
         },
     );
-    stranger.send(12, MetadataRequest::default());
-    assert!(stranger.is_closed());
+    anonymous.send(12, MetadataRequest::default());
+    assert!(anonymous.is_closed());
     let mut admin = connect_as(&rig, "admin");
     assert_eq!(
         records(&admin.fetch("t", 0, 0)),
         from(0, &["from the open days"])
     );
-    let Response::DescribeUserScramCredentials(told) =
-        admin.ask(0, DescribeUserScramCredentialsRequest::default())
+    let Response::DescribeUserScramCredentials(response) =
+        admin.call(0, DescribeUserScramCredentialsRequest::default())
     else {
         panic!("another answer");
     };
-    let told = &told.results[0];
-    let ways = &told.credential_infos[0];
-    assert_eq!((told.user.as_str(), ways.iterations), ("admin", 4_096));
+    let response = &response.results[0];
+    let ways = &response.credential_infos[0];
+    assert_eq!((response.user.as_str(), ways.iterations), ("admin", 4_096));
     // Deleting this user would give all clients full access again.
     assert_eq!(
         take_password(&mut admin, "admin"),
@@ -118,14 +118,14 @@ fn the_first_user_closes_the_cluster_and_gets_in() {
 }
 
 #[test]
-fn who_is_refused_is_told_the_same_whoever_he_is() {
+fn all_failed_logins_get_the_same_response() {
     let rig = Rig::start();
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let refused = |user: &str, password: &str| {
         let mut kafka = connect(&rig);
-        let told = kafka.log_in(user, password);
+        let response = kafka.log_in(user, password);
         assert!(kafka.is_closed());
-        told
+        response
     };
     let wrong = refused("admin", "guessed");
     assert_eq!(wrong.0, ErrorCode::SaslAuthenticationFailed as i16);
@@ -134,7 +134,7 @@ fn who_is_refused_is_told_the_same_whoever_he_is() {
     let request = SaslHandshakeRequest {
         mechanism: "GSSAPI".to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.ask(1, request) else {
+    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
         panic!("another answer");
     };
     let unsupported = ErrorCode::UnsupportedSaslMechanism as i16;
@@ -147,7 +147,7 @@ fn who_is_refused_is_told_the_same_whoever_he_is() {
 }
 
 #[test]
-fn a_topic_that_is_asked_for_and_refused_is_counted_and_one_that_is_left_out_is_not() {
+fn denied_topics_are_counted_only_when_requested_by_name() {
     let rig = Rig::start();
     let mut first = connect(&rig);
     first.topic("t");
@@ -160,15 +160,15 @@ fn a_topic_that_is_asked_for_and_refused_is_counted_and_one_that_is_left_out_is_
         topics: None,
         ..Default::default()
     };
-    assert_eq!(metadata(alice.ask(12, all)).topics, []);
+    assert_eq!(metadata(alice.call(12, all)).topics, []);
     assert_eq!(refused(), 0);
-    let told = alice.topic("t").error_code;
-    assert_eq!(told, ErrorCode::TopicAuthorizationFailed as i16);
+    let code = alice.topic("t").error_code;
+    assert_eq!(code, ErrorCode::TopicAuthorizationFailed as i16);
     assert_eq!(refused(), 1);
 }
 
 #[test]
-fn a_stranger_is_heard_in_short_frames_only() {
+fn unauthenticated_clients_are_limited_to_short_frames() {
     let rig = Rig::start_with(|config| config.security = Security::Required);
     let mut kafka = connect(&rig);
     let length: u32 = (64 << 10) + 1;
@@ -177,7 +177,7 @@ fn a_stranger_is_heard_in_short_frames_only() {
 }
 
 #[test]
-fn a_user_who_is_gone_loses_his_connections_and_moving_ones_keep_theirs() {
+fn a_deleted_user_loses_its_connections_and_moved_connections_keep_their_user() {
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
@@ -196,13 +196,13 @@ fn a_user_who_is_gone_loses_his_connections_and_moving_ones_keep_theirs() {
 }
 
 #[test]
-fn an_open_cluster_asks_nobody_whoever_has_a_password() {
+fn an_open_cluster_requires_no_login_even_with_users() {
     let rig = Rig::start_with(|config| config.security = Security::Open);
     let mut kafka = connect(&rig);
     let request = SaslHandshakeRequest {
         mechanism: "PLAIN".to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.ask(1, request) else {
+    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
         panic!("another answer");
     };
     assert_eq!(answer.error_code, ErrorCode::IllegalSaslState as i16);
@@ -214,7 +214,7 @@ fn an_open_cluster_asks_nobody_whoever_has_a_password() {
         permission_type: 1,
         ..DescribeAclsRequest::default()
     };
-    let Response::DescribeAcls(rules) = kafka.ask(2, every_rule) else {
+    let Response::DescribeAcls(rules) = kafka.call(2, every_rule) else {
         panic!("another answer");
     };
     assert!(rules.resources.is_empty(), "nobody has to be let in");
@@ -223,15 +223,15 @@ fn an_open_cluster_asks_nobody_whoever_has_a_password() {
 }
 
 #[test]
-fn where_logins_are_optional_rules_hold_for_who_has_none() {
+fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
     let rig = Rig::start_with(|config| {
         config.security = Security::Optional;
         config.allow_everyone = true;
     });
-    let mut stranger = connect(&rig);
-    stranger.topic("t");
-    assert_eq!(give_password(&mut stranger, "alice"), ErrorCode::None);
-    stranger.produce("t", 0, batch(&["no rule is about it"]));
+    let mut anonymous = connect(&rig);
+    anonymous.topic("t");
+    assert_eq!(give_password(&mut anonymous, "alice"), ErrorCode::None);
+    anonymous.produce("t", 0, batch(&["no rule is about it"]));
     let mut allow = |principal: &str| {
         let rule = AclCreation {
             resource_type: ResourceType::Topic.number(),
@@ -245,7 +245,7 @@ fn where_logins_are_optional_rules_hold_for_who_has_none() {
         let request = CreateAclsRequest {
             creations: vec![rule],
         };
-        let Response::CreateAcls(created) = stranger.ask(2, request) else {
+        let Response::CreateAcls(created) = anonymous.call(2, request) else {
             panic!("another answer");
         };
         assert_eq!(created.results[0].error_code, 0, "{created:?}");
@@ -253,7 +253,7 @@ fn where_logins_are_optional_rules_hold_for_who_has_none() {
     allow("User:alice");
     let written = |kafka: &mut Kafka| {
         let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
-        ErrorCode::from_i16(only(kafka.ask(9, request)).error_code)
+        ErrorCode::from_i16(only(kafka.call(9, request)).error_code)
     };
     let refused = ErrorCode::TopicAuthorizationFailed;
     assert_eq!(written(&mut connect(&rig)), refused);

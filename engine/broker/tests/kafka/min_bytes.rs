@@ -58,22 +58,22 @@ fn count(response: Response) -> usize {
 #[test]
 fn records_on_disk_count_also_beyond_the_limits_of_a_response() {
     let (_rig, mut kafka) = start(&[110]);
-    assert!(count(kafka.ask(FETCH, request(1, 40, 200))) >= 40);
+    assert!(count(kafka.call(FETCH, request(1, 40, 200))) >= 40);
     // The broker's limit is 8 MiB.
-    assert_eq!(count(kafka.ask(FETCH, request(1, 100, 200))), 83);
-    assert_eq!(count(kafka.ask(FETCH, request(1, 50, 2))), 2);
+    assert_eq!(count(kafka.call(FETCH, request(1, 100, 200))), 83);
+    assert_eq!(count(kafka.call(FETCH, request(1, 50, 2))), 2);
     let small = FetchRequest {
         max_bytes: 1,
         ..request(1, 50, 200)
     };
-    assert_eq!(count(kafka.ask(FETCH, small)), 1);
+    assert_eq!(count(kafka.call(FETCH, small)), 1);
 }
 
 #[test]
 fn partitions_of_all_shards_count_together() {
     let (_rig, mut kafka) = start(&[12, 12, 0, 12, 12]);
-    assert_eq!(count(kafka.ask(FETCH, request(5, 48, 200))), 48);
-    assert_eq!(count(kafka.ask(FETCH, request(5, 48, 1))), 4);
+    assert_eq!(count(kafka.call(FETCH, request(5, 48, 200))), 48);
+    assert_eq!(count(kafka.call(FETCH, request(5, 48, 1))), 4);
 }
 
 #[test]

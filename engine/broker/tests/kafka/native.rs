@@ -4,7 +4,7 @@ use crate::client::{Kafka, batch, from, records};
 use crate::rig::{Rig, consume_all, produce, producer, texts};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_both_protocols_stand_in_one_log() {
+async fn records_of_both_protocols_share_one_log() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(2), &[]).await.unwrap();
@@ -27,8 +27,8 @@ async fn records_of_both_protocols_stand_in_one_log() {
         let by_native = of_partition.iter().map(|record| record.offset.0);
         let by_native: Vec<_> = by_native.zip(texts(&of_partition)).collect();
         assert_eq!(by_kafka, by_native);
-        let kafkas: Vec<String> = (0..5).map(|round| format!("kafka {round}")).collect();
-        let kafkas: Vec<&str> = kafkas.iter().map(String::as_str).collect();
-        assert_eq!(by_kafka[..5], from(0, &kafkas)[..]);
+        let kafka_values: Vec<String> = (0..5).map(|round| format!("kafka {round}")).collect();
+        let kafka_values: Vec<&str> = kafka_values.iter().map(String::as_str).collect();
+        assert_eq!(by_kafka[..5], from(0, &kafka_values)[..]);
     }
 }

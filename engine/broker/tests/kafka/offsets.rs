@@ -38,7 +38,7 @@ fn list(
         }],
         ..Default::default()
     };
-    match kafka.ask(version, request) {
+    match kafka.call(version, request) {
         Response::ListOffsets(mut response) => response.topics.remove(0).partitions,
         other => panic!("{other:?}"),
     }
@@ -80,7 +80,7 @@ fn offsets_are_listed_by_place_and_by_time_in_every_version_of_every_shard() {
 }
 
 #[test]
-fn a_partition_that_is_asked_for_twice_is_refused() {
+fn a_partition_requested_twice_is_refused() {
     let (_rig, mut kafka) = start();
     let partition = |partition_index| ListOffsetsPartition {
         partition_index,
@@ -95,7 +95,7 @@ fn a_partition_that_is_asked_for_twice_is_refused() {
         }],
         ..Default::default()
     };
-    let Response::ListOffsets(response) = kafka.ask(9, request) else {
+    let Response::ListOffsets(response) = kafka.call(9, request) else {
         panic!("another answer");
     };
     let partitions = response.topics[0].partitions.iter();
@@ -154,7 +154,7 @@ fn end_of_epoch(kafka: &mut Kafka, leader_epoch: i32) -> (i32, i64) {
         }],
         ..Default::default()
     };
-    match kafka.ask(3, request) {
+    match kafka.call(3, request) {
         Response::OffsetForLeaderEpoch(response) => {
             let found = &response.topics[0].partitions[0];
             assert_eq!(found.error_code, 0);
@@ -192,7 +192,7 @@ fn delete(kafka: &mut Kafka, partition_index: i32, offset: i64) -> (ErrorCode, i
         }],
         timeout_ms: 20_000,
     };
-    match kafka.ask(2, request) {
+    match kafka.call(2, request) {
         Response::DeleteRecords(response) => {
             let done = &response.topics[0].partitions[0];
             (ErrorCode::from_i16(done.error_code), done.low_watermark)
@@ -233,7 +233,7 @@ fn idempotent_producers_are_described() {
             partition_indexes: vec![0, 1],
         }],
     };
-    let Response::DescribeProducers(response) = kafka.ask(0, request) else {
+    let Response::DescribeProducers(response) = kafka.call(0, request) else {
         panic!("an answer to the request");
     };
     let partitions = &response.topics[0].partitions;
@@ -256,35 +256,35 @@ fn metadata_lists_creates_and_refuses_topics() {
         };
         Some(names.iter().map(topic).collect())
     };
-    let ask = |kafka: &mut Kafka, version, topics, allow_auto_topic_creation| {
+    let send = |kafka: &mut Kafka, version, topics, allow_auto_topic_creation| {
         let request = MetadataRequest {
             topics,
             allow_auto_topic_creation,
             ..Default::default()
         };
-        metadata(kafka.ask(version, request))
+        metadata(kafka.call(version, request))
     };
     for version in 0..=13 {
         let all = if version == 0 { topics(&[]) } else { None };
-        let response = ask(&mut kafka, version, all, true);
+        let response = send(&mut kafka, version, all, true);
         let names = response.topics.iter().map(|topic| topic.name.as_deref());
         assert_eq!(names.collect::<Vec<_>>(), [Some("t")], "version {version}");
         assert_eq!(response.topics[0].partitions.len(), 2);
         let local = kafka.stream().peer_addr().unwrap();
-        let told = (&response.brokers[0].host[..], response.brokers[0].port);
-        assert_eq!(told, ("127.0.0.1", i32::from(local.port())));
+        let reported = (&response.brokers[0].host[..], response.brokers[0].port);
+        assert_eq!(reported, ("127.0.0.1", i32::from(local.port())));
         assert_eq!(version >= 2, response.cluster_id.is_some());
     }
-    let none = ask(&mut kafka, 12, topics(&[]), true);
+    let none = send(&mut kafka, 12, topics(&[]), true);
     assert!(none.topics.is_empty());
-    let mixed = ask(&mut kafka, 12, topics(&["no", "not/legal"]), false);
+    let mixed = send(&mut kafka, 12, topics(&["no", "not/legal"]), false);
     let codes = mixed.topics.iter().map(|topic| topic.error_code);
     let expected = [
         ErrorCode::UnknownTopicOrPartition as i16,
         ErrorCode::InvalidTopicException as i16,
     ];
     assert_eq!(codes.collect::<Vec<_>>(), expected);
-    let made = ask(&mut kafka, 12, topics(&["new"]), true);
+    let made = send(&mut kafka, 12, topics(&["new"]), true);
     assert_eq!(
         (made.topics[0].error_code, made.topics[0].partitions.len()),
         (0, 2)
@@ -296,9 +296,9 @@ fn metadata_lists_creates_and_refuses_topics() {
             name: None,
         }])
     };
-    let known = ask(&mut kafka, 12, by_id(id), false);
+    let known = send(&mut kafka, 12, by_id(id), false);
     assert_eq!(known.topics[0].name.as_deref(), Some("new"));
-    let unknown = ask(
+    let unknown = send(
         &mut kafka,
         12,
         by_id(millrace_model::TopicId([3; 16])),
@@ -309,7 +309,7 @@ fn metadata_lists_creates_and_refuses_topics() {
 }
 
 #[test]
-fn topics_are_not_created_where_the_policy_forbids_it_and_the_advertised_address_is_told() {
+fn metadata_obeys_the_creation_policy_and_returns_the_advertised_address() {
     let rig = Rig::start_with(|config| {
         config.auto_create_topics = false;
         config.advertised_listeners.0 = Some(("broker.example".to_owned(), 19_092));
@@ -317,7 +317,7 @@ fn topics_are_not_created_where_the_policy_forbids_it_and_the_advertised_address
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let code = ErrorCode::UnknownTopicOrPartition as i16;
     assert_eq!(kafka.topic("t").error_code, code);
-    let response = metadata(kafka.ask(12, MetadataRequest::default()));
+    let response = metadata(kafka.call(12, MetadataRequest::default()));
     let broker = &response.brokers[0];
     assert_eq!((&broker.host[..], broker.port), ("broker.example", 19_092));
 }
@@ -340,7 +340,7 @@ fn groups_and_transactions_have_coordinators() {
                 },
             };
             let expected = if version == 0 { ErrorCode::None } else { code };
-            let Response::FindCoordinator(response) = kafka.ask(version, request) else {
+            let Response::FindCoordinator(response) = kafka.call(version, request) else {
                 panic!("an answer to the request");
             };
             let code = match response.coordinators.first() {

@@ -45,7 +45,7 @@ fn every_version_and_every_acks_stores_batches_that_are_fetched() {
                 request.topic_data[0].name = String::new();
                 request.topic_data[0].topic_id = id;
             }
-            let stored = only(kafka.ask(version, request));
+            let stored = only(kafka.call(version, request));
             assert_eq!(
                 (
                     stored.error_code,
@@ -69,7 +69,7 @@ fn a_request_for_partitions_of_several_shards_is_split_and_gathered() {
     for round in 0..3 {
         let value = |index: i32| format!("{round} {index}");
         let batches = (0..6).map(|index| (index, Some(batch(&[&value(index)]))));
-        let response = produced(kafka.ask(PRODUCE, produce_request(-1, "t", batches)));
+        let response = produced(kafka.call(PRODUCE, produce_request(-1, "t", batches)));
         let outcomes = response.responses[0].partition_responses.iter();
         let outcomes: Vec<_> = outcomes
             .map(|one| (one.index, one.error_code, one.base_offset))
@@ -113,7 +113,7 @@ fn a_batch_that_is_sent_again_has_its_offset_and_gaps_and_old_epochs_are_refused
     kafka.topic("t");
     let mut send = |epoch, sequence| {
         let batch = stamped(&["x", "y"], stamp(epoch, sequence));
-        let stored = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     assert_eq!(send(1, 0), (ErrorCode::None, 0));
@@ -125,11 +125,11 @@ fn a_batch_that_is_sent_again_has_its_offset_and_gaps_and_old_epochs_are_refused
 }
 
 #[test]
-fn what_was_on_its_way_behind_a_refused_batch_is_not_taken_before_it() {
+fn batches_in_flight_do_not_overtake_a_refused_batch() {
     let (_rig, mut kafka) = start();
     let send = |kafka: &mut Kafka, sequence| {
         let batch = stamped(&["x"], stamp(0, sequence));
-        let stored = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     let refused = (ErrorCode::UnknownTopicOrPartition, -1);
@@ -142,7 +142,7 @@ fn what_was_on_its_way_behind_a_refused_batch_is_not_taken_before_it() {
 }
 
 #[test]
-fn what_is_no_single_sound_batch_is_refused_by_kafkas_codes() {
+fn anything_but_one_valid_batch_is_refused_with_kafka_codes() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let good = batch(&["good"]);
@@ -171,7 +171,7 @@ fn what_is_no_single_sound_batch_is_refused_by_kafkas_codes() {
         (Some(two.into()), ErrorCode::InvalidRecord),
     ];
     for (records, code) in cases {
-        let refused = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, records)])));
+        let refused = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, records)])));
         assert_eq!(ErrorCode::from_i16(refused.error_code), code);
         assert_eq!(refused.base_offset, -1);
         assert!(refused.error_message.is_some());
@@ -191,18 +191,18 @@ fn batches_over_the_topics_limit_zstd_in_old_versions_and_odd_acks_are_refused()
     let long = "x".repeat(1 << 20);
     let request = produce_request(-1, "t", [(0, Some(batch(&[&long])))]);
     assert_eq!(
-        code(kafka.ask(PRODUCE, request)),
+        code(kafka.call(PRODUCE, request)),
         ErrorCode::MessageTooLarge
     );
     let zstd = || produce_request(-1, "t", [(0, Some(compressed(&["x"], Compression::Zstd)))]);
     assert_eq!(
-        code(kafka.ask(6, zstd())),
+        code(kafka.call(6, zstd())),
         ErrorCode::UnsupportedCompressionType
     );
-    assert_eq!(code(kafka.ask(7, zstd())), ErrorCode::None);
+    assert_eq!(code(kafka.call(7, zstd())), ErrorCode::None);
     let odd = produce_request(2, "t", [(0, Some(batch(&["x"])))]);
     assert_eq!(
-        code(kafka.ask(PRODUCE, odd)),
+        code(kafka.call(PRODUCE, odd)),
         ErrorCode::InvalidRequiredAcks
     );
 }
@@ -214,16 +214,16 @@ fn unknown_topics_and_the_topic_of_offsets_are_not_written() {
     let good = || [(0, Some(batch(&["x"])))];
     let unknown = produce_request(-1, "nowhere", good());
     assert_eq!(
-        code(kafka.ask(PRODUCE, unknown)),
+        code(kafka.call(PRODUCE, unknown)),
         ErrorCode::UnknownTopicOrPartition
     );
     let mut by_id = produce_request(-1, "", good());
     by_id.topic_data[0].topic_id = millrace_model::TopicId([9; 16]);
-    assert_eq!(code(kafka.ask(13, by_id)), ErrorCode::UnknownTopicId);
+    assert_eq!(code(kafka.call(13, by_id)), ErrorCode::UnknownTopicId);
     let topic = kafka.topic("__consumer_offsets");
     assert!(topic.is_internal);
     let internal = produce_request(-1, "__consumer_offsets", good());
-    assert_ne!(code(kafka.ask(PRODUCE, internal)), ErrorCode::None);
+    assert_ne!(code(kafka.call(PRODUCE, internal)), ErrorCode::None);
 }
 
 #[test]
@@ -251,14 +251,14 @@ fn without_acknowledgements_nothing_is_answered_and_an_error_ends_the_connection
 }
 
 #[test]
-fn the_brokers_clock_is_told_where_the_topic_takes_it() {
+fn produce_response_has_log_append_time() {
     let rig = Rig::start_with(|config| {
         config.log_message_timestamp_type = "LogAppendTime".to_owned();
     });
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
     let request = produce_request(-1, "t", [(0, Some(batch(&["x", "y"])))]);
-    let stored = only(kafka.ask(PRODUCE, request));
+    let stored = only(kafka.call(PRODUCE, request));
     assert!(stored.log_append_time_ms > 1_600_000_000_000);
     assert_eq!(records(&kafka.fetch("t", 0, 0)), from(0, &["x", "y"]));
 }
@@ -271,7 +271,7 @@ fn producer_ids_are_given_once() {
             transactional_id: None,
             ..Default::default()
         };
-        match kafka.ask(4, request) {
+        match kafka.call(4, request) {
             Response::InitProducerId(response) => response,
             other => panic!("{other:?}"),
         }
@@ -306,7 +306,7 @@ fn create(kafka: &mut Kafka, name: &str, settings: &[(&str, &str)]) {
         timeout_ms: 20_000,
         ..Default::default()
     };
-    match kafka.ask(5, request) {
+    match kafka.call(5, request) {
         Response::CreateTopics(response) => assert_eq!(response.topics[0].error_code, 0),
         other => panic!("{other:?}"),
     }
@@ -326,7 +326,7 @@ fn offset_at(kafka: &mut Kafka, topic: &str, timestamp: i64) -> i64 {
         }],
         ..Default::default()
     };
-    match kafka.ask(5, request) {
+    match kafka.call(5, request) {
         Response::ListOffsets(response) => response.topics[0].partitions[0].offset,
         other => panic!("{other:?}"),
     }
@@ -352,7 +352,7 @@ fn records_that_no_consumer_could_read_are_refused_in_every_codec() {
         let good = compressed(&["a", "b", "c"], codec);
         let rubbish = vec![0x7F; good.len() - 61];
         let request = produce_request(-1, "t", [(0, patched(&good, 61, &rubbish))]);
-        let refused = only(kafka.ask(PRODUCE, request));
+        let refused = only(kafka.call(PRODUCE, request));
         let code = ErrorCode::from_i16(refused.error_code);
         assert_eq!(code, ErrorCode::InvalidRecord, "{codec}");
         assert!(refused.error_message.is_some());
@@ -360,7 +360,7 @@ fn records_that_no_consumer_could_read_are_refused_in_every_codec() {
     }
     // The second of three records has the offset delta of the third.
     let second = patched(&batch(&["a", "b", "c"]), 61 + 8 + 3, &[4]);
-    let refused = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, second)])));
+    let refused = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, second)])));
     let code = ErrorCode::from_i16(refused.error_code);
     assert_eq!(code, ErrorCode::InvalidRecord);
     let named = refused.record_errors.iter().map(|one| one.batch_index);
@@ -368,7 +368,7 @@ fn records_that_no_consumer_could_read_are_refused_in_every_codec() {
 }
 
 #[test]
-fn a_record_is_found_by_its_time_although_its_batch_says_another() {
+fn a_record_is_found_by_its_timestamp_despite_a_wrong_batch_header() {
     let (_rig, mut kafka) = start();
     for codec in [Compression::None, Compression::Gzip] {
         let topic = codec.name();
@@ -381,7 +381,7 @@ fn a_record_is_found_by_its_time_although_its_batch_says_another() {
 }
 
 #[test]
-fn what_the_leader_alone_acknowledges_has_no_time_limit() {
+fn leader_only_acks_have_no_timeout() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     for (offset, acks) in [1, -1, 1].into_iter().enumerate() {
@@ -389,7 +389,7 @@ fn what_the_leader_alone_acknowledges_has_no_time_limit() {
             timeout_ms: 0,
             ..produce_request(acks, "t", [(0, Some(batch(&["x"])))])
         };
-        let stored = only(kafka.ask(PRODUCE, request));
+        let stored = only(kafka.call(PRODUCE, request));
         assert_eq!((stored.error_code, stored.base_offset), (0, offset as i64));
     }
 }
@@ -400,7 +400,7 @@ fn a_retry_that_is_older_than_what_is_remembered_is_out_of_order() {
     kafka.topic("t");
     let mut send = |sequence| {
         let batch = stamped(&["x"], stamp(0, sequence));
-        let stored = only(kafka.ask(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         ErrorCode::from_i16(stored.error_code)
     };
     for sequence in 0..7 {
@@ -494,9 +494,13 @@ fn a_producer_has_an_id_and_an_epoch_or_neither() {
             producer_epoch: epoch,
             ..Default::default()
         };
-        let Response::InitProducerId(told) = kafka.ask(4, request) else {
+        let Response::InitProducerId(response) = kafka.call(4, request) else {
             panic!("another answer");
         };
-        assert_eq!(ErrorCode::from_i16(told.error_code), code, "{id} {epoch}");
+        assert_eq!(
+            ErrorCode::from_i16(response.error_code),
+            code,
+            "{id} {epoch}"
+        );
     }
 }

@@ -33,7 +33,7 @@ fn at_the_bound_new_producers_get_a_retriable_error_and_known_ones_are_served() 
     kafka.topic("t");
     let rounds =
         (0..40).flat_map(|round| first_batches(&mut kafka, round * 100..round * 100 + 100));
-    let refused: Vec<_> = rounds.filter(|told| told.error_code != 0).collect();
+    let refused: Vec<_> = rounds.filter(|response| response.error_code != 0).collect();
     assert!((1..1_000).contains(&refused.len()), "{}", refused.len());
     assert!(ErrorCode::from_i16(refused[0].error_code).is_retriable());
     let counted = metric(&rig, "millrace_new_producers_refused");

@@ -58,11 +58,14 @@ pub(crate) fn limit(
         }],
         validate_only: false,
     };
-    let Response::AlterClientQuotas(told) = admin.ask(1, request) else {
+    let Response::AlterClientQuotas(response) = admin.call(1, request) else {
         panic!("another answer");
     };
-    let told = &told.entries[0];
-    assert_eq!((told.error_code, told.error_message.as_deref()), (0, None));
+    let response = &response.entries[0];
+    assert_eq!(
+        (response.error_code, response.error_message.as_deref()),
+        (0, None)
+    );
 }
 
 fn limit_greedy(admin: &mut Kafka, key: &str, value: Option<f64>) {
@@ -75,38 +78,38 @@ fn long_batch() -> Bytes {
 }
 
 #[test]
-fn who_produces_more_is_stored_and_muted_until_the_quota_is_gone() {
+fn a_producer_over_quota_is_stored_and_muted_until_the_quota_is_removed() {
     let (rig, mut admin) = start();
     limit_greedy(&mut admin, "producer_byte_rate", Some(1_000.0));
     let mut greedy = greedy(&rig);
     let request = || produce_request(-1, "t", [(0, Some(long_batch()))]);
-    let told = produced(greedy.ask(PRODUCE, request()));
+    let response = produced(greedy.call(PRODUCE, request()));
     // 500,000 bytes at 1,000 per second, minus one second of burst allowance.
-    assert!((490_000..=500_000).contains(&told.throttle_time_ms));
-    assert_eq!(only(told.into()).base_offset, 0);
+    assert!((490_000..=500_000).contains(&response.throttle_time_ms));
+    assert_eq!(only(response.into()).base_offset, 0);
     // Requests other than Produce are served after a short delay, so that no group loses a member.
-    greedy.ask(0, ApiVersionsRequest::default());
+    greedy.call(0, ApiVersionsRequest::default());
     greedy.send(PRODUCE, request());
     // Other clients are not throttled.
     let others = produce_request(-1, "t", [(0, Some(batch(&["of others"])))]);
-    let told = produced(admin.ask(PRODUCE, others));
-    assert_eq!(told.throttle_time_ms, 0);
-    assert_eq!(only(told.into()).base_offset, 1);
+    let response = produced(admin.call(PRODUCE, others));
+    assert_eq!(response.throttle_time_ms, 0);
+    assert_eq!(only(response.into()).base_offset, 1);
     limit_greedy(&mut admin, "producer_byte_rate", None);
-    let (_, told) = greedy.receive(millrace_kafka::ApiKey::Produce, PRODUCE);
-    let told = produced(told);
-    assert_eq!(told.throttle_time_ms, 0);
-    assert_eq!(only(told.into()).base_offset, 2);
+    let (_, response) = greedy.receive(millrace_kafka::ApiKey::Produce, PRODUCE);
+    let response = produced(response);
+    assert_eq!(response.throttle_time_ms, 0);
+    assert_eq!(only(response.into()).base_offset, 2);
     assert!(metric(&rig, "millrace_kafka_muted_milliseconds") > 0);
 }
 
 #[test]
-fn a_producer_that_has_waited_is_served_whatever_other_connections_owe() {
+fn a_producer_that_has_waited_is_served_despite_the_debt_of_other_connections() {
     let (rig, mut admin) = start();
     limit_greedy(&mut admin, "producer_byte_rate", Some(1_000.0));
     let send = |kafka: &mut Kafka, version, batch| {
-        let told = produced(kafka.ask(version, produce_request(-1, "t", [(0, Some(batch))])));
-        u64::try_from(told.throttle_time_ms).unwrap()
+        let response = produced(kafka.call(version, produce_request(-1, "t", [(0, Some(batch))])));
+        u64::try_from(response.throttle_time_ms).unwrap()
     };
     let (mut patient, mut other) = (greedy(&rig), greedy(&rig));
     let wait = send(&mut patient, PRODUCE, batch(&[&"x".repeat(1_200)]));
@@ -134,7 +137,7 @@ fn a_pipelined_produce_is_held_for_the_stated_wait_and_then_served() {
 }
 
 #[test]
-fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
+fn a_consumer_over_quota_gets_no_records_and_keeps_its_session() {
     let (rig, mut admin) = start();
     for _ in 0..2 {
         admin.produce("t", 0, long_batch());
@@ -146,7 +149,7 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
         ..fetch_request("t", [(0, 0)])
     };
     // A batch that exceeds the quota is returned alone.
-    let first = fetched(greedy.ask(FETCH, begins.clone()));
+    let first = fetched(greedy.call(FETCH, begins.clone()));
     assert_eq!(records(&first.responses[0].partitions[0]).len(), 1);
     assert_eq!(first.throttle_time_ms, 0);
     let next = |session_epoch| FetchRequest {
@@ -154,7 +157,7 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
         session_epoch,
         ..fetch_request("t", [(0, 1)])
     };
-    let second = fetched(greedy.ask(FETCH, next(1)));
+    let second = fetched(greedy.call(FETCH, next(1)));
     assert_eq!(second.error_code, 0);
     assert!(second.throttle_time_ms > 400_000);
     assert_eq!(
@@ -162,7 +165,7 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
         (first.session_id, 0)
     );
     limit_greedy(&mut admin, "consumer_byte_rate", None);
-    let third = fetched(greedy.ask(FETCH, next(2)));
+    let third = fetched(greedy.call(FETCH, next(2)));
     assert_eq!(records(&third.responses[0].partitions[0]).len(), 1);
 }
 
@@ -181,7 +184,7 @@ fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, bool) {
     let Response::CreateTopics(CreateTopicsResponse {
         throttle_time_ms,
         topics,
-    }) = kafka.ask(version, request)
+    }) = kafka.call(version, request)
     else {
         panic!("another answer");
     };
@@ -190,7 +193,7 @@ fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, bool) {
 }
 
 #[test]
-fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
+fn excess_topic_changes_are_refused_if_the_client_knows_the_error_code() {
     let (rig, mut admin) = start();
     limit_greedy(&mut admin, "controller_mutation_rate", Some(0.01));
     let mut greedy = greedy(&rig);
@@ -203,15 +206,15 @@ fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
         topic_names: vec!["a".to_owned()],
         ..DeleteTopicsRequest::default()
     };
-    let Response::DeleteTopics(told) = greedy.ask(5, request) else {
+    let Response::DeleteTopics(response) = greedy.call(5, request) else {
         panic!("another answer");
     };
-    let code = ErrorCode::from_i16(told.responses[0].error_code);
-    assert_eq!((code, told.throttle_time_ms > 1_000_000), refused);
+    let code = ErrorCode::from_i16(response.responses[0].error_code);
+    assert_eq!((code, response.throttle_time_ms > 1_000_000), refused);
     // Auto-created topics count too.
-    let told = greedy.topic("c");
+    let response = greedy.topic("c");
     let again = ErrorCode::LeaderNotAvailable;
-    assert_eq!(ErrorCode::from_i16(told.error_code), again);
+    assert_eq!(ErrorCode::from_i16(response.error_code), again);
     assert_eq!(create(&mut admin, 6, "c"), (ErrorCode::None, false));
 }
 
@@ -225,14 +228,15 @@ fn a_shards_time_is_shared_out_and_quotas_survive_a_restart() {
     rig.start_again();
     let mut kafka = connect(&rig);
     kafka.topic("t");
-    let told = metadata(kafka.ask(12, MetadataRequest::default()));
+    let response = metadata(kafka.call(12, MetadataRequest::default()));
     // As in Kafka, the wait for this quota is at most a second.
-    assert_eq!(told.throttle_time_ms, 1_000);
-    let Response::DescribeClientQuotas(told) = kafka.ask(1, DescribeClientQuotasRequest::default())
+    assert_eq!(response.throttle_time_ms, 1_000);
+    let Response::DescribeClientQuotas(response) =
+        kafka.call(1, DescribeClientQuotasRequest::default())
     else {
         panic!("another answer");
     };
-    let entries = told.entries.unwrap().into_iter().map(|mut entry| {
+    let entries = response.entries.unwrap().into_iter().map(|mut entry| {
         let (entity, value) = (entry.entity.remove(0), entry.values.remove(0));
         (
             entity.entity_type,
@@ -253,7 +257,7 @@ fn a_shards_time_is_shared_out_and_quotas_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn native_clients_stand_still_until_their_quota_has_paid() {
+async fn native_clients_pause_until_they_are_within_quota() {
     let (rig, mut admin) = start();
     let greedy = ConnectOptions {
         client_id: Some(GREEDY.to_owned()),
@@ -302,5 +306,5 @@ fn an_address_opens_so_many_connections_and_the_others_are_closed() {
     // Some connections are closed, because serving all of them would take over a minute.
     assert!(opened.last_mut().unwrap().is_closed());
     limit(&mut admin, here, "connection_creation_rate", None);
-    connect(&rig).ask(0, ApiVersionsRequest::default());
+    connect(&rig).call(0, ApiVersionsRequest::default());
 }

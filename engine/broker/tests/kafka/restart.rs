@@ -66,13 +66,13 @@ fn so_it_does_in_a_container_and_on_the_way_there_and_back() {
 fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = Vec::new();
-    let [lives @ .., last] = has_io_uring;
-    for (life, has_io_uring) in lives.iter().enumerate() {
+    let [incarnations @ .., last] = has_io_uring;
+    for (round, has_io_uring) in incarnations.iter().enumerate() {
         let broker = Broker::start(directory.path(), *has_io_uring);
         let mut kafka = Kafka::connect(broker.kafka);
         kafka.topic("t");
         for number in 0..30 {
-            let value = format!("{life} {number}");
+            let value = format!("{round} {number}");
             let request = produce_request(-1, "t", [(0, Some(batch(&[&value])))]);
             kafka.send(PRODUCE, request);
         }
@@ -81,7 +81,7 @@ fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
             let stored = only(kafka.receive(ApiKey::Produce, PRODUCE).1);
             assert_eq!(stored.error_code, 0);
             let offset = u64::try_from(stored.base_offset).unwrap();
-            acknowledged.push((offset, format!("{life} {number}")));
+            acknowledged.push((offset, format!("{round} {number}")));
         }
     }
     let broker = Broker::start(directory.path(), *last);

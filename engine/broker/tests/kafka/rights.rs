@@ -267,7 +267,7 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                     ..Default::default()
                 },
             )
-            .when(&[When::TellsSettings])
+            .when(&[When::ReturnsSettings])
             .about("new"),
         ],
         ApiKey::DeleteTopics => vec![sample(
@@ -537,7 +537,7 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             };
             vec![
                 sample(1, request)
-                    .when(&[When::TellsOperations])
+                    .when(&[When::ReturnsOperations])
                     .shows("cluster_authorized_operations: 256"),
             ]
         }
@@ -677,9 +677,9 @@ impl Cast {
             operation: 1,
             permission_type: 1,
         };
-        self.admin.ask(2, DeleteAclsRequest { filters: vec![all] });
+        self.admin.call(2, DeleteAclsRequest { filters: vec![all] });
         let request = CreateAclsRequest { creations: rules };
-        let Response::CreateAcls(created) = self.admin.ask(2, request) else {
+        let Response::CreateAcls(created) = self.admin.call(2, request) else {
             panic!("another answer");
         };
         assert!(
@@ -690,19 +690,21 @@ impl Cast {
 
     /// Returns the authorization errors in alice's response, and whether it contains the protected
     /// text.
-    fn ask(&mut self, sample: &Sample) -> (Vec<ErrorCode>, bool, String) {
+    fn call(&mut self, sample: &Sample) -> (Vec<ErrorCode>, bool, String) {
         if let Request::ShareAcknowledge(request) = &sample.request {
-            self.alice.ask(
+            self.alice.call(
                 2,
                 consumer::opening("g", "m", request.topics[0].topic_id, &[]),
             );
         }
-        let response = self.alice.ask(sample.version, sample.request.clone());
+        let response = self.alice.call(sample.version, sample.request.clone());
         let text = format!("{response:?}");
         let has = |code: &ErrorCode| {
-            let told = format!("error_code: {}", *code as i16);
-            let mut rest = text.match_indices(&told);
-            rest.any(|(at, _)| !text[at + told.len()..].starts_with(|c: char| c.is_ascii_digit()))
+            let expected = format!("error_code: {}", *code as i16);
+            let mut rest = text.match_indices(&expected);
+            rest.any(|(at, _)| {
+                !text[at + expected.len()..].starts_with(|c: char| c.is_ascii_digit())
+            })
         };
         let codes = REFUSALS.iter().filter(|code| has(code)).copied();
         (codes.collect(), text.contains(sample.shown), text)
@@ -720,14 +722,14 @@ impl Cast {
             }],
             ..Default::default()
         };
-        self.admin.ask(8, request);
+        self.admin.call(8, request);
         let request = InitProducerIdRequest {
             transactional_id: Some("g".to_owned()),
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
         };
-        self.admin.ask(4, request);
+        self.admin.call(4, request);
     }
 
     fn check(&mut self, sample: &Sample) {
@@ -735,7 +737,7 @@ impl Cast {
         let api = sample.request.api();
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new());
-        let (codes, is_shown, text) = self.ask(sample);
+        let (codes, is_shown, text) = self.call(sample);
         let is_refused = match needs.iter().all(|need| need.refusal == RefusedBy::LeftOut) {
             true => codes.is_empty() && !is_shown,
             false => !codes.is_empty(),
@@ -753,7 +755,7 @@ impl Cast {
                 continue;
             }
             self.allow(rules);
-            let (codes, is_shown, text) = self.ask(sample);
+            let (codes, is_shown, text) = self.call(sample);
             match missing.refusal {
                 RefusedBy::Each(code) | RefusedBy::Whole(code) | RefusedBy::Part(code) => {
                     if !codes.contains(&code) {
@@ -774,7 +776,7 @@ impl Cast {
             self.prepare();
             let right = |need: &Need| need.any_of[alternative.min(need.any_of.len() - 1)];
             self.allow(needs.iter().map(|need| sample.rule(right(need))).collect());
-            let (codes, is_shown, text) = self.ask(sample);
+            let (codes, is_shown, text) = self.call(sample);
             if !codes.is_empty() || !is_shown {
                 self.faults
                     .push(format!("{api:?} with {alternative}: {text}"));
@@ -797,12 +799,12 @@ fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
 }
 
 #[test]
-fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
+fn each_api_requires_exactly_the_rights_in_the_table() {
     let rig = Rig::start_with(enable_tokens);
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
     assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
-    admin.ask(3, creation(None, &[]));
+    admin.call(3, creation(None, &[]));
     let alice = connect_as(&rig, "alice");
     let mut cast = Cast {
         admin,
@@ -814,7 +816,7 @@ fn each_api_asks_for_the_rights_of_the_table_and_for_no_others() {
         client_software_version: "1".to_owned(),
         ..Default::default()
     };
-    let Response::ApiVersions(served) = cast.alice.ask(3, hello) else {
+    let Response::ApiVersions(served) = cast.alice.call(3, hello) else {
         panic!("another answer");
     };
     let served = served.api_keys.iter();
@@ -842,7 +844,7 @@ fn offsets_by_topic_id_need_the_rights_of_the_topics_name() {
         topics: None,
         ..Default::default()
     };
-    let Response::Metadata(metadata) = admin.ask(12, all) else {
+    let Response::Metadata(metadata) = admin.call(12, all) else {
         panic!("another answer");
     };
     let topic_id = metadata.topics[0].topic_id;

@@ -21,31 +21,37 @@ fn fetch(kafka: &mut Kafka, session: (i32, i32), partitions: &[(i32, i64)]) -> F
         ..fetch_request("t", partitions.iter().copied())
     };
     request.topics.retain(|topic| !topic.partitions.is_empty());
-    fetched(kafka.ask(FETCH, request))
+    fetched(kafka.call(FETCH, request))
 }
 
-fn told(response: &FetchResponse) -> Vec<i32> {
+fn returned_partitions(response: &FetchResponse) -> Vec<i32> {
     let topics = response.responses.iter();
     let partitions = topics.flat_map(|topic| &topic.partitions);
     partitions.map(|data| data.partition_index).collect()
 }
 
 #[test]
-fn a_session_says_and_is_told_only_what_has_changed() {
+fn a_session_exchanges_only_changes() {
     let (_rig, mut kafka) = start();
     let first = fetch(&mut kafka, (0, 0), &[(0, 0), (1, 0), (2, 0)]);
-    assert_eq!((first.error_code, told(&first)), (0, vec![0, 1, 2]));
+    assert_eq!(
+        (first.error_code, returned_partitions(&first)),
+        (0, vec![0, 1, 2])
+    );
     let id = first.session_id;
     assert_ne!(id, 0);
     let quiet = fetch(&mut kafka, (id, 1), &[]);
     assert_eq!((quiet.error_code, quiet.session_id), (0, id));
-    assert!(told(&quiet).is_empty(), "{quiet:?}");
+    assert!(returned_partitions(&quiet).is_empty(), "{quiet:?}");
     kafka.produce("t", 1, batch(&["x"]));
-    let news = fetch(&mut kafka, (id, 2), &[]);
-    assert_eq!(told(&news), [1]);
-    assert_eq!(records(&news.responses[0].partitions[0]), from(0, &["x"]));
+    let response = fetch(&mut kafka, (id, 2), &[]);
+    assert_eq!(returned_partitions(&response), [1]);
+    assert_eq!(
+        records(&response.responses[0].partitions[0]),
+        from(0, &["x"])
+    );
     let quiet = fetch(&mut kafka, (id, 3), &[(1, 1)]);
-    assert!(told(&quiet).is_empty());
+    assert!(returned_partitions(&quiet).is_empty());
     kafka.produce("t", 2, batch(&["y"]));
     let forgetting = FetchRequest {
         session_id: id,
@@ -59,7 +65,7 @@ fn a_session_says_and_is_told_only_what_has_changed() {
         }],
         ..fetch_request("t", [])
     };
-    assert!(told(&fetched(kafka.ask(FETCH, forgetting))).is_empty());
+    assert!(returned_partitions(&fetched(kafka.call(FETCH, forgetting))).is_empty());
 }
 
 #[test]

@@ -17,7 +17,7 @@ const TOPIC: i8 = 2;
 
 /// Returns the first error in the response, at any level.
 fn error(kafka: &mut Kafka, version: i16, request: impl Into<Request>) -> ErrorCode {
-    let text = format!("{:?}", kafka.ask(version, request));
+    let text = format!("{:?}", kafka.call(version, request));
     let mut codes = text.split("error_code: ").skip(1).map(|rest| {
         rest.split([',', ' '])
             .next()
@@ -53,7 +53,7 @@ fn set(kafka: &mut Kafka, (resource_type, resource): (i8, &str), setting: &str) 
 /// Joins, waits for this many partitions of `t`, and leaves. Returns the heartbeat interval.
 fn visit(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
     for _ in 0..6_000 {
-        let Response::ShareGroupHeartbeat(joined) = kafka.ask(1, join(group, "t")) else {
+        let Response::ShareGroupHeartbeat(joined) = kafka.call(1, join(group, "t")) else {
             panic!("another response")
         };
         let mut topics = joined.assignment.iter().flat_map(|it| &it.topic_partitions);
@@ -72,7 +72,7 @@ fn visit(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
 
 /// Returns the start offset and lag of each partition.
 fn progress(kafka: &mut Kafka, group: &str) -> Vec<(i64, i64)> {
-    let Response::DescribeShareGroupOffsets(response) = kafka.ask(1, offsets(group, None)) else {
+    let Response::DescribeShareGroupOffsets(response) = kafka.call(1, offsets(group, None)) else {
         panic!("another response")
     };
     assert_eq!(response.groups[0].error_code, 0);
@@ -160,7 +160,7 @@ fn every_member_gets_a_part_of_each_topic() {
                 subscribed_topic_names: Some(vec!["t".to_owned(), "quiet".to_owned()]),
                 ..join("g", "t")
             };
-            let Response::ShareGroupHeartbeat(joined) = kafka.ask(1, request) else {
+            let Response::ShareGroupHeartbeat(joined) = kafka.call(1, request) else {
                 panic!("another response")
             };
             joined.assignment.map(|it| it.topic_partitions.len())
@@ -322,7 +322,7 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         groups: vec![g()],
         ..Default::default()
     };
-    let Response::DescribeGroups(described) = kafka.ask(5, describe) else {
+    let Response::DescribeGroups(described) = kafka.call(5, describe) else {
         panic!("another response")
     };
     assert_eq!(described.groups[0].group_state, "Dead");

@@ -30,7 +30,7 @@ const OF_TOPIC: i8 = 1;
 const BEGAN_MS: i64 = 1_766_000_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_earlier_releases_stored_is_found_whole() {
+async fn data_of_earlier_releases_is_read_completely() {
     for folder in folders() {
         let holds = fs::read(folder.join("holds.json")).unwrap();
         let holds: Value = serde_json::from_slice(&holds).unwrap();
@@ -72,9 +72,9 @@ fn assert_closes(rig: &mut Rig, holds: &Value) {
     assert_eq!(give_password(&mut connect(rig), "admin"), ErrorCode::None);
     rig.shut_down();
     rig.start_again();
-    let mut stranger = connect(rig);
-    stranger.send(12, MetadataRequest::default());
-    assert!(stranger.is_closed());
+    let mut anonymous = connect(rig);
+    anonymous.send(12, MetadataRequest::default());
+    assert!(anonymous.is_closed());
     assert_eq!(topics(&mut connect_as(rig, "admin")), holds["topics"]);
 }
 
@@ -121,7 +121,7 @@ fn topics(kafka: &mut Kafka) -> Value {
         topics: None,
         ..Default::default()
     };
-    let all = metadata(kafka.ask(12, request)).topics;
+    let all = metadata(kafka.call(12, request)).topics;
     let of_users = all.into_iter().filter(|topic| !topic.is_internal);
     let described = of_users.map(|topic| {
         let (name, partitions) = (topic.name.unwrap(), topic.partitions.len());
@@ -143,7 +143,7 @@ fn settings(kafka: &mut Kafka, topic: &str) -> BTreeMap<String, Option<String>> 
         }],
         ..Default::default()
     };
-    let Response::DescribeConfigs(mut response) = kafka.ask(4, request) else {
+    let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
         panic!("another answer");
     };
     let all = response.results.remove(0).configs.into_iter();
@@ -223,7 +223,7 @@ fn committed(kafka: &mut Kafka, group: &str) -> Value {
         }],
         ..Default::default()
     };
-    let Response::OffsetFetch(mut response) = kafka.ask(8, request) else {
+    let Response::OffsetFetch(mut response) = kafka.call(8, request) else {
         panic!("another answer");
     };
     let mut offsets = BTreeMap::new();

@@ -159,7 +159,7 @@ fn idle_partitions_report_the_deletion_of_their_topic_and_follow_its_name() {
             timeout_ms: 30_000,
             ..Default::default()
         };
-        producer.ask(4, request);
+        producer.call(4, request);
         let codes: Vec<i16> = consumer.poll().iter().map(|it| it.error_code).collect();
         assert_eq!(
             codes,

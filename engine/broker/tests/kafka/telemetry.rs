@@ -23,29 +23,29 @@ fn connect(rig: &Rig) -> Kafka {
 }
 
 /// Sends ApiVersions as a client library does, and returns whether telemetry is offered.
-fn may_tell(kafka: &mut Kafka) -> bool {
+fn offers_telemetry(kafka: &mut Kafka) -> bool {
     let hello = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1.2".to_owned(),
         ..Default::default()
     };
-    let Response::ApiVersions(told) = kafka.ask(3, hello) else {
+    let Response::ApiVersions(response) = kafka.call(3, hello) else {
         panic!("another answer");
     };
     let key = ApiKey::PushTelemetry.key();
-    told.api_keys.iter().any(|api| api.api_key == key)
+    response.api_keys.iter().any(|api| api.api_key == key)
 }
 
-fn ask(
+fn call(
     kafka: &mut Kafka,
     client_instance_id: ClientInstanceId,
 ) -> GetTelemetrySubscriptionsResponse {
     let request = GetTelemetrySubscriptionsRequest { client_instance_id };
-    let Response::GetTelemetrySubscriptions(told) = kafka.ask(0, request) else {
+    let Response::GetTelemetrySubscriptions(response) = kafka.call(0, request) else {
         panic!("another answer");
     };
-    assert_eq!(told.error_code, 0);
-    told
+    assert_eq!(response.error_code, 0);
+    response
 }
 
 /// Encodes one gauge without attributes as Protocol Buffers.
@@ -74,10 +74,13 @@ fn get(rig: &Rig, path: &str) -> String {
 }
 
 #[test]
-fn clients_tell_what_somebody_has_subscribed_to() {
+fn clients_push_subscribed_metrics() {
     let rig = Rig::start();
     let mut kafka = connect(&rig);
-    assert!(!may_tell(&mut kafka), "nobody wants to know anything");
+    assert!(
+        !offers_telemetry(&mut kafka),
+        "nobody wants to know anything"
+    );
     for (name, value) in [
         ("metrics", "org.apache.kafka.producer.record"),
         ("match", "client_software_name=te.*"),
@@ -87,11 +90,14 @@ fn clients_tell_what_somebody_has_subscribed_to() {
         assert_eq!(code, ErrorCode::None);
     }
     let mut kafka = connect(&rig).called("billing");
-    assert!(may_tell(&mut kafka));
-    let told = ask(&mut kafka, ClientInstanceId::default());
-    assert_eq!(told.requested_metrics, ["org.apache.kafka.producer.record"]);
-    assert_eq!(told.push_interval_ms, 60_000);
-    let id = told.client_instance_id;
+    assert!(offers_telemetry(&mut kafka));
+    let response = call(&mut kafka, ClientInstanceId::default());
+    assert_eq!(
+        response.requested_metrics,
+        ["org.apache.kafka.producer.record"]
+    );
+    assert_eq!(response.push_interval_ms, 60_000);
+    let id = response.client_instance_id;
     assert_ne!(id, ClientInstanceId::default());
 
     let mut push = |id, subscription_id, compression_type, metrics: Vec<u8>| {
@@ -102,14 +108,14 @@ fn clients_tell_what_somebody_has_subscribed_to() {
             compression_type,
             metrics: Bytes::from(metrics),
         };
-        let Response::PushTelemetry(told) = kafka.ask(0, request) else {
+        let Response::PushTelemetry(response) = kafka.call(0, request) else {
             panic!("another answer");
         };
-        ErrorCode::from_i16(told.error_code)
+        ErrorCode::from_i16(response.error_code)
     };
     let name = "org.apache.kafka.producer.record.queue.time.avg";
     let (none, gzip) = (0, 1);
-    let subscription = told.subscription_id;
+    let subscription = response.subscription_id;
     let refused = [
         (
             ErrorCode::InvalidRequest,
@@ -200,13 +206,13 @@ fn a_collector_is_sent_metrics_and_slow_batches() {
     kafka.topic("t");
     kafka.produce("t", 0, batch(&["x"]));
     loop {
-        let (path, told) = next_request(&collector);
+        let (path, body) = next_request(&collector);
         let (kind, scopes, all) = match path.as_str() {
             "/v1/metrics" => ("resourceMetrics", "scopeMetrics", "metrics"),
             "/v1/traces" => ("resourceSpans", "scopeSpans", "spans"),
             other => panic!("{other}"),
         };
-        let all = told[kind][0][scopes][0][all].as_array().unwrap();
+        let all = body[kind][0][scopes][0][all].as_array().unwrap();
         let named = |name: &str| all.iter().any(|it| it["name"] == name);
         if path == "/v1/metrics" {
             assert!(named("millrace_stage_duration_seconds"));

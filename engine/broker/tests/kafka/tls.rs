@@ -100,16 +100,16 @@ impl Secured {
         }
     }
 
-    fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
-        self.try_ask(version, request).unwrap()
+    fn call(&mut self, version: i16, request: impl Into<Request>) -> Response {
+        self.try_call(version, request).unwrap()
     }
 
-    fn try_ask(&mut self, version: i16, request: impl Into<Request>) -> io::Result<Response> {
-        self.ask_by(usize::MAX, version, request)
+    fn try_call(&mut self, version: i16, request: impl Into<Request>) -> io::Result<Response> {
+        self.call_in_records(usize::MAX, version, request)
     }
 
     /// Sends the request in records of `len` bytes at most.
-    fn ask_by(
+    fn call_in_records(
         &mut self,
         len: usize,
         version: i16,
@@ -142,12 +142,12 @@ impl Secured {
 
     fn log_in(&mut self, user: &str) {
         let mechanism = "PLAIN".to_owned();
-        self.ask(1, SaslHandshakeRequest { mechanism });
+        self.call(1, SaslHandshakeRequest { mechanism });
         let auth_bytes = format!("\0{user}\0{}", password_of(user)).into_bytes();
         let request = SaslAuthenticateRequest {
             auth_bytes: auth_bytes.into(),
         };
-        let Response::SaslAuthenticate(answer) = self.ask(2, request) else {
+        let Response::SaslAuthenticate(answer) = self.call(2, request) else {
             panic!("another answer");
         };
         assert_eq!((answer.error_code, answer.error_message), (0, None));
@@ -165,21 +165,21 @@ fn both_kinds_of_clients_share_the_port_and_records() {
         // The partitions belong to different shards, so the connection moves wherever it was accepted.
         let mut secured = Secured::connect(&rig, version);
         for index in 0..2 {
-            let told = metadata(secured.ask(12, MetadataRequest::default()));
+            let response = metadata(secured.call(12, MetadataRequest::default()));
             assert_eq!(
-                told.brokers[0].host, "localhost",
+                response.brokers[0].host, "localhost",
                 "by the name it has called"
             );
             for at in 0..3 {
                 let request = produce_request(-1, "t", [(index, Some(batch(&[&long])))]);
-                let stored = only(secured.ask(PRODUCE, request));
+                let stored = only(secured.call(PRODUCE, request));
                 assert_eq!(
                     (stored.error_code, stored.base_offset),
                     (0, offset * 3 + at)
                 );
             }
             let request = fetch_request("t", [(index, i64::from(offset as i32) * 3)]);
-            let found = fetched(secured.ask(FETCH, request));
+            let found = fetched(secured.call(FETCH, request));
             let found = &found.responses[0].partitions[0];
             let expected = from(offset as u64 * 3, &[&long]);
             assert_eq!(records(found)[0], expected[0]);
@@ -191,7 +191,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
 
 /// `MILLRACE_MOVES` overrides the number of connections to hand off.
 #[test]
-fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
+fn a_tls_login_persists_when_requests_and_the_connection_move() {
     const IN_FLIGHT: i64 = 20;
     let moves = std::env::var("MILLRACE_MOVES").map_or(1, |moves| moves.parse().unwrap());
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
@@ -211,7 +211,7 @@ fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
         permission_type: 3,
     };
     let creations = vec![rule];
-    admin.ask(2, CreateAclsRequest { creations });
+    admin.call(2, CreateAclsRequest { creations });
     let mut stored = [0, 0];
     let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
     for number in 0.. {
@@ -230,13 +230,13 @@ fn who_has_logged_in_by_tls_stays_so_while_requests_and_connection_move() {
             let one = only(response);
             assert_eq!((received, one.error_code, one.base_offset), (id, 0, offset));
         }
-        let found = fetched(alice.ask(FETCH, fetch_request("t", [(index, *begin)])));
+        let found = fetched(alice.call(FETCH, fetch_request("t", [(index, *begin)])));
         let found = records(&found.responses[0].partitions[0]).len();
         assert_eq!(found, IN_FLIGHT as usize);
         *begin += IN_FLIGHT;
         // The principal is still alice.
         let refused = produce_request(-1, "of-others", [(index, Some(batch(&["x"])))]);
-        let refused = only(alice.ask(PRODUCE, refused)).error_code;
+        let refused = only(alice.call(PRODUCE, refused)).error_code;
         assert_eq!(refused, ErrorCode::TopicAuthorizationFailed as i16);
         if metric(&rig, "millrace_kafka_connections_moved") >= moves {
             break;
@@ -252,22 +252,22 @@ fn records_of_any_length_make_up_frames_and_what_is_no_record_ends_its_connectio
     let long = "x".repeat(150_000);
     for (offset, len) in [150_001, 16_384, 3_600, 700].into_iter().enumerate() {
         let request = produce_request(-1, "t", [(0, Some(batch(&[&long])))]);
-        let response = secured.ask_by(len, PRODUCE, request).unwrap();
+        let response = secured.call_in_records(len, PRODUCE, request).unwrap();
         assert_eq!(only(response).base_offset, offset as i64);
     }
     let mut other = Secured::connect(&rig, &rustls::version::TLS12);
-    other.ask(12, MetadataRequest::default());
+    other.call(12, MetadataRequest::default());
     // A forged, unencrypted TLS record of 32 bytes.
     let mut forged = vec![0x17, 3, 3, 0, 32];
     forged.extend([7; 32]);
     secured.stream.sock.write_all(&forged).unwrap();
-    assert!(secured.try_ask(12, MetadataRequest::default()).is_err());
-    other.ask(12, MetadataRequest::default());
+    assert!(secured.try_call(12, MetadataRequest::default()).is_err());
+    other.call(12, MetadataRequest::default());
 }
 
 /// Some clients keep the connection open until the broker also sends `close_notify`.
 #[test]
-fn who_says_goodbye_is_answered_alone_or_behind_a_request_with_quotas_and_without() {
+fn close_notify_is_answered_alone_or_after_a_request_with_and_without_quotas() {
     let rig = Rig::start();
     for has_quotas in [false, true] {
         if has_quotas {
@@ -279,13 +279,13 @@ fn who_says_goodbye_is_answered_alone_or_behind_a_request_with_quotas_and_withou
                 Some(1e6),
             );
         }
-        for asks in [false, true] {
+        for sends_request in [false, true] {
             let mut secured = Secured::connect(&rig, &rustls::version::TLS13);
-            secured.ask(12, MetadataRequest::default());
+            secured.call(12, MetadataRequest::default());
             let StreamOwned { conn, sock } = &mut secured.stream;
             sock.set_read_timeout(Some(Duration::from_secs(30)))
                 .unwrap();
-            if asks {
+            if sends_request {
                 let (_, frame) = secured.plain.frame(12, &MetadataRequest::default().into());
                 conn.writer().write_all(&frame).unwrap();
             }
@@ -298,7 +298,7 @@ fn who_says_goodbye_is_answered_alone_or_behind_a_request_with_quotas_and_withou
             let ended = secured.stream.read_to_end(&mut Vec::new());
             assert!(
                 ended.is_ok(),
-                "quotas: {has_quotas}, a request: {asks}: {ended:?}"
+                "quotas: {has_quotas}, a request: {sends_request}: {ended:?}"
             );
         }
     }
@@ -320,7 +320,7 @@ fn an_authority_of_clients_is_exchanged_while_the_broker_runs() {
     let gets_in = |authority: &Authority| {
         let proof = Some(authority.sign("alice"));
         let mut secured = Secured::connect_as(&rig, &rustls::version::TLS13, proof);
-        secured.try_ask(12, MetadataRequest::default()).is_ok()
+        secured.try_call(12, MetadataRequest::default()).is_ok()
     };
     assert!(gets_in(&old) && !gets_in(&new));
     // The file name stays the same. A partially written file has no effect.

@@ -75,7 +75,7 @@ fn shake_hands(kafka: &mut Kafka) -> (i16, Vec<String>) {
     let request = SaslHandshakeRequest {
         mechanism: MECHANISM.to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.ask(1, request) else {
+    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
         panic!("another answer");
     };
     (answer.error_code, answer.mechanisms)
@@ -85,7 +85,7 @@ fn authenticate(kafka: &mut Kafka, message: String) -> SaslAuthenticateResponse 
     let request = SaslAuthenticateRequest {
         auth_bytes: message.into_bytes().into(),
     };
-    let Response::SaslAuthenticate(answer) = kafka.ask(2, request) else {
+    let Response::SaslAuthenticate(answer) = kafka.call(2, request) else {
         panic!("another answer");
     };
     answer
@@ -144,8 +144,8 @@ fn a_token_lets_its_user_in_for_as_long_as_it_is_good() {
     ] {
         let (mut kafka, answer) = log_in(&rig, &bad);
         assert!(!is_in(&answer), "{bad}");
-        let told = authenticate(&mut kafka, "\x01".to_owned());
-        let code = ErrorCode::from_i16(told.error_code);
+        let response = authenticate(&mut kafka, "\x01".to_owned());
+        let code = ErrorCode::from_i16(response.error_code);
         assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
         assert!(kafka.is_closed());
     }
@@ -159,11 +159,11 @@ fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let lines = BufReader::new(stream.try_clone().unwrap()).lines();
-            let asked: Vec<String> = lines
+            let request_lines: Vec<String> = lines
                 .map_while(Result::ok)
                 .take_while(|line| !line.is_empty())
                 .collect();
-            assert_eq!(asked[0], "GET /keys HTTP/1.1");
+            assert_eq!(request_lines[0], "GET /keys HTTP/1.1");
             let body = document.lock().unwrap().clone();
             let len = body.len();
             let answer =

@@ -43,7 +43,7 @@ fn add_acl(
             permission_type,
         }],
     };
-    let Response::CreateAcls(created) = admin.ask(3, request) else {
+    let Response::CreateAcls(created) = admin.call(3, request) else {
         panic!("another response");
     };
     assert_eq!(created.results[0].error_code, 0);
@@ -62,7 +62,7 @@ fn settle(kafka: &mut Kafka, member_epoch: &mut i32) -> Vec<String> {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        let Response::ConsumerGroupHeartbeat(response) = kafka.ask(1, request) else {
+        let Response::ConsumerGroupHeartbeat(response) = kafka.call(1, request) else {
             panic!("another response");
         };
         assert_eq!(response.error_code, 0, "{response:?}");
@@ -72,7 +72,7 @@ fn settle(kafka: &mut Kafka, member_epoch: &mut i32) -> Vec<String> {
         group_ids: vec!["g".to_owned()],
         ..Default::default()
     };
-    let Response::ConsumerGroupDescribe(described) = kafka.ask(0, request) else {
+    let Response::ConsumerGroupDescribe(described) = kafka.call(0, request) else {
         panic!("another response");
     };
     assert_eq!(described.groups[0].error_code, 0, "{described:?}");
@@ -124,7 +124,7 @@ fn describe(kafka: &mut Kafka) -> DescribedTransaction {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec!["till".to_owned()],
     };
-    let Response::DescribeTransactions(mut response) = kafka.ask(0, request) else {
+    let Response::DescribeTransactions(mut response) = kafka.call(0, request) else {
         panic!("another response");
     };
     response.transaction_states.remove(0)
@@ -163,7 +163,7 @@ fn one_denied_topic_keeps_all_partitions_out_of_the_transaction() {
             topics: topics.collect(),
             ..Default::default()
         };
-        let Response::AddPartitionsToTxn(response) = alice.ask(3, request) else {
+        let Response::AddPartitionsToTxn(response) = alice.call(3, request) else {
             panic!("another response");
         };
         let topics = response.results_by_topic.into_iter();

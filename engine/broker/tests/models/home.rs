@@ -49,7 +49,7 @@ impl Home {
 /// Sleeps until the bell has rung, as both runtimes do.
 pub(crate) fn await_ring(bell: &Bell) {
     while !bell.take_rung() {
-        bell.heed(|| {
+        bell.sleep_unless_rung(|| {
             wait_readable(bell.descriptor());
             bell.silence();
         });

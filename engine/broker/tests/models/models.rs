@@ -179,8 +179,8 @@ fn mesh_answers_after_a_cancelled_question() {
         });
     });
     run(async {
-        cancel(mesh.ask(ShardId(0), echo(1))).await;
-        assert_eq!(mesh.ask(ShardId(0), echo(2)).await.unwrap(), 2);
+        cancel(mesh.round_trip(ShardId(0), echo(1))).await;
+        assert_eq!(mesh.round_trip(ShardId(0), echo(2)).await.unwrap(), 2);
     });
 }
 
@@ -188,7 +188,7 @@ fn mesh_answers_after_a_cancelled_question() {
 fn mesh_reports_a_shard_that_ends() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
-    assert!(run(mesh.ask(ShardId(0), Message::Ping)).is_err());
+    assert!(run(mesh.round_trip(ShardId(0), Message::Ping)).is_err());
 }
 
 /// One shard sends two rounds and another one round. The receiver also empties the mailbox outside

@@ -105,7 +105,7 @@ fn partition(node: &Node, in_sync: usize) -> MetadataResponsePartition {
 fn produce(leader: &Node, value: &str) {
     eventually("the acknowledgement", || {
         let request = produce_request(-1, "t", [(0, Some(batch(&[value])))]);
-        (only(connect(leader).ask(9, request)).error_code == 0).then_some(())
+        (only(connect(leader).call(9, request)).error_code == 0).then_some(())
     });
 }
 
@@ -116,7 +116,7 @@ fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> Process) {
         broker.ready();
     }
     eventually("three brokers", || {
-        let response = metadata(connect(&nodes[0]).ask(12, MetadataRequest::default()));
+        let response = metadata(connect(&nodes[0]).call(12, MetadataRequest::default()));
         (response.brokers.len() == 3).then_some(())
     });
     let index = |id: i32| nodes.iter().position(|node| node.id == id).unwrap();

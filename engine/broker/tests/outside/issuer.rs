@@ -79,11 +79,11 @@ fn logs_in(broker: SocketAddr, seed: u8, audience: &str) -> bool {
 
     let mut kafka = Kafka::connect(broker);
     let mechanism = "OAUTHBEARER".to_owned();
-    let handshake = kafka.ask(1, SaslHandshakeRequest { mechanism });
+    let handshake = kafka.call(1, SaslHandshakeRequest { mechanism });
     assert!(matches!(handshake, Response::SaslHandshake(it) if it.error_code == 0));
     let message = format!("n,,\x01auth=Bearer {signed}.{signature}\x01\x01");
     let auth_bytes = message.into_bytes().into();
-    let response = kafka.ask(2, SaslAuthenticateRequest { auth_bytes });
+    let response = kafka.call(2, SaslAuthenticateRequest { auth_bytes });
     matches!(response, Response::SaslAuthenticate(it) if it.error_code == 0 && it.auth_bytes.expose().is_empty())
 }
 

@@ -107,12 +107,15 @@ impl Drop for Process {
 
 /// Retries `attempt` until it returns a value.
 pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         if let Some(done) = attempt() {
             return done;
         }
-        assert!(begun.elapsed() < TIMEOUT, "timed out waiting for: {what}");
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "timed out waiting for: {what}"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
 }

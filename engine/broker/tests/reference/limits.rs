@@ -21,14 +21,14 @@ size of all settings | replication/src/metadata/limits.rs | MAX_SETTINGS_LEN
 groups, brokers and metrics | replication/src/cluster/mod.rs | MAX_NAMED_OWNERS
 bytes of the name of such | replication/src/cluster/mod.rs | MAX_NAME_LEN
 topics that one Metadata | engine/servers/kafka/src/cluster/metadata.rs | MAX_CREATED
-partitions in one Describe | engine/servers/kafka/src/admin/cluster.rs | MAX_PARTITIONS_AN_ANSWER
+partitions in one Describe | engine/servers/kafka/src/admin/cluster.rs | MAX_PARTITIONS_PER_RESPONSE
 brokers in a cluster | replication/src/metadata/limits.rs | MAX_BROKERS
 voters of | engine/base/config/src/config/cluster.rs | MAX_VOTERS
-metadata changes waiting | engine/controller/src/asks.rs | MAX_ASKS
-size of a request in which | engine/servers/kafka/src/connection/frames.rs | LONGEST_OF_A_MEMBER
+metadata changes waiting | engine/controller/src/asks.rs | MAX_PENDING_CHANGES
+size of a request in which | engine/servers/kafka/src/connection/frames.rs | MAX_MEMBER_REQUEST_LEN
 uncompressed size of a batch in | storage/model/src/batch/parts.rs | MAX_UNCOMPRESSED_LEN
-size of any other request | engine/servers/kafka/src/connection/frames.rs | LONGEST_WITHOUT_RECORDS
-size of a request before login | engine/servers/kafka/src/connection/frames.rs | LONGEST_OF_A_STRANGER
+size of any other request | engine/servers/kafka/src/connection/frames.rs | MAX_LEN_WITHOUT_RECORDS
+size of a request before login | engine/servers/kafka/src/connection/frames.rs | MAX_UNAUTHENTICATED_LEN
 elements of an array | net/kafka/src/reader.rs | MAX_ARRAY_LEN
 requests in flight | engine/servers/kafka/src/connection/mod.rs | MAX_IN_FLIGHT
 fetch sessions of a shard | engine/servers/kafka/src/fetch/session.rs | MAX_SESSIONS

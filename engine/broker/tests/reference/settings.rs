@@ -18,7 +18,7 @@ Sizes and durations accept units, such as `64MiB` and `7d`.
 
 fn is_dynamic(name: &str) -> bool {
     catalogue::broker(name).is_some_and(|setting| {
-        setting.row.change != Change::ReadOnly && setting.row.heeded_as.is_none()
+        setting.row.change != Change::ReadOnly && setting.row.alias_of.is_none()
     })
 }
 
@@ -49,7 +49,7 @@ fn the_settings_page_is_current() {
         let default = setting
             .row
             .default
-            .filter(|_| setting.row.heeded_as.is_none());
+            .filter(|_| setting.row.alias_of.is_none());
         page += &row(&[
             &code(setting.row.name),
             &code(default.unwrap_or_default()),

@@ -16,7 +16,7 @@ use millrace_storage::disk::memory::executor::LocalTasks;
 use super::*;
 
 const HISTORIES: u64 = 150;
-const LIVES: u32 = 6;
+const INCARNATIONS: u32 = 6;
 const WRITES: usize = 12;
 
 fn directory() -> PathBuf {
@@ -31,8 +31,11 @@ pub(crate) fn passing() -> Timestamp {
     Timestamp(NOW.replace(NOW.get() + 100))
 }
 
-async fn open(disk: MemoryDisk, life: u32) -> (DiskMetadataLog<MemoryDisk>, RecoveredMetadata) {
-    DiskMetadataLog::open(disk, directory(), LeaderEpoch(life), passing)
+async fn open(
+    disk: MemoryDisk,
+    incarnation: u32,
+) -> (DiskMetadataLog<MemoryDisk>, RecoveredMetadata) {
+    DiskMetadataLog::open(disk, directory(), LeaderEpoch(incarnation), passing)
         .await
         .unwrap()
 }
@@ -134,8 +137,8 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
 /// The permitted states after a crash.
 type Possible = Rc<RefCell<Vec<Model>>>;
 
-async fn live(disk: MemoryDisk, life: u32, possible: Possible, mut random: fastrand::Rng) {
-    let (mut metadata_log, recovered) = open(disk, life).await;
+async fn live(disk: MemoryDisk, incarnation: u32, possible: Possible, mut random: fastrand::Rng) {
+    let (mut metadata_log, recovered) = open(disk, incarnation).await;
     let mut found = Model::seen(recovered);
     assert!(
         possible.borrow().contains(&found),
@@ -164,12 +167,17 @@ fn a_crash_at_any_moment_leaves_the_first_parts_of_a_write() {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut disk = MemoryDisk::new(seed);
         let possible: Possible = Rc::new(RefCell::new(vec![Model::default()]));
-        for life in 1..=LIVES {
+        for incarnation in 1..=INCARNATIONS {
             disk.crash_after(random.u64(1..250));
             let tasks = LocalTasks::new(random.u64(..));
-            let life = live(disk.clone(), life, Rc::clone(&possible), random.fork());
+            let incarnation = live(
+                disk.clone(),
+                incarnation,
+                Rc::clone(&possible),
+                random.fork(),
+            );
             // An error means that the injected crash occurred.
-            crashes += usize::from(tasks.block_on(life).is_err());
+            crashes += usize::from(tasks.block_on(incarnation).is_err());
             tasks.kill_all();
             disk = disk.crash(&mut random);
         }

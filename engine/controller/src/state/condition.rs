@@ -105,7 +105,7 @@ pub(crate) struct Monitor {
     pub(crate) full_files: FullFiles,
     pub(crate) condition: Condition,
     pub(crate) evaluate_at: Timestamp,
-    pub(crate) ask_at: Timestamp,
+    pub(crate) next_query_at: Timestamp,
     pub(crate) calls: BTreeMap<u64, BrokerId>,
     /// The last fault that the controller acknowledged, and its log index. A hung broker does not
     /// apply that entry.
@@ -133,7 +133,7 @@ impl Monitor {
             full_files: FullFiles::default(),
             condition: Condition::default(),
             evaluate_at: now,
-            ask_at: now,
+            next_query_at: now,
             calls: BTreeMap::new(),
             reported: (None, Index::ZERO),
             report_at: now,

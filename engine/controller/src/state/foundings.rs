@@ -26,9 +26,9 @@ pub(crate) enum PeerMetadata {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerState {
     pub(crate) known: PeerMetadata,
-    pub(crate) ask_at: Timestamp,
+    pub(crate) next_query_at: Timestamp,
     /// Whether it has been logged that the broker belongs to another cluster.
-    pub(crate) said: bool,
+    pub(crate) is_logged: bool,
 }
 
 /// A client's pending request to compare the metadata of all brokers.
@@ -106,8 +106,8 @@ impl Foundings {
     pub(crate) fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut PeerState {
         self.others.entry(broker).or_insert(PeerState {
             known: PeerMetadata::Absent,
-            ask_at: now,
-            said: false,
+            next_query_at: now,
+            is_logged: false,
         })
     }
 

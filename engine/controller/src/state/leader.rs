@@ -22,7 +22,7 @@ pub(crate) struct Leading {
     pub(crate) handed_over: Index,
     pub(crate) founding: bool,
     /// Whether this broker's topic defaults have been proposed as the cluster's defaults.
-    pub(crate) defaults_told: bool,
+    pub(crate) defaults_proposed: bool,
 }
 
 impl Leading {
@@ -37,7 +37,7 @@ impl Leading {
             handover_at: Timestamp(i64::MIN),
             handed_over: Index::ZERO,
             founding: false,
-            defaults_told: false,
+            defaults_proposed: false,
         }
     }
 }

@@ -21,11 +21,11 @@ pub(crate) struct LeaderDiscovery {
     /// A known leader that does not respond to calls, and the time of the first failure.
     pub(crate) unreached: Option<(BrokerId, Timestamp)>,
     /// The leader according to another broker.
-    pub(crate) told: Option<BrokerId>,
+    pub(crate) reported_leader: Option<BrokerId>,
     /// Brokers that other brokers have reported.
     pub(crate) peers: BTreeSet<BrokerId>,
     /// The outstanding query.
-    pub(crate) asking: Option<DiscoveryQuery>,
+    pub(crate) query: Option<DiscoveryQuery>,
     pub(crate) not_before: Timestamp,
     pub(crate) turn: usize,
     /// The time since which peers have named this broker as the leader.
@@ -37,9 +37,9 @@ impl LeaderDiscovery {
         Self {
             leaderless: None,
             unreached: None,
-            told: None,
+            reported_leader: None,
             peers: BTreeSet::new(),
-            asking: None,
+            query: None,
             not_before: now,
             turn: 0,
             mistaken: None,

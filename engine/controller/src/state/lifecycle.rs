@@ -31,11 +31,11 @@ pub(crate) struct Lifecycle {
     pub(crate) stop: Option<Stop>,
     /// A broker epoch that the leader reported as unregistered. An unregistered broker is no longer
     /// a quorum member, so its own metadata may never show this.
-    pub(crate) struck_off: Option<BrokerEpoch>,
+    pub(crate) unregistered: Option<BrokerEpoch>,
     /// Number of successful registrations that have not appeared in this broker's metadata.
-    pub(crate) unheard: u32,
+    pub(crate) unseen_registrations: u32,
     /// How many of the latest of those happened while the quorum leader was reaching this broker.
-    pub(crate) unheard_in_contact: u32,
+    pub(crate) unseen_in_contact: u32,
     /// The last registration error that was logged, to avoid repeating it.
     pub(crate) complaint: Option<ErrorCode>,
     /// Number of consecutive rejected registrations.
@@ -69,9 +69,9 @@ impl Lifecycle {
             beat_at: now,
             beating: None,
             stop: None,
-            struck_off: None,
-            unheard: 0,
-            unheard_in_contact: 0,
+            unregistered: None,
+            unseen_registrations: 0,
+            unseen_in_contact: 0,
             complaint: None,
             refusals: 0,
         }

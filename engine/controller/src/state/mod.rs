@@ -5,7 +5,6 @@
 //!
 //! **Invariant:** nothing here imports the core or the modules that extend it.
 
-pub(crate) mod asks;
 pub(crate) mod balancing;
 pub(crate) mod condition;
 pub(crate) mod foundings;
@@ -13,6 +12,7 @@ pub(crate) mod leader;
 pub(crate) mod leader_discovery;
 pub(crate) mod lifecycle;
 pub(crate) mod overload;
+pub(crate) mod pending_changes;
 pub(crate) mod port_probes;
 pub(crate) mod replies;
 

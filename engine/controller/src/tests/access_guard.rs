@@ -61,7 +61,7 @@ fn after_two_deletions(seed: u64, change: fn(&str, bool) -> ClusterRequest) -> W
         async move { client.request(deletion).await.err().map(|it| it.code) }
     };
     let both = futures_lite::future::zip(delete(2, "a"), delete(3, "b"));
-    let mut codes = <[_; 2]>::from(world.ask(both));
+    let mut codes = <[_; 2]>::from(world.run_to_completion(both));
     codes.sort_by_key(Option::is_some);
     assert_eq!(codes, [None, Some(ErrorCode::InvalidRequest)], "{seed}");
     world.pass(1_000);

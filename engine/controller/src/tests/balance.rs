@@ -54,9 +54,9 @@ fn a_broker_is_emptied_as_fast_as_its_replicas_are_copied() {
     let share = held(&image(&world, at), leaving);
     assert!(share >= 40, "{share} replicas are nothing to speak of");
     decommission(&world, at, leaving.0);
-    let begun = world.now();
+    let started_at = world.now();
     while held(&image(&world, at), leaving) > 0 {
-        let took = world.now() - begun;
+        let took = world.now() - started_at;
         assert!(took < 15_000, "{took} ms");
         world.pass(50);
         finish_copies(&world, at);

@@ -42,7 +42,9 @@ pub(super) fn leader(world: &World) -> BrokerId {
         let client = node.client.clone();
         (
             *id,
-            world.ask(async move { client.status().await }).unwrap(),
+            world
+                .run_to_completion(async move { client.status().await })
+                .unwrap(),
         )
     });
     let leads =
@@ -62,7 +64,7 @@ pub(super) fn request(
     request: ClusterRequest,
 ) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
-    let answer = world.ask(async move { client.request(request).await });
+    let answer = world.run_to_completion(async move { client.request(request).await });
     answer.map_err(|refusal| refusal.code)
 }
 
@@ -84,7 +86,10 @@ pub(super) fn until_all_agree(world: &World) {
         for pair in images.windows(2) {
             for change in pair[0].cluster.changes_to(&pair[1].cluster) {
                 assert!(
-                    pair[1].changes.iter().any(|told| same(told, &change)),
+                    pair[1]
+                        .changes
+                        .iter()
+                        .any(|reported| same(reported, &change)),
                     "{change:?} is not among {:?}",
                     pair[1].changes
                 );
@@ -95,13 +100,13 @@ pub(super) fn until_all_agree(world: &World) {
 
 /// Returns whether one change notification covers the subject of the other.
 fn same(
-    told: &millrace_replication::cluster::Changed,
+    reported: &millrace_replication::cluster::Changed,
     needed: &millrace_replication::cluster::Changed,
 ) -> bool {
     use millrace_replication::cluster::Changed::Partition;
-    match (told, needed) {
-        (Partition { log: told, .. }, Partition { log: needed, .. }) => told == needed,
-        _ => told == needed,
+    match (reported, needed) {
+        (Partition { log: reported, .. }, Partition { log: needed, .. }) => reported == needed,
+        _ => reported == needed,
     }
 }
 
@@ -119,7 +124,7 @@ pub(super) fn leaders(cluster: &Cluster) -> Vec<Option<BrokerId>> {
 }
 
 #[test]
-fn they_elect_and_every_broker_can_be_asked() {
+fn a_leader_is_elected_and_every_broker_accepts_changes() {
     for seed in 0..10 {
         let world = started(seed);
         for (id, at) in (1..).zip(brokers()) {
@@ -146,7 +151,7 @@ fn they_elect_and_every_broker_can_be_asked() {
 }
 
 #[test]
-fn what_a_stale_image_would_refuse_is_judged_by_the_leader() {
+fn the_leader_validates_changes_that_a_stale_image_would_refuse() {
     let world = started(1);
     let leads = leader(&world);
     let other = other_than(&world, leads);
@@ -170,7 +175,7 @@ fn catching_up_shows_the_current_topic_of_a_name() {
     let id_at = |broker| image(&world, broker).topic_named("orders").unwrap().id;
     let catch_up = || {
         let client = world.nodes[&other].client.clone();
-        world.ask(async move { client.catch_up().await.map_err(|it| it.code) })
+        world.run_to_completion(async move { client.catch_up().await.map_err(|it| it.code) })
     };
     request(&world, other, create("orders", 1, 1, 1)).unwrap();
     world.cut(other);
@@ -210,7 +215,7 @@ fn a_dead_leader_is_replaced_and_fenced() {
         );
         until_all_agree(&world);
         world.kill(dead);
-        let begun = world.now();
+        let started_at = world.now();
         let at = other_than(&world, dead);
         assert_eq!(
             request(&world, at, create("more", 2, 3, 2)),
@@ -219,7 +224,7 @@ fn a_dead_leader_is_replaced_and_fenced() {
         world.until("nothing is led by the dead", |world| {
             !leaders(&image(world, at)).contains(&Some(dead))
         });
-        let took = world.now() - begun;
+        let took = world.now() - started_at;
         assert!(took < 4_000, "{took} ms of virtual time, seed {seed}");
         assert_eq!(
             image(&world, at).broker(dead).unwrap().state,
@@ -235,10 +240,10 @@ fn a_dead_leader_is_replaced_and_fenced() {
 
 /// Returns the time until the partitions of a killed broker have new leaders. `leads` selects
 /// whether it was the quorum leader.
-fn missed_for(seed: u64, leads: bool, tells: bool) -> i64 {
+fn missed_for(seed: u64, leads: bool, reports_closed_ports: bool) -> i64 {
     let mut world = started(seed);
-    if tells {
-        world.tell_of_ports();
+    if reports_closed_ports {
+        world.report_closed_ports();
     }
     let first = leader(&world);
     let dead = if leads {
@@ -254,29 +259,30 @@ fn missed_for(seed: u64, leads: bool, tells: bool) -> i64 {
     until_all_agree(&world);
     assert!(leaders(&image(&world, at)).contains(&Some(dead)));
     world.kill(dead);
-    let begun = world.now();
+    let started_at = world.now();
     world.until("nothing is led by the dead", |world| {
         !leaders(&image(world, at)).contains(&Some(dead))
     });
-    world.now() - begun
+    world.now() - started_at
 }
 
 #[test]
 fn a_broker_whose_port_is_free_is_not_waited_for() {
     for leads in [false, true] {
         let mut silent: Vec<i64> = (0..20).map(|seed| missed_for(seed, leads, false)).collect();
-        let mut told: Vec<i64> = (0..20).map(|seed| missed_for(seed, leads, true)).collect();
+        let mut with_reports: Vec<i64> =
+            (0..20).map(|seed| missed_for(seed, leads, true)).collect();
         silent.sort_unstable();
-        told.sort_unstable();
+        with_reports.sort_unstable();
         assert!(
-            told[10] * 3 < silent[10] && told[10] < 300,
-            "virtual milliseconds, leads {leads}: told {told:?}, silent {silent:?}"
+            with_reports[10] * 3 < silent[10] && with_reports[10] < 300,
+            "virtual milliseconds, leads {leads}: told {with_reports:?}, silent {silent:?}"
         );
     }
 }
 
 #[test]
-fn who_comes_back_before_it_was_missed_gets_a_new_life() {
+fn a_broker_that_restarts_before_it_is_fenced_gets_a_new_epoch() {
     let mut world = started(5);
     let victim = other_than(&world, leader(&world));
     let former = world.nodes[&victim].image().broker_epoch;
@@ -310,7 +316,7 @@ fn a_leader_that_is_cut_off_makes_no_change_and_learns_when_the_line_heals() {
 }
 
 #[test]
-fn a_change_outlives_the_leader_that_was_asked() {
+fn a_change_outlives_the_leader_that_received_it() {
     for seed in 0..20 {
         let mut world = started(seed);
         let dies = leader(&world);
@@ -330,7 +336,7 @@ fn a_change_outlives_the_leader_that_was_asked() {
 }
 
 #[test]
-fn who_lags_behind_the_log_takes_a_snapshot_and_its_shards_miss_nothing() {
+fn a_lagging_broker_installs_a_snapshot_and_its_shards_miss_nothing() {
     let mut world = started(2);
     let late = other_than(&world, leader(&world));
     request(&world, late, create("deleted", 1, 2, 3)).unwrap();
@@ -366,7 +372,7 @@ fn who_lags_behind_the_log_takes_a_snapshot_and_its_shards_miss_nothing() {
 }
 
 #[test]
-fn who_wants_to_stop_leads_nothing_when_it_may() {
+fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
     for stops_leader in [true, false] {
         let mut world = started(3);
         let leads = leader(&world);
@@ -376,18 +382,18 @@ fn who_wants_to_stop_leads_nothing_when_it_may() {
         };
         request(&world, stops, create("orders", 1, 9, 3)).unwrap();
         until_all_agree(&world);
-        let begun = world.now();
+        let started_at = world.now();
         world.stop(stops);
-        let took = world.now() - begun;
+        let took = world.now() - started_at;
         assert!(took < 500, "{took} ms of virtual time");
         let at = other_than(&world, stops);
         // The third broker learns of the commit with the next message.
         world.pass(10);
         assert!(!leaders(&image(&world, at)).contains(&Some(stops)));
         // The quorum must not have to wait for an election.
-        let begun = world.now();
+        let started_at = world.now();
         request(&world, at, create("more", 2, 3, 2)).unwrap();
-        let took = world.now() - begun;
+        let took = world.now() - started_at;
         assert!(took < 300, "{took} ms of virtual time");
         world.start(stops);
         until_all_serve(&world);
@@ -424,7 +430,9 @@ fn a_broker_that_is_added_learns_and_serves() {
     until_all_serve(&world);
     until_all_agree(&world);
     let client = world.nodes[&added].client.clone();
-    let status = world.ask(async move { client.status().await }).unwrap();
+    let status = world
+        .run_to_completion(async move { client.status().await })
+        .unwrap();
     assert!(status.quorum.membership.learners.contains(&added));
 }
 
@@ -475,7 +483,7 @@ fn sync_all(world: &World) -> usize {
             partitions,
         };
         let client = node.client.clone();
-        let answer = world.ask(async move { client.propose(command).await });
+        let answer = world.run_to_completion(async move { client.propose(command).await });
         let Ok(CommandResult::Partitions(outcomes)) = answer else {
             panic!("{answer:?}");
         };
@@ -486,7 +494,7 @@ fn sync_all(world: &World) -> usize {
 }
 
 #[test]
-fn a_peer_that_lies_about_who_it_is_changes_nothing() {
+fn a_peer_with_a_false_identity_changes_nothing() {
     let world = started(4);
     let leads = leader(&world);
     let liar = other_than(&world, leads);
@@ -503,14 +511,14 @@ fn a_peer_that_lies_about_who_it_is_changes_nothing() {
             epoch,
         },
     ] {
-        let request = millrace_replication::cluster::PeerRequest::Ask {
-            ask: millrace_replication::cluster::Ask::Command(command),
+        let request = millrace_replication::cluster::PeerRequest::MetadataChange {
+            change: millrace_replication::cluster::MetadataChange::Command(command),
             again: false,
         };
         let client = client.clone();
         let bytes = request.to_bytes().into();
         let answer = world
-            .ask(async move { client.serve(liar, bytes).await })
+            .run_to_completion(async move { client.serve(liar, bytes).await })
             .unwrap();
         let answer = millrace_replication::cluster::PeerAnswer::from_bytes(&answer).unwrap();
         let millrace_replication::cluster::PeerAnswer::Outcome { outcome, .. } = answer else {
@@ -522,10 +530,10 @@ fn a_peer_that_lies_about_who_it_is_changes_nothing() {
         );
     }
     let garbage = vec![1, 2, 3].into();
-    let asking = client.clone();
+    let caller = client.clone();
     assert!(
         world
-            .ask(async move { asking.serve(liar, garbage).await })
+            .run_to_completion(async move { caller.serve(liar, garbage).await })
             .is_err()
     );
     client.deliver(liar, None, vec![0; 100].into());
@@ -553,7 +561,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
         let client = world.nodes[&at].client.clone();
         made += usize::from(
             world
-                .ask(async move { client.request(request).await })
+                .run_to_completion(async move { client.request(request).await })
                 .is_ok(),
         );
         if leader(&world) != full {
@@ -596,9 +604,9 @@ fn nothing_that_was_answered_is_lost() {
                 world.nodes[&at].client.clone()
             };
             let name = format!("topic-{round}");
-            let asked = name.clone();
-            let answer =
-                world.begin(async move { client.request(create(&asked, round + 1, 2, 2)).await });
+            let topic_name = name.clone();
+            let answer = world
+                .begin(async move { client.request(create(&topic_name, round + 1, 2, 2)).await });
             world.pass(random.i64(0..30));
             match random.u8(0..3) {
                 0 => world.kill(victim),
@@ -643,7 +651,7 @@ fn the_same_seed_gives_the_same_history() {
 /// Topic defaults affect leader eligibility, so the metadata and the partition leaders must agree
 /// on them. The quorum leader supplies them.
 #[test]
-fn the_defaults_of_who_leads_are_those_of_the_cluster() {
+fn the_cluster_uses_the_defaults_of_the_leader() {
     let mut world = World::new(5, COUNT);
     let default = |name: &str, value: &str| Override {
         name: name.to_owned(),

@@ -33,7 +33,7 @@ fn grown(seed: u64) -> World {
 /// Returns whether broker 1 considers each other broker's metadata to be of its own founding.
 fn compared(world: &World, at: u32) -> Vec<(u32, bool)> {
     let client = world.nodes[&BrokerId(at)].client.clone();
-    let copies = world.ask(async move { client.compare_metadata().await });
+    let copies = world.run_to_completion(async move { client.compare_metadata().await });
     let copies = copies.unwrap();
     let own = copies[0].1.unwrap().claim;
     let others = copies[1..].iter();

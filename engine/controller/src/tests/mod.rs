@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access_guard;
-mod alone;
 mod balance;
 mod cluster;
 mod foundings;
 mod isolation;
 mod limits;
+mod standalone;
 mod voters;
 mod world;

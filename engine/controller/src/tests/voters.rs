@@ -16,7 +16,9 @@ const ONE: BrokerId = BrokerId(1);
 
 fn view(world: &World, at: BrokerId) -> Option<QuorumReport> {
     let client = world.nodes[&at].client.clone();
-    world.ask(async move { client.quorum_report().await }).ok()
+    world
+        .run_to_completion(async move { client.quorum_report().await })
+        .ok()
 }
 
 fn members(view: &QuorumReport, votes: bool) -> Vec<u32> {
@@ -26,14 +28,14 @@ fn members(view: &QuorumReport, votes: bool) -> Vec<u32> {
 
 /// Advances time until this broker learns from the leader that these are the voters.
 fn until_they_vote(world: &World, at: BrokerId, voters: &[u32]) {
-    let begun = world.now();
+    let started_at = world.now();
     loop {
         let found = view(world, at);
         if found.as_ref().is_some_and(|it| members(it, true) == voters) {
             return;
         }
         assert!(
-            world.now() < begun + 60_000,
+            world.now() < started_at + 60_000,
             "{voters:?} never vote: {found:?}"
         );
         world.pass(100);
@@ -42,14 +44,14 @@ fn until_they_vote(world: &World, at: BrokerId, voters: &[u32]) {
 
 fn change(world: &World, at: BrokerId, change: VoterChange) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
-    let answer = world.ask(async move { client.change_voters(change).await });
+    let answer = world.run_to_completion(async move { client.change_voters(change).await });
     answer.map_err(|refusal| refusal.code)
 }
 
 pub(super) fn propose(world: &World, at: BrokerId, command: Command) {
     let client = world.nodes[&at].client.clone();
     world
-        .ask(async move { client.propose(command).await })
+        .run_to_completion(async move { client.propose(command).await })
         .unwrap();
 }
 
@@ -134,7 +136,7 @@ fn a_broker_of_several_does_not_start_alone() {
 }
 
 #[test]
-fn one_address_is_enough_to_join_whoever_leads() {
+fn one_address_is_enough_to_join_with_any_leader() {
     for known in 1..=4 {
         let mut world = started(u64::from(known));
         world.configure(BrokerId(4), &[1, 2, 3]);
@@ -212,7 +214,7 @@ fn a_lost_voter_is_replaced_after_a_long_time_and_comes_back_as_a_learner() {
 }
 
 #[test]
-fn who_was_removed_while_it_was_away_finds_the_others_with_an_old_list() {
+fn a_voter_removed_while_offline_finds_the_others_with_an_old_list() {
     let mut world = started(4);
     for (id, known) in [(4, 1), (5, 2), (6, 3)] {
         join(&mut world, id, &[known]);
@@ -335,7 +337,7 @@ fn a_broker_whose_journal_fails_is_fenced_and_its_partitions_go_on() {
 }
 
 #[test]
-fn a_broker_that_hears_the_leader_and_has_no_address_of_it_asks_others() {
+fn a_broker_without_the_address_of_the_leader_queries_others() {
     let world = started(1);
     let leads = leader(&world);
     let away = other_than(&world, leads);

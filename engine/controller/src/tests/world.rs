@@ -92,9 +92,9 @@ struct Network {
     /// Brokers that are isolated from all others.
     cut: RefCell<BTreeSet<BrokerId>>,
     /// Pairs in which the first broker has not yet learned the address of the second.
-    strangers: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
+    unknown_addresses: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
     /// Whether hosts report closed ports.
-    tells: Cell<bool>,
+    reports_closed_ports: Cell<bool>,
     /// The broker whose load reports arrive after their round.
     slow_reporter: Cell<Option<BrokerId>>,
 }
@@ -103,7 +103,7 @@ impl Network {
     fn reach(&self, from: BrokerId, to: BrokerId) -> Option<ControllerClient> {
         let cut = self.cut.borrow();
         let whole = !cut.contains(&from) && !cut.contains(&to);
-        let whole = whole && !self.strangers.borrow().contains(&(from, to));
+        let whole = whole && !self.unknown_addresses.borrow().contains(&(from, to));
         whole.then(|| self.running.borrow().get(&to).cloned())?
     }
 }
@@ -134,9 +134,9 @@ impl PeerTransport for Line {
     }
 
     fn meet(&self, brokers: &[PeerAddress]) {
-        let mut strangers = self.network.strangers.borrow_mut();
+        let mut unknown_addresses = self.network.unknown_addresses.borrow_mut();
         for met in brokers {
-            strangers.remove(&(self.from, met.broker));
+            unknown_addresses.remove(&(self.from, met.broker));
         }
     }
 
@@ -164,7 +164,9 @@ impl PeerTransport for Line {
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
         let network = &self.network;
         let is_cut = network.cut.borrow().contains(&broker);
-        network.tells.get() && !is_cut && !network.running.borrow().contains_key(&broker)
+        network.reports_closed_ports.get()
+            && !is_cut
+            && !network.running.borrow().contains_key(&broker)
     }
 }
 
@@ -195,7 +197,7 @@ pub(super) struct World {
     pub(super) topic_defaults: Vec<Override>,
     network: Rc<Network>,
     wire: LocalTasks,
-    lives: u32,
+    incarnations: u32,
     clean: BTreeMap<BrokerId, BrokerEpoch>,
 }
 
@@ -214,7 +216,7 @@ impl World {
             topic_defaults: Vec::new(),
             network: Rc::default(),
             wire: LocalTasks::new(seed),
-            lives: 0,
+            incarnations: 0,
             clean: BTreeMap::new(),
         }
     }
@@ -281,9 +283,9 @@ impl World {
         &mut self,
         identity: ControllerIdentity,
     ) -> Option<Result<Opened, ControllerError>> {
-        self.lives += 1;
+        self.incarnations += 1;
         let (disk, time) = (self.disks[&identity.broker].clone(), self.time.clone());
-        let epoch = LeaderEpoch(self.lives);
+        let epoch = LeaderEpoch(self.incarnations);
         let tasks = LocalTasks::new(self.random.u64(..));
         let opened = tasks.block_on(async move {
             Controller::open_on_disk(disk, &metadata(), epoch, passing, identity, time).await
@@ -319,7 +321,7 @@ impl World {
             }
             Ok(LoadReport::default())
         };
-        let (told, time) = (Rc::clone(&images), self.time.clone());
+        let (received, time) = (Rc::clone(&images), self.time.clone());
         tasks.spawn(async move {
             controller
                 .run(
@@ -327,7 +329,7 @@ impl World {
                     async |published: Published| {
                         // Shards apply an image with a delay, during which the controller continues.
                         time.sleep(Duration::from_millis(1)).await;
-                        told.borrow_mut().push(published);
+                        received.borrow_mut().push(published);
                     },
                     measure,
                 )
@@ -356,7 +358,7 @@ impl World {
     /// Shuts the broker down cleanly.
     pub(super) fn stop(&mut self, id: BrokerId) {
         let client = self.nodes[&id].client.clone();
-        self.ask(async move { client.prepare_to_stop().await });
+        self.run_to_completion(async move { client.prepare_to_stop().await });
         let broker_epoch = self.nodes[&id].image().broker_epoch;
         self.kill(id);
         self.clean
@@ -364,8 +366,8 @@ impl World {
     }
 
     /// Makes hosts report closed ports. Otherwise a stopped broker is only silent.
-    pub(super) fn tell_of_ports(&self) {
-        self.network.tells.set(true);
+    pub(super) fn report_closed_ports(&self) {
+        self.network.reports_closed_ports.set(true);
     }
 
     /// Erases the broker's data directory.
@@ -389,7 +391,10 @@ impl World {
 
     /// Hides one broker's address from another, which still receives its messages.
     pub(super) fn hide_address(&self, from: BrokerId, of: BrokerId) {
-        self.network.strangers.borrow_mut().insert((from, of));
+        self.network
+            .unknown_addresses
+            .borrow_mut()
+            .insert((from, of));
     }
 
     pub(super) fn heal(&self) {
@@ -405,8 +410,8 @@ impl World {
 
     /// Advances time until the condition holds.
     pub(super) fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let begun = self.time.0.now.get();
-        let end = begun + 30_000;
+        let started_at = self.time.0.now.get();
+        let end = started_at + 30_000;
         loop {
             let moved = self.step(end);
             if holds(self) {
@@ -424,20 +429,23 @@ impl World {
     /// Spawns a future alongside the brokers.
     pub(super) fn begin<T: 'static>(
         &self,
-        asking: impl Future<Output = T> + 'static,
+        future: impl Future<Output = T> + 'static,
     ) -> Rc<RefCell<Option<T>>> {
         let answer = Rc::new(RefCell::new(None));
         let into = Rc::clone(&answer);
         self.wire.spawn(async move {
-            let value = asking.await;
+            let value = future.await;
             *into.borrow_mut() = Some(value);
         });
         answer
     }
 
     /// Runs a future to completion alongside the brokers.
-    pub(super) fn ask<T: 'static>(&self, asking: impl Future<Output = T> + 'static) -> T {
-        let answer = self.begin(asking);
+    pub(super) fn run_to_completion<T: 'static>(
+        &self,
+        future: impl Future<Output = T> + 'static,
+    ) -> T {
+        let answer = self.begin(future);
         self.until("an answer", |_| answer.borrow().is_some());
         answer.take().unwrap()
     }

@@ -49,7 +49,7 @@ impl GroupAnswers {
     }
 
     /// Returns the group of a request that has no response yet.
-    pub(crate) fn asked(&self, ticket: Ticket) -> Option<String> {
+    pub(crate) fn pending_group(&self, ticket: Ticket) -> Option<String> {
         self.open.get(&ticket).cloned()
     }
 

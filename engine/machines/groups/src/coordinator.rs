@@ -147,7 +147,7 @@ impl Coordinator {
                 group.members.loaded(context);
             });
         }
-        self.ask_for_tick(now, effects);
+        self.request_tick(now, effects);
     }
 
     /// Handles one input.
@@ -168,7 +168,7 @@ impl Coordinator {
                 request,
             } => self.request(now, ticket, client, request, effects),
             Input::Withdrawn(ticket) => self.withdrawn(now, ticket, effects),
-            Input::Hurry(ticket) => self.hurry(now, ticket, effects),
+            Input::ReleaseHeartbeat(ticket) => self.release_heartbeat(now, ticket, effects),
             Input::Written(write) => self.answers.written(write, effects),
             Input::WriteFailed(_, code) => {
                 self.phase = Phase::Dead;
@@ -178,7 +178,7 @@ impl Coordinator {
             Input::Topics(topics) => self.topics_changed(now, topics, effects),
             Input::Tick => self.tick(now, effects),
         }
-        self.ask_for_tick(now, effects);
+        self.request_tick(now, effects);
     }
 
     /// Lists the groups, including changes that are not durable yet.
@@ -295,7 +295,7 @@ impl Coordinator {
             Request::DeleteOffsets { partitions, .. } => {
                 self.context(now, &name, effects, |group, context| {
                     match group.delete_offsets(context, partitions) {
-                        Ok(fates) => context.answer(ticket, Response::OffsetsDeleted(fates)),
+                        Ok(results) => context.answer(ticket, Response::OffsetsDeleted(results)),
                         Err(failure) => context.answer(ticket, Response::Failed(failure)),
                     }
                 });
@@ -372,8 +372,8 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         if !self.groups.contains_key(&leave.group) {
-            let fates = vec![ErrorCode::UnknownMemberId; leave.members.len()];
-            let response = Response::Left(fates);
+            let results = vec![ErrorCode::UnknownMemberId; leave.members.len()];
+            let response = Response::Left(results);
             return self.answers.answer(&leave.group, ticket, response, effects);
         }
         self.context(now, &leave.group, effects, |group, context| {
@@ -394,7 +394,7 @@ impl Coordinator {
         }
         self.context(now, &name, effects, |group, context| {
             match group.commit(context, commit) {
-                Ok(fates) => context.answer(ticket, Response::Committed(fates)),
+                Ok(results) => context.answer(ticket, Response::Committed(results)),
                 Err(failure) => context.answer(ticket, Response::Failed(failure)),
             }
         });
@@ -417,10 +417,10 @@ impl Coordinator {
         }
     }
 
-    fn hurry(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
-        if let Some(name) = self.answers.asked(ticket) {
+    fn release_heartbeat(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
+        if let Some(name) = self.answers.pending_group(ticket) {
             self.context(now, &name, effects, |group, context| {
-                group.members.hurry(context, ticket);
+                group.members.release_heartbeat(context, ticket);
             });
         }
     }
@@ -600,7 +600,7 @@ impl Coordinator {
     }
 
     /// Requests a tick at the nearest deadline, unless an earlier tick is pending.
-    fn ask_for_tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn request_tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if self.groups.is_empty() {
             self.expiry_due = None;
         } else if self.expiry_due.is_none() {
@@ -616,7 +616,7 @@ impl Coordinator {
             .chain(self.expiry_due)
             .min();
         if let Some(next) = next
-            && self.wake_at.is_none_or(|asked| next < asked)
+            && self.wake_at.is_none_or(|requested| next < requested)
         {
             self.wake_at = Some(next);
             effects.push(Effect::WakeAt(next));

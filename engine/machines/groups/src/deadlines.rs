@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_comes_in_order_and_once() {
+    fn deadlines_expire_in_order_and_once() {
         let mut deadlines = Deadlines::default();
         deadlines.set("b", Timestamp(20));
         deadlines.set("a", Timestamp(10));

@@ -28,7 +28,7 @@ pub enum Input {
     Withdrawn(Ticket),
     /// The client needs the response now. A held heartbeat is released; other requests keep
     /// waiting.
-    Hurry(Ticket),
+    ReleaseHeartbeat(Ticket),
     /// This write and all earlier ones are durable.
     Written(WriteId),
     /// This write and all later ones have failed. The coordinator fails the pending requests and

@@ -97,16 +97,16 @@ impl Group {
             let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
             Timestamp(context.now.0.saturating_add(retention_ms))
         });
-        let mut fates = Vec::with_capacity(request.offsets.len());
+        let mut results = Vec::with_capacity(request.offsets.len());
         for offset in request.offsets {
-            let fate = match offset.check(context) {
+            let result = match offset.check(context) {
                 ErrorCode::None if !self.has_room_for(context, &offset) => {
                     ErrorCode::CoordinatorNotAvailable
                 }
-                fate => fate,
+                result => result,
             };
-            fates.push(fate);
-            if fate != ErrorCode::None {
+            results.push(result);
+            if result != ErrorCode::None {
                 continue;
             }
             let mut committed = offset.committed;
@@ -131,7 +131,7 @@ impl Group {
                 value: Some(value),
             });
         }
-        Ok(fates)
+        Ok(results)
     }
 
     /// Deletes offsets of topics that no member subscribes to, and returns an error code for each.
@@ -142,13 +142,13 @@ impl Group {
     ) -> Result<Vec<ErrorCode>, Failure> {
         self.members.check_delete_offsets()?;
         let is_read = self.members.subscription();
-        let mut fates = Vec::with_capacity(partitions.len());
+        let mut results = Vec::with_capacity(partitions.len());
         for (topic, partition) in partitions {
             if is_read(&topic) {
-                fates.push(ErrorCode::GroupSubscribedToTopic);
+                results.push(ErrorCode::GroupSubscribedToTopic);
                 continue;
             }
-            fates.push(ErrorCode::None);
+            results.push(ErrorCode::None);
             if self.offsets.remove(&topic, partition) {
                 context.records.push(GroupRecord::Offset {
                     group: self.name.clone(),
@@ -158,7 +158,7 @@ impl Group {
                 });
             }
         }
-        Ok(fates)
+        Ok(results)
     }
 
     /// Deletes the group and writes tombstones for all its records.

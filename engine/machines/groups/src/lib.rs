@@ -57,8 +57,8 @@ pub use effect::{Effect, Input, LogBatch, Record, Ticket, WriteId};
 pub use millrace_model::{TopicImage, TopicsImage};
 pub use record::{GroupRecord, RecordError};
 pub use request::{
-    AlterOffsets, Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, FetchOffsets,
-    Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions, Request, SaidOffset,
+    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat,
+    FetchOffsets, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions, Request,
     SyncGroup, TransactionalCommit,
 };
 pub use response::{

@@ -112,10 +112,10 @@ impl Members {
         }
     }
 
-    pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
+    pub(crate) fn release_heartbeat(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         match self {
             Self::Streams(_) => {}
-            Self::Classic(group) => group.hurry(context, ticket),
+            Self::Classic(group) => group.release_heartbeat(context, ticket),
             // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
         }
@@ -189,8 +189,8 @@ impl Members {
         match self {
             Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => {
-                let fates = group.leave(context, &request.members);
-                context.answer(ticket, Response::Left(fates));
+                let results = group.leave(context, &request.members);
+                context.answer(ticket, Response::Left(results));
             }
             Self::Consumer(group) => {
                 let outcome = group.leave_group(&context.moment(), request);

@@ -116,11 +116,11 @@ impl Pending {
         let mut committed = Vec::new();
         for (topic, partition) in self.by_producer.remove(&producer).unwrap_or_default() {
             let line = self.line_mut(&topic, partition);
-            let Some((at, standing, value)) = line.take(producer) else {
+            let Some((at, effect, value)) = line.take(producer) else {
                 continue;
             };
             let is_ahead =
-                standing == PendingEffect::Ahead || is_planted(Planted::MarkerOverridesCommit);
+                effect == PendingEffect::Ahead || is_planted(Planted::MarkerOverridesCommit);
             let counts =
                 result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCount);
             if is_ahead && counts {
@@ -167,15 +167,15 @@ impl Pending {
 
     /// Iterates over the offsets with this standing, ordered by topic and partition, then in log
     /// order.
-    pub(crate) fn iter(&self, standing: PendingEffect) -> impl Iterator<Item = PendingOffset<'_>> {
+    pub(crate) fn iter(&self, effect: PendingEffect) -> impl Iterator<Item = PendingOffset<'_>> {
         self.partitions().flat_map(move |(topic, partition)| {
             let line = &self.by_topic[topic][&partition];
             let (overtaken, ahead) = line.staged.split_at(line.overtaken);
-            let of_standing = match standing {
+            let of_effect = match effect {
                 PendingEffect::Overtaken => overtaken,
                 PendingEffect::Ahead => ahead,
             };
-            let each = of_standing.iter().enumerate();
+            let each = of_effect.iter().enumerate();
             each.map(move |(rank, (producer, value))| PendingOffset {
                 topic,
                 partition,

@@ -148,8 +148,8 @@ pub struct Heartbeat {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
     /// Whether the response may be held. This requires that the client sends heartbeats in the
-    /// background, and that the caller sends [`crate::Input::Hurry`] when the client makes another
-    /// request.
+    /// background, and that the caller sends [`crate::Input::ReleaseHeartbeat`] when the client
+    /// makes another request.
     pub can_wait: bool,
 }
 
@@ -253,7 +253,7 @@ pub struct AlterOffsets {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The next offset to read.
-    pub offset: SaidOffset,
+    pub offset: ClientOffset,
     /// Leader epoch of the last record that was read.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Client-defined metadata.
@@ -264,9 +264,9 @@ pub struct CommittedOffset {
 /// KafkaJS relies on this: it commits -1 for the end of the log and -2 for the start, and reads
 /// them back when it resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SaidOffset(pub i64);
+pub struct ClientOffset(pub i64);
 
-impl SaidOffset {
+impl ClientOffset {
     /// Returns the offset, or `None` if it is negative.
     #[must_use]
     pub fn offset(self) -> Option<Offset> {
@@ -274,14 +274,14 @@ impl SaidOffset {
     }
 }
 
-impl From<Offset> for SaidOffset {
+impl From<Offset> for ClientOffset {
     /// Saturates at `i64::MAX`, because offsets have 63 bits.
     fn from(offset: Offset) -> Self {
         Self(i64::try_from(offset.0).unwrap_or(i64::MAX))
     }
 }
 
-impl fmt::Display for SaidOffset {
+impl fmt::Display for ClientOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

@@ -50,7 +50,7 @@ pub(crate) fn most_bytes_of_member(
 mod tests {
     use super::*;
     use crate::record::{ClassicGroupValue, ClassicMemberValue, OffsetValue};
-    use crate::{AlterOffsets, CommittedOffset, GroupRecord, SaidOffset};
+    use crate::{AlterOffsets, ClientOffset, CommittedOffset, GroupRecord};
     use millrace_model::{BatchBuilder, BatchSpec, LeaderEpoch, Timestamp};
 
     fn batch_len(records: &[GroupRecord]) -> usize {
@@ -73,12 +73,12 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_takes_no_more_than_was_said() {
+    fn a_commit_fits_its_estimated_size() {
         let offset = |partition| AlterOffsets {
             topic: "a-topic".to_owned(),
             partition,
             committed: CommittedOffset {
-                offset: SaidOffset(i64::MAX),
+                offset: ClientOffset(i64::MAX),
                 leader_epoch: Some(LeaderEpoch(7)),
                 metadata: "words".to_owned(),
             },
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_takes_no_more_than_was_said() {
+    fn a_group_fits_its_estimated_size() {
         let client = Client {
             id: "a-client".to_owned(),
             host: "/127.0.0.1".to_owned(),

@@ -55,7 +55,7 @@ struct Reader {
     /// Whether the client revokes partitions slowly.
     is_slow: bool,
     /// Whether the client must send a full heartbeat, because it may have missed a response.
-    must_say_all: bool,
+    needs_full_heartbeat: bool,
     /// Whether a classic member must rejoin.
     must_join: bool,
 }
@@ -69,7 +69,7 @@ struct World {
     now: Timestamp,
     drawn: u8,
     clients: BTreeMap<usize, Reader>,
-    born: usize,
+    created: usize,
     /// Whether the history has ended. Slow members then never revoke and are eventually fenced.
     is_over: bool,
 }
@@ -88,7 +88,7 @@ impl World {
             now: Timestamp(0),
             drawn: 0,
             clients: BTreeMap::new(),
-            born: 0,
+            created: 0,
             is_over: false,
         };
         world.set_topic("orders", 5);
@@ -122,7 +122,7 @@ impl World {
             83..88 => self.any(|world, at| {
                 let (topics, regex) = world.subscription();
                 let client = world.clients.get_mut(&at).unwrap();
-                client.must_say_all = true;
+                client.needs_full_heartbeat = true;
                 client.must_join = true;
                 client.regex = regex.filter(|_| client.speaks == Speaks::Consumer);
                 client.topics = topics;
@@ -202,7 +202,7 @@ impl World {
     }
 
     fn birth(&mut self) {
-        self.born += 1;
+        self.created += 1;
         let (topics, regex) = self.subscription();
         let speaks = match self.rng.u8(0..3) {
             0 => Speaks::Classic,
@@ -216,7 +216,7 @@ impl World {
         let client = Reader {
             id: match speaks {
                 Speaks::Classic => String::new(),
-                Speaks::Consumer => format!("m{}", self.born),
+                Speaks::Consumer => format!("m{}", self.created),
             },
             speaks,
             instance: Some(instance).filter(|_| !taken && self.rng.bool()),
@@ -226,10 +226,10 @@ impl World {
             reads: Partitions::new(),
             assigned: Partitions::new(),
             is_slow: self.rng.u8(0..5) == 0,
-            must_say_all: false,
+            needs_full_heartbeat: false,
             must_join: true,
         };
-        self.clients.insert(self.born, client);
+        self.clients.insert(self.created, client);
     }
 
     fn subscription(&mut self) -> (Vec<String>, Option<String>) {
@@ -252,25 +252,25 @@ impl World {
     }
 
     /// Sends one request from a client. The response may be lost.
-    fn beat(&mut self, at: usize, heard: bool) {
+    fn beat(&mut self, at: usize, is_delivered: bool) {
         let client = self.clients.get_mut(&at).unwrap();
         if !client.is_slow || (!self.is_over && self.rng.u8(0..20) == 0) {
             client.reads = client.reads.intersection(&client.assigned);
         }
         match client.speaks {
-            Speaks::Consumer => self.beat_consumer(at, heard),
-            Speaks::Classic => self.beat_classic(at, heard),
+            Speaks::Consumer => self.beat_consumer(at, is_delivered),
+            Speaks::Classic => self.beat_classic(at, is_delivered),
         }
     }
 
-    fn beat_consumer(&mut self, at: usize, heard: bool) {
+    fn beat_consumer(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
-        let all = client.epoch.is_none() || client.must_say_all;
+        let all = client.epoch.is_none() || client.needs_full_heartbeat;
         let owned = match client.epoch {
             None => Vec::new(),
             Some(_) => client.reads.to_list(),
         };
-        let says_owned = all || self.rng.bool();
+        let sends_owned = all || self.rng.bool();
         let request = ConsumerHeartbeat {
             group: "g".to_owned(),
             member: client.id.clone(),
@@ -281,14 +281,14 @@ impl World {
             subscribed_topics: all.then(|| client.topics.clone()),
             subscribed_regex: all.then(|| client.regex.clone().unwrap_or_default()),
             assignor: None,
-            owned: says_owned.then_some(owned),
+            owned: sends_owned.then_some(owned),
             rights: None,
         };
         let answer = self
-            .ask(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
+            .call(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
         let client = self.clients.get_mut(&at).unwrap();
-        if !heard {
-            client.must_say_all = true;
+        if !is_delivered {
+            client.needs_full_heartbeat = true;
             return;
         }
         match answer {
@@ -297,7 +297,7 @@ impl World {
                 assignment,
                 ..
             }) => {
-                client.must_say_all = false;
+                client.needs_full_heartbeat = false;
                 client.epoch = Some(member_epoch);
                 if let Some(assignment) = assignment {
                     client.assigned = Partitions::from_list(&assignment);
@@ -312,10 +312,10 @@ impl World {
         }
     }
 
-    fn beat_classic(&mut self, at: usize, heard: bool) {
+    fn beat_classic(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
         if client.must_join || client.epoch.is_none() {
-            self.join_classic(at, heard);
+            self.join_classic(at, is_delivered);
             return;
         }
         let request = Heartbeat {
@@ -326,16 +326,16 @@ impl World {
             can_wait: true,
         };
         let answer =
-            self.ask(|group, moment| unrecorded(group.heartbeat_classic(moment, &request)));
+            self.call(|group, moment| unrecorded(group.heartbeat_classic(moment, &request)));
         let client = self.clients.get_mut(&at).unwrap();
         match answer {
-            Err(failure) if heard => client.lose(&failure, at),
+            Err(failure) if is_delivered => client.lose(&failure, at),
             _ => {}
         }
     }
 
     /// Joins, and syncs at once.
-    fn join_classic(&mut self, at: usize, heard: bool) {
+    fn join_classic(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
         let named = client.reads.by_topic().filter_map(|(topic, partitions)| {
             Some((
@@ -361,12 +361,12 @@ impl World {
             can_skip_assignment: true,
             reason: None,
         };
-        self.born += 1;
-        let fresh = format!("c{}", self.born);
-        let answer =
-            self.ask(|group, moment| group.join_classic(moment, &Client::default(), &join, &fresh));
+        self.created += 1;
+        let fresh = format!("c{}", self.created);
+        let answer = self
+            .call(|group, moment| group.join_classic(moment, &Client::default(), &join, &fresh));
         let client = self.clients.get_mut(&at).unwrap();
-        if !heard {
+        if !is_delivered {
             return;
         }
         let joined = match answer {
@@ -386,7 +386,7 @@ impl World {
             protocol_name: joined.protocol_name,
             assignments: Vec::new(),
         };
-        let answer = self.ask(|group, moment| unrecorded(group.sync_classic(moment, &sync)));
+        let answer = self.call(|group, moment| unrecorded(group.sync_classic(moment, &sync)));
         let assignment = answer.map(|response| match response {
             Response::Synced { assignment, .. } => self.parse(&assignment),
             other => panic!("{other:?}"),
@@ -438,7 +438,7 @@ impl World {
             rights: None,
         };
         let _ = self
-            .ask(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
+            .call(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
     }
 
     fn set_topic(&mut self, name: &str, partitions: u32) {
@@ -501,7 +501,7 @@ impl World {
         });
     }
 
-    fn ask(
+    fn call(
         &mut self,
         request: impl FnOnce(&mut ConsumerGroup, &Moment<'_>) -> Result<Outcome, Failure>,
     ) -> Result<Response, Failure> {

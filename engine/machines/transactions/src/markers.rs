@@ -79,7 +79,7 @@ impl Markers {
             .map(Some)
             .chain(std::iter::repeat(None));
         for ((topic, partition), code) in partitions.iter().zip(codes) {
-            match code.map(judge) {
+            match code.map(classify) {
                 Some(Verdict::Done) => answered.done.insert(topic, partition),
                 Some(Verdict::GiveUp(code)) => {
                     answered.given_up = Some(code);
@@ -201,7 +201,7 @@ enum Verdict {
     GiveUp(ErrorCode),
 }
 
-fn judge(code: ErrorCode) -> Verdict {
+fn classify(code: ErrorCode) -> Verdict {
     match code {
         ErrorCode::None
         | ErrorCode::UnsupportedVersion

@@ -57,7 +57,7 @@ pub(crate) struct ProducerIds {
     next: i64,
     left: u32,
     is_wanted: bool,
-    is_asked: bool,
+    is_requested: bool,
 }
 
 impl ProducerIds {
@@ -77,7 +77,7 @@ impl ProducerIds {
 
     /// Installs a new block. The rest of the old block is discarded, because ids are plentiful.
     pub(crate) const fn refill(&mut self, first: ProducerId, count: u32) {
-        self.is_asked = false;
+        self.is_requested = false;
         if count > 0 {
             (self.next, self.left) = (first.0, count);
         }
@@ -91,9 +91,9 @@ impl ProducerIds {
     }
 
     /// Requests a refill if one is needed and none is pending.
-    pub(crate) fn ask(&mut self, effects: &mut Vec<Effect>) {
-        if self.is_wanted && !self.is_asked {
-            (self.is_wanted, self.is_asked) = (false, true);
+    pub(crate) fn request_refill(&mut self, effects: &mut Vec<Effect>) {
+        if self.is_wanted && !self.is_requested {
+            (self.is_wanted, self.is_requested) = (false, true);
             effects.push(Effect::AllocateProducerIds);
         }
     }

@@ -247,7 +247,7 @@ mod tests {
     use millrace_model::{BatchBuilder, BatchSpec};
 
     #[test]
-    fn a_record_takes_no_more_than_was_said() {
+    fn a_record_fits_its_estimated_size() {
         let partitions: Partitions = (0..300)
             .map(|at| (format!("topic-{}", at % 40), at * 1_000_000))
             .collect();

@@ -27,7 +27,7 @@ pub(crate) struct Timers {
     not_before: Option<Timestamp>,
     expiry: Option<Timestamp>,
     /// The time of the requested tick, if it is still pending.
-    asked: Option<Timestamp>,
+    requested_tick: Option<Timestamp>,
 }
 
 impl Timers {
@@ -39,7 +39,7 @@ impl Timers {
 
     /// Handles a tick. Returns whether to scan for timeouts and whether to scan for expired ids.
     pub(crate) fn tick(&mut self, now: Timestamp) -> (bool, bool) {
-        self.asked.take_if(|at| *at <= now);
+        self.requested_tick.take_if(|at| *at <= now);
         let timeouts = self.timeouts.take_if(|at| *at <= now).is_some();
         if timeouts {
             self.not_before = Some(after(now, SCAN_INTERVAL_MS));
@@ -50,7 +50,7 @@ impl Timers {
 
     /// Requests a tick at the earliest of the timeout scan, the expiry check and `others`. The
     /// expiry check is scheduled only while there are ids.
-    pub(crate) fn ask(
+    pub(crate) fn request_tick(
         &mut self,
         now: Timestamp,
         has_ids: bool,
@@ -67,9 +67,9 @@ impl Timers {
         let own = [self.timeouts, self.expiry];
         let next = own.into_iter().chain(others).flatten().min();
         if let Some(next) = next
-            && self.asked.is_none_or(|asked| next < asked)
+            && self.requested_tick.is_none_or(|requested| next < requested)
         {
-            self.asked = Some(next);
+            self.requested_tick = Some(next);
             effects.push(Effect::WakeAt(next));
         }
     }

@@ -90,7 +90,7 @@ fn run(shell: &mut Shell, words: &[&str]) {
         }
         ["withdraw", ticket] => shell.give(Input::Withdrawn(Ticket(number(ticket)))),
         [verb, words @ ..] => {
-            shell.ask(request(verb, words));
+            shell.submit(request(verb, words));
         }
         [] => panic!("a time without a command"),
     }
@@ -107,12 +107,12 @@ fn request(verb: &str, words: &[&str]) -> Request {
             Request::Init(InitProducer {
                 transactional_id: Some((*id).to_owned()),
                 timeout_ms: value("timeout").unwrap_or("60000").parse().unwrap(),
-                producer: given.map_or(Producer::NONE, |given| who(given)),
+                producer: given.map_or(Producer::NONE, |given| parse_producer(given)),
             })
         }
         ("add" | "verify", [id, by, partitions @ ..]) => {
             let partitions: Vec<(&str, u32)> = partitions.iter().map(|it| partition(it)).collect();
-            let request = join(id, who(by), &partitions);
+            let request = join(id, parse_producer(by), &partitions);
             match verb {
                 "add" => Request::Add(request),
                 _ => Request::Verify(request),
@@ -127,7 +127,7 @@ fn request(verb: &str, words: &[&str]) -> Request {
                 "tv1" => Flow::Tv1,
                 _ => Flow::Tv2,
             };
-            end(id, who(by), outcome, flow)
+            end(id, parse_producer(by), outcome, flow)
         }
         ("list", _) => {
             let states = value("states").unwrap_or_default().split(',');
@@ -170,7 +170,7 @@ fn error(code: &str) -> ErrorCode {
     ErrorCode::from_i16(code.parse().unwrap())
 }
 
-fn who(text: &str) -> Producer {
+fn parse_producer(text: &str) -> Producer {
     let (id, epoch) = text.split_once('/').unwrap();
     producer(id.parse().unwrap(), epoch.parse().unwrap())
 }

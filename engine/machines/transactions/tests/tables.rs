@@ -129,7 +129,7 @@ fn repeated_ends_in_the_tv2_flow() {
 }
 
 #[test]
-fn ends_of_who_is_not_the_producer() {
+fn end_requests_from_another_producer() {
     for flow in [Flow::Tv1, Flow::Tv2] {
         let (mut shell, now) = at(TransactionState::Ongoing, flow);
         for (by, expected) in [
@@ -157,7 +157,7 @@ fn a_repeated_end_is_answered_once_a_record_behind_it_is_durable() {
         let (mut shell, next) = at(TransactionState::CompleteCommit, flow);
         let last = producer(next.id.0, next.epoch.0 - i16::from(flow == Flow::Tv2));
         shell.holds_writes = true;
-        let ticket = shell.ask(end(ID, last, Outcome::Commit, flow));
+        let ticket = shell.submit(end(ID, last, Outcome::Commit, flow));
         assert!(!shell.answers.contains_key(&ticket));
         let write = shell.in_flight[0].0;
         shell.written(write);
@@ -188,7 +188,7 @@ fn init_as(id: Option<&str>, timeout_ms: i32, producer: Producer) -> Request {
 }
 
 #[test]
-fn producers_that_are_refused_whatever_is_known() {
+fn producers_that_are_refused_in_every_state() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     for half in [producer(-1, 3), producer(4_000, -1)] {
         let answer = shell.call(init(ID, half));
@@ -242,7 +242,7 @@ fn producers_wait_for_what_is_pending() {
     }
     let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
     shell.holds_writes = true;
-    shell.ask(init(ID, now));
+    shell.submit(init(ID, now));
     assert_eq!(code(&shell.call(init(ID, now))), CONCURRENT);
     assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
 }
@@ -331,7 +331,7 @@ fn producers_that_begin_in_vain_use_up_no_epochs() {
     shell.call(Request::Add(join(ID, now, &[("t", 0)])));
     shell.holds_writes = true;
     for _ in 0..10 {
-        shell.ask(init(ID, Producer::NONE));
+        shell.submit(init(ID, Producer::NONE));
         let (write, _) = shell.in_flight[0];
         shell.give(Input::WriteFailed(write, ErrorCode::NotEnoughReplicas));
         shell.fail_over();
@@ -434,9 +434,9 @@ fn codes_by_version() {
         ),
     ];
     for (answer, produce, offsets) in rows {
-        let told = |api, version| code_for(api, version, answer) as i16;
-        assert_eq!([10, 11, 12].map(|it| told(Api::Produce, it)), produce);
-        let commit = [1, 3, 4, 5].map(|it| told(Api::TxnOffsetCommit, it));
+        let code_of = |api, version| code_for(api, version, answer) as i16;
+        assert_eq!([10, 11, 12].map(|it| code_of(Api::Produce, it)), produce);
+        let commit = [1, 3, 4, 5].map(|it| code_of(Api::TxnOffsetCommit, it));
         assert_eq!(commit, offsets);
     }
 }

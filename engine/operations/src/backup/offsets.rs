@@ -20,7 +20,7 @@ use super::{
 use crate::cluster_queries::{ClusterQueries, ClusterQuery};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::groups::backup::{self, CoordinatorPosition, GroupBackup};
-use crate::coordinator::groups::share::peer::{PeerRequest, PeerStart, ask_coordinator};
+use crate::coordinator::groups::share::peer::{PeerRequest, PeerStart, call_coordinator};
 use crate::operations::Caller;
 
 /// Offsets per commit, which fit in one batch with 4 KiB of metadata each.
@@ -209,7 +209,7 @@ async fn rewind(shard: &Rc<Shard>, group: &str, plan: &TopicPlan) -> Result<(), 
     let attempt = async || {
         let logs = heads::logs(plan.id, plan.topic.partitions);
         let starts = logs.map(|log| (log.into(), PeerStart::Earliest)).collect();
-        match ask_coordinator(shard, group, PeerRequest::Reset(starts)).await {
+        match call_coordinator(shard, group, PeerRequest::Reset(starts)).await {
             // The coordinator keeps the change until the unavailable partitions return.
             Err(it) if it.code == ErrorCode::RequestTimedOut && plan.unreadable_heads() > 0 => {
                 Ok(())
@@ -230,7 +230,7 @@ async fn commit(
         broker if broker == shard.broker() => backup::import(shard, part.clone()).await,
         broker => {
             queries
-                .ask(&caller, broker, &ClusterQuery::RestoreOffsets(part.clone()))
+                .call(&caller, broker, &ClusterQuery::RestoreOffsets(part.clone()))
                 .await
         }
     };

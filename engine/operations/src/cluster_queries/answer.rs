@@ -44,31 +44,33 @@ pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refu
     if path == shared_store::PATH {
         return Some(shared_store::answer(shard).await);
     }
-    let Some(asked) = path.strip_prefix(PATH) else {
+    let Some(envelope) = path.strip_prefix(PATH) else {
         return share::answer(shard, path).await;
     };
-    let asked: QueryEnvelope<ClusterQuery> = match parse(asked.to_owned()).await {
-        Ok(asked) => asked,
+    let envelope: QueryEnvelope<ClusterQuery> = match parse(envelope.to_owned()).await {
+        Ok(envelope) => envelope,
         // The query is from a later release.
         Err(error) => {
             let message = format!("this broker does not support the query: {error}");
             return Some(Err(Refusal::new(ErrorCode::InvalidRequest, message)));
         }
     };
-    let user = asked.user.and_then(|user| user.parse::<Principal>().ok());
+    let user = envelope
+        .user
+        .and_then(|user| user.parse::<Principal>().ok());
     let rules = shard.access().rules();
     let caller = Caller {
-        who: user
+        identity: user
             .as_ref()
             .map_or(CallerIdentity::Anonymous, CallerIdentity::User),
         client_id: None,
-        address: asked.address,
+        address: envelope.address,
         protocol: Protocol::Http,
         listener: LISTENER,
         rights: rules.as_deref().map(Rights::of),
         audit: shard.audit(),
     };
-    let text = match respond(shard, &caller, asked.question).await {
+    let text = match respond(shard, &caller, envelope.question).await {
         Ok(text) => text,
         Err(Refusal { code, message }) => encoded(&QueryResult::<()>::Refused {
             code: code as i16,
@@ -90,36 +92,36 @@ async fn respond(
     question: ClusterQuery,
 ) -> Result<String, Refusal> {
     match question {
-        ClusterQuery::Broker => told(about(shard).await?),
+        ClusterQuery::Broker => to_json(about(shard).await?),
         ClusterQuery::Topics => {
             let topics = topics(shard).await?;
-            beside(topics.len(), move || told(topics)).await
+            beside(topics.len(), move || to_json(topics)).await
         }
         ClusterQuery::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
             let found = figures::of_open(shard, logs.collect()).await?.into_iter();
             let found = found.map(|(log, figures)| (Partition::from(log), figures));
-            told(found.collect::<Vec<_>>())
+            to_json(found.collect::<Vec<_>>())
         }
         ClusterQuery::Groups => {
             let all = progress::all(shard, caller).await?;
             let places: usize = all.iter().map(|it| it.places.len()).sum();
-            beside(all.len() + places, move || told(with_few_places(all))).await
+            beside(all.len() + places, move || to_json(with_few_places(all))).await
         }
-        ClusterQuery::LagHistory => told(super::lag::samples(shard, caller).await?),
+        ClusterQuery::LagHistory => to_json(super::lag::samples(shard, caller).await?),
         ClusterQuery::Group(group) => {
             let group = progress::one(shard, caller, &group).await?;
-            beside(group.places.len() + group.size, move || told(group)).await
+            beside(group.places.len() + group.size, move || to_json(group)).await
         }
         ClusterQuery::Ends(mut places) => {
             progress::find_ends(shard, places.iter_mut()).await;
-            beside(places.len(), move || told(places)).await
+            beside(places.len(), move || to_json(places)).await
         }
         ClusterQuery::PartitionEnds(partition) => {
-            told(browse::ends(shard, caller, partition.into()).await?)
+            to_json(browse::ends(shard, caller, partition.into()).await?)
         }
         ClusterQuery::Read(partition, wanted) => {
-            told(browse::read(shard, caller, partition.into(), wanted).await?)
+            to_json(browse::read(shard, caller, partition.into(), wanted).await?)
         }
         ClusterQuery::Value {
             partition,
@@ -130,7 +132,7 @@ async fn respond(
             let whole = value.as_ref().map(bytes::Bytes::len);
             let value = value.unwrap_or_default();
             let part = from.min(value.len())..from.saturating_add(PART).min(value.len());
-            told(Part {
+            to_json(Part {
                 whole,
                 bytes: BASE64_STANDARD.encode(&value[part]),
             })
@@ -144,54 +146,54 @@ async fn respond(
                 Ok(found) => Ok(found.map(|found| found.offset.0)),
                 Err(Refusal { code, message }) => Err((code as i16, message)),
             });
-            told(found.collect::<Vec<OffsetResult>>())
+            to_json(found.collect::<Vec<OffsetResult>>())
         }
         ClusterQuery::Timeline(partitions, at) => {
             let logs = partitions.into_iter().map(LogId::from).collect();
-            told(timeline::of(shard, caller, logs, times(&at)).await)
+            to_json(timeline::of(shard, caller, logs, times(&at)).await)
         }
-        ClusterQuery::Changes => told(shard.audit().lately()),
+        ClusterQuery::Changes => to_json(shard.audit().recent_changes()),
         ClusterQuery::Commit(group, offsets) => {
             let codes = progress::set_offsets(shard, caller, group, offsets).await?;
-            told(codes.iter().map(|code| *code as i16).collect::<Vec<_>>())
+            to_json(codes.iter().map(|code| *code as i16).collect::<Vec<_>>())
         }
         ClusterQuery::Transactions(producers) => {
-            told(open_transactions::list(shard, caller, &producers).await?)
+            to_json(open_transactions::list(shard, caller, &producers).await?)
         }
         ClusterQuery::Delays(topic) => {
             let all = delays::list(shard, &as_broker(shard), topic.as_deref()).await?;
-            beside(all.len(), move || told(all)).await
+            beside(all.len(), move || to_json(all)).await
         }
         ClusterQuery::StoredRecords(partition, from) => {
             let page = stored_records::read(shard, partition.into(), from).await?;
-            millrace_runtime::blocking(move || told(page)).await
+            millrace_runtime::blocking(move || to_json(page)).await
         }
-        ClusterQuery::Append(partition, batch) => told(
+        ClusterQuery::Append(partition, batch) => to_json(
             produce::produce_batch(shard, &as_broker(shard), partition.into(), batch.0.into())
                 .await?
                 .0,
         ),
         ClusterQuery::RedriveProgress { group, topic } => {
-            told(load_progress(shard, &group, &topic).await?)
+            to_json(load_progress(shard, &group, &topic).await?)
         }
-        ClusterQuery::Redrive(request) => told(redrive::run(shard, request).await?),
-        ClusterQuery::RestoreOffsets(group) => told(backup::import(shard, group).await?),
-        ClusterQuery::Settings => told(broker_settings::describe(shard, caller).await?),
-        ClusterQuery::Disk => told(disk::describe(shard, caller).await?),
-        ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
+        ClusterQuery::Redrive(request) => to_json(redrive::run(shard, request).await?),
+        ClusterQuery::RestoreOffsets(group) => to_json(backup::import(shard, group).await?),
+        ClusterQuery::Settings => to_json(broker_settings::describe(shard, caller).await?),
+        ClusterQuery::Disk => to_json(disk::describe(shard, caller).await?),
+        ClusterQuery::DeleteGroup(group) => to_json(progress::delete(shard, caller, group).await?),
         ClusterQuery::Produce(partition, record) => {
             let Offset(offset) = produce::produce(shard, caller, partition.into(), &record).await?;
-            told(offset)
+            to_json(offset)
         }
     }
 }
 
-fn told(answer: impl Serialize) -> Result<String, Refusal> {
+fn to_json(answer: impl Serialize) -> Result<String, Refusal> {
     Ok(encoded(&QueryResult::Answer(answer)))
 }
 
-fn encoded(told: &QueryResult<impl Serialize>) -> String {
-    serde_json::to_string(told).expect("all map keys are strings")
+fn encoded(query_result: &QueryResult<impl Serialize>) -> String {
+    serde_json::to_string(query_result).expect("all map keys are strings")
 }
 
 /// Returns this broker's status.
@@ -211,7 +213,7 @@ pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
         out_bytes: traffic.out_bytes,
         out_records: traffic.out_records,
         acknowledged: traffic.acknowledged,
-        troubles: observe::troubles(shard).await?,
+        troubles: observe::problems(shard).await?,
         storage: health.storage.clone(),
         health,
         set_aside: observe::SetAside::collect(shard, &|_| true).await?,

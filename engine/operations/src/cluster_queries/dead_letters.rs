@@ -70,10 +70,10 @@ impl ClusterQueries {
                     group: group.to_owned(),
                     topic: topic.clone(),
                 };
-                self.ask(caller, broker, &query).await?
+                self.call(caller, broker, &query).await?
             }
         };
-        let (logs, begun) = (self.logs(&topic), millrace_runtime::now());
+        let (logs, started_at) = (self.logs(&topic), millrace_runtime::now());
         let (mut partition, Offset(mut offset)) = from.unwrap_or((0, Offset::ZERO));
         let mut letters = Vec::new();
         while let Some(log) = logs.get(partition as usize) {
@@ -93,7 +93,7 @@ impl ClusterQueries {
                 true => (partition, page.next),
                 false => (partition + 1, 0),
             };
-            if millrace_runtime::elapsed(begun) > REQUEST_TIME {
+            if millrace_runtime::elapsed(started_at) > REQUEST_TIME {
                 break;
             }
         }
@@ -156,7 +156,7 @@ impl ClusterQueries {
             None => stored_records::read(&self.shard, log, from).await,
             Some(leader) => {
                 let query = ClusterQuery::StoredRecords(log.into(), from);
-                self.ask(&as_broker(&self.shard), leader, &query).await
+                self.call(&as_broker(&self.shard), leader, &query).await
             }
         }
     }
@@ -202,7 +202,7 @@ pub(super) async fn load_progress(
         partitions: None,
         require_stable: false,
     });
-    let offsets = match groups::ask(shard, &as_broker(shard), fetch).await {
+    let offsets = match groups::call(shard, &as_broker(shard), fetch).await {
         Response::Offsets(offsets) => offsets.into_iter().filter(|it| it.topic == topic),
         other => return Err(refusal(other)),
     };
@@ -256,7 +256,7 @@ pub(super) async fn store_progress(
             committed,
         }],
     });
-    match groups::ask(shard, &as_broker(shard), commit).await {
+    match groups::call(shard, &as_broker(shard), commit).await {
         Response::Committed(codes) => match codes.into_iter().find(|it| *it != ErrorCode::None) {
             Some(code) => Err(Refusal::new(
                 code,

@@ -49,7 +49,7 @@ impl ClusterQueries {
         let own = delays::list(&self.shard, caller, topic).await?;
         let query = ClusterQuery::Delays(topic.map(str::to_owned));
         let (others, failed) = self
-            .ask_all::<Vec<PartitionDelays>>(caller, self.others(), &query)
+            .call_all::<Vec<PartitionDelays>>(caller, self.others(), &query)
             .await;
         for partition in others.into_iter().flat_map(|(_, it)| it).chain(own) {
             if let Some(total) = totals.get_mut(&partition.topic) {

@@ -22,16 +22,21 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
     ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Refusal> {
-        let (coordinators, mut unheard) = self.coordinators();
+        let (coordinators, mut failed_brokers) = self.coordinators();
         let mut all = progress::all(&self.shard, caller).await?;
-        let heard = self
-            .ask_all(caller, coordinators, &ClusterQuery::Groups)
+        let responses = self
+            .call_all(caller, coordinators, &ClusterQuery::Groups)
             .await;
-        all.extend(heard.0.into_iter().flat_map(|(_, told): (_, Vec<_>)| told));
-        unheard.extend(heard.1);
+        all.extend(
+            responses
+                .0
+                .into_iter()
+                .flat_map(|(_, response): (_, Vec<_>)| response),
+        );
+        failed_brokers.extend(responses.1);
         let places = all.iter_mut().flat_map(|reading| &mut reading.places);
-        unheard.extend(self.find_other_ends(caller, places).await);
-        Ok((all, unheard))
+        failed_brokers.extend(self.find_other_ends(caller, places).await);
+        Ok((all, failed_brokers))
     }
 
     /// Returns one group, its coordinator, and the brokers that did not report the end offsets of
@@ -49,12 +54,12 @@ impl ClusterQueries {
             true => progress::one(&self.shard, caller, group).await?,
             false => {
                 let question = ClusterQuery::Group(group.to_owned());
-                self.ask(caller, coordinator, &question).await?
+                self.call(caller, coordinator, &question).await?
             }
         };
-        let unheard = self.find_other_ends(caller, reading.places.iter_mut());
-        let unheard = unheard.await;
-        Ok((reading, coordinator, unheard))
+        let failed_brokers = self.find_other_ends(caller, reading.places.iter_mut());
+        let failed_brokers = failed_brokers.await;
+        Ok((reading, coordinator, failed_brokers))
     }
 
     /// Sets the offsets of an empty group. Returns one error code per offset, in order.
@@ -72,7 +77,7 @@ impl ClusterQueries {
             return progress::set_offsets(&self.shard, caller, group, offsets).await;
         }
         let question = ClusterQuery::Commit(group, offsets);
-        let codes: Vec<i16> = self.ask(caller, coordinator, &question).await?;
+        let codes: Vec<i16> = self.call(caller, coordinator, &question).await?;
         Ok(codes.into_iter().map(ErrorCode::from_i16).collect())
     }
 
@@ -90,7 +95,7 @@ impl ClusterQueries {
             true => progress::delete(&self.shard, caller, group.to_owned()).await,
             false => {
                 let question = ClusterQuery::DeleteGroup(group.to_owned());
-                self.ask(caller, coordinator, &question).await
+                self.call(caller, coordinator, &question).await
             }
         }
     }
@@ -135,7 +140,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         places: impl Iterator<Item = &'a mut PartitionProgress>,
     ) -> Vec<FailedBroker> {
-        let (mut here, mut asked) = (
+        let (mut here, mut by_broker) = (
             Vec::new(),
             HashMap::<_, Vec<&mut PartitionProgress>>::default(),
         );
@@ -145,27 +150,28 @@ impl ClusterQueries {
             let log = progress::log_of(&self.shard, place);
             match log.map(|log| self.holder(log)) {
                 Some(Ok(None)) => here.push(place),
-                Some(Ok(Some(broker))) => asked.entry(broker).or_default().push(place),
+                Some(Ok(Some(broker))) => by_broker.entry(broker).or_default().push(place),
                 _ => {}
             }
         }
         if !here.is_empty() {
             progress::find_ends(&self.shard, here.into_iter()).await;
         }
-        let questions = asked.iter().map(|(broker, places)| {
+        let questions = by_broker.iter().map(|(broker, places)| {
             let places = places.iter().map(|place| PartitionProgress::clone(place));
             (*broker, ClusterQuery::Ends(places.collect()))
         });
         let questions: Vec<_> = questions.collect();
-        let (heard, unheard) = self
-            .ask_each::<Vec<PartitionProgress>>(caller, questions)
+        let (responses, failed_brokers) = self
+            .call_each::<Vec<PartitionProgress>>(caller, questions)
             .await;
-        for (broker, told) in heard {
-            let places = asked.get_mut(&broker).into_iter().flatten();
-            for (place, told) in places.zip(told) {
-                (place.end, place.next_at, place.log) = (told.end, told.next_at, told.log);
+        for (broker, response) in responses {
+            let places = by_broker.get_mut(&broker).into_iter().flatten();
+            for (place, response) in places.zip(response) {
+                (place.end, place.next_at, place.log) =
+                    (response.end, response.next_at, response.log);
             }
         }
-        unheard
+        failed_brokers
     }
 }

@@ -105,8 +105,8 @@ impl ClusterQueries {
         caller: &Caller<'_>,
     ) -> Result<(LagSamples, Vec<FailedBroker>), Refusal> {
         let mut all = samples(&self.shard, caller).await?;
-        let asked = self.ask_all::<LagSamples>(caller, self.others(), &ClusterQuery::LagHistory);
-        let (responses, failed) = asked.await;
+        let pending = self.call_all::<LagSamples>(caller, self.others(), &ClusterQuery::LagHistory);
+        let (responses, failed) = pending.await;
         let mut pace = self.shard.pace();
         // A group has one coordinator at a time, so its samples are not added.
         for (group, samples) in responses.into_iter().flat_map(|(_, groups)| groups) {
@@ -166,7 +166,7 @@ impl ClusterQueries {
                 if let Some(leader) = leader {
                     let query =
                         ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());
-                    let found = self.ask::<Vec<(Partition, Figures)>>(&caller, leader, &query);
+                    let found = self.call::<Vec<(Partition, Figures)>>(&caller, leader, &query);
                     let found = found.await.into_iter().flatten();
                     ends.extend(
                         found.map(|(log, it)| (LogId::from(log), it.log_start..it.high_watermark)),

@@ -119,37 +119,37 @@ impl ClusterQueries {
     }
 
     /// Sends the same query to several brokers.
-    pub async fn ask_all<A: DeserializeOwned + Send + 'static>(
+    pub async fn call_all<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         brokers: Vec<BrokerId>,
         question: &ClusterQuery,
     ) -> Responses<A> {
-        self.ask_each(caller, brokers.into_iter().map(|it| (it, question.clone())))
+        self.call_each(caller, brokers.into_iter().map(|it| (it, question.clone())))
             .await
     }
 
     /// Sends each broker its own query.
-    pub(crate) async fn ask_each<A: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn call_each<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         questions: impl IntoIterator<Item = (BrokerId, ClusterQuery)>,
     ) -> Responses<A> {
-        let asked = questions.into_iter().map(|(broker, question)| async move {
-            (broker, self.ask(caller, broker, &question).await)
+        let calls = questions.into_iter().map(|(broker, question)| async move {
+            (broker, self.call(caller, broker, &question).await)
         });
-        let (mut heard, mut unheard) = (Vec::new(), Vec::new());
-        for (broker, told) in join::all(asked, AT_A_TIME).await {
-            match told {
-                Ok(told) => heard.push((broker, told)),
-                Err(refusal) => unheard.push(FailedBroker {
+        let (mut responses, mut failed_brokers) = (Vec::new(), Vec::new());
+        for (broker, response) in join::all(calls, AT_A_TIME).await {
+            match response {
+                Ok(response) => responses.push((broker, response)),
+                Err(refusal) => failed_brokers.push(FailedBroker {
                     broker,
                     is_away: is_away(refusal.code),
                     why: refusal.message,
                 }),
             }
         }
-        (heard, unheard)
+        (responses, failed_brokers)
     }
 
     /// Sends a query to another broker.
@@ -157,27 +157,27 @@ impl ClusterQueries {
     /// # Errors
     /// The broker's own error; `BROKER_NOT_AVAILABLE` or `REQUEST_TIMED_OUT` if it does not
     /// respond; `UNSUPPORTED_VERSION` if its release does not support the query.
-    pub async fn ask<A: DeserializeOwned + Send + 'static>(
+    pub async fn call<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         broker: BrokerId,
         question: &ClusterQuery,
     ) -> Result<A, Refusal> {
         self.check_there(broker)?;
-        let asked = QueryEnvelope {
-            user: match caller.who {
+        let envelope = QueryEnvelope {
+            user: match caller.identity {
                 CallerIdentity::User(user) => Some(user.as_str().to_owned()),
                 CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
             },
             address: caller.address,
             question,
         };
-        let asked = serde_json::to_string(&asked).expect("all map keys are strings");
+        let envelope = serde_json::to_string(&envelope).expect("all map keys are strings");
         let timeout = match question.is_quick() {
             true => QUICK,
             false => READ_TIMEOUT,
         };
-        let path = format!("{PATH}{asked}");
+        let path = format!("{PATH}{envelope}");
         match self.send(broker, &Request::Observe { path }, timeout).await {
             Ok(Response::Text(text)) => match parse(text).await {
                 Ok(QueryResult::Answer(answer)) => Ok(answer),
@@ -194,7 +194,7 @@ impl ClusterQueries {
     /// Reads a broker's status at a path that all releases support.
     ///
     /// # Errors
-    /// The same as [`ClusterQueries::ask`].
+    /// The same as [`ClusterQueries::call`].
     pub async fn observed(
         self: &Rc<Self>,
         broker: BrokerId,
@@ -239,7 +239,7 @@ impl ClusterQueries {
             Err(Refusal::new(ErrorCode::BrokerNotAvailable, message))
         };
         let answer = match or(reached, too_far).await {
-            Ok(()) => or(peers.ask(broker, ShardId(0), request), late).await,
+            Ok(()) => or(peers.call(broker, ShardId(0), request), late).await,
             Err(refusal) => Err(refusal),
         };
         if let Err(why) = &answer

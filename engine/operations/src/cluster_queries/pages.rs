@@ -20,21 +20,21 @@ use crate::observe::{
 };
 
 impl ClusterQueries {
-    /// Renders any diagnostic page. `asked` is a path with an optional query. The caller must be
+    /// Renders any diagnostic page. `target` is a path with an optional query. The caller must be
     /// allowed to describe the cluster.
     pub async fn page(
         self: &Rc<Self>,
-        asked: &str,
+        target: &str,
         may_describe: TopicFilter<'_>,
     ) -> Result<Page, PageError> {
         // Boxing keeps the futures of all other requests small.
-        match asked.split_once('?').unwrap_or((asked, "")) {
+        match target.split_once('?').unwrap_or((target, "")) {
             ("/hist", query) => Box::pin(self.report::<HistReport>(query, may_describe)).await,
             ("/slow", query) => Box::pin(self.report::<SlowReport>(query, may_describe)).await,
             ("/history", query) => {
                 Box::pin(self.report::<HistoryReport>(query, may_describe)).await
             }
-            _ => observe::answer_for(&self.shard, asked, may_describe).await,
+            _ => observe::answer_for(&self.shard, target, may_describe).await,
         }
     }
 

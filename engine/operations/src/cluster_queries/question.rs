@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_latency::{Counts, TroubleEntry, TroublesDocument};
+use millrace_latency::{Counts, ProblemEntry, ProblemsDocument};
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
 use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
@@ -149,19 +149,19 @@ pub struct AboutBroker {
     pub out_bytes: u64,
     pub out_records: u64,
     pub acknowledged: Counts,
-    pub troubles: Vec<TroubleEntry>,
+    pub troubles: Vec<ProblemEntry>,
     /// The problems of its directories, stores and uploads.
     pub storage: Vec<String>,
     /// The part of `/troubles` that names no topic. Earlier releases do not send it.
-    pub health: TroublesDocument,
+    pub health: ProblemsDocument,
     pub set_aside: SetAside,
 }
 
 impl AboutBroker {
     /// Returns the broker's `/troubles`, with up to `limit` partitions that the caller may describe.
-    pub fn report(&self, may_describe: TopicFilter<'_>, limit: usize) -> TroublesDocument {
+    pub fn report(&self, may_describe: TopicFilter<'_>, limit: usize) -> ProblemsDocument {
         let visible = self.troubles.iter().filter(|it| may_describe(&it.topic));
-        TroublesDocument {
+        ProblemsDocument {
             storage: self.storage.clone(),
             set_aside: self.set_aside.messages(may_describe),
             total: self.troubles.len() as u64,

@@ -34,7 +34,7 @@ impl ClusterQueries {
             None => browse::read(&self.shard, caller, log, wanted).await,
             Some(broker) => {
                 let question = ClusterQuery::Read(log.into(), wanted);
-                self.ask(caller, broker, &question).await
+                self.call(caller, broker, &question).await
             }
         }
     }
@@ -45,7 +45,7 @@ impl ClusterQueries {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {
                 let question = ClusterQuery::PartitionEnds(log.into());
-                self.ask(caller, broker, &question).await
+                self.call(caller, broker, &question).await
             }
         }
     }
@@ -68,7 +68,7 @@ impl ClusterQueries {
             offset,
             from,
         };
-        let part: Part = self.ask(caller, broker, &question).await?;
+        let part: Part = self.call(caller, broker, &question).await?;
         let bytes = BASE64_STANDARD.decode(part.bytes);
         let bytes = bytes.map_err(|_| self.older(broker))?;
         Ok(part.whole.map(|whole| (Bytes::from(bytes), whole)))
@@ -91,13 +91,17 @@ impl ClusterQueries {
         let mut found = figures::of_open(&self.shard, here).await?;
         let questions = elsewhere.into_iter();
         let questions = questions.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
-        let (heard, unheard) = self
-            .ask_each::<Vec<(Partition, Figures)>>(caller, questions)
+        let (responses, failed_brokers) = self
+            .call_each::<Vec<(Partition, Figures)>>(caller, questions)
             .await;
-        for (_, told) in heard {
-            found.extend(told.into_iter().map(|(log, figures)| (log.into(), figures)));
+        for (_, response) in responses {
+            found.extend(
+                response
+                    .into_iter()
+                    .map(|(log, figures)| (log.into(), figures)),
+            );
         }
-        Ok((found, unheard))
+        Ok((found, failed_brokers))
     }
 
     /// Looks up offsets on the partitions' leaders. A result is `None` if no record matches.
@@ -161,7 +165,7 @@ impl ClusterQueries {
         let questions = questions.map(|(log, position)| (log.into(), position));
         let question = ClusterQuery::Find(questions.collect());
         match self
-            .ask::<Vec<OffsetResult>>(caller, leader, &question)
+            .call::<Vec<OffsetResult>>(caller, leader, &question)
             .await
         {
             Ok(answers) => {
@@ -186,7 +190,7 @@ impl ClusterQueries {
             None => produce::produce(&self.shard, caller, log, record).await,
             Some(leader) => {
                 let question = ClusterQuery::Produce(log.into(), record.clone());
-                self.ask(caller, leader, &question).await.map(Offset)
+                self.call(caller, leader, &question).await.map(Offset)
             }
         }
     }
@@ -212,8 +216,8 @@ impl ClusterQueries {
         let questions = elsewhere.into_iter();
         let questions =
             questions.map(|(broker, logs)| (broker, ClusterQuery::Timeline(logs, at.to_vec())));
-        let (heard, unheard) = self.ask_each::<Vec<Vec<u64>>>(caller, questions).await;
-        all.extend(heard.into_iter().flat_map(|(_, told)| told));
-        (all, unheard)
+        let (responses, failed_brokers) = self.call_each::<Vec<Vec<u64>>>(caller, questions).await;
+        all.extend(responses.into_iter().flat_map(|(_, response)| response));
+        (all, failed_brokers)
     }
 }

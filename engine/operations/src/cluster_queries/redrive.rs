@@ -123,7 +123,7 @@ impl ClusterQueries {
         } = match self.redrive_coordinator(&redrive.group).await? {
             None => run(&self.shard, redrive).await?,
             Some(broker) => {
-                self.ask(caller, broker, &ClusterQuery::Redrive(redrive))
+                self.call(caller, broker, &ClusterQuery::Redrive(redrive))
                     .await?
             }
         };
@@ -447,7 +447,7 @@ impl RedriveRun {
                 .map(|it| it.0),
             Some(leader) => {
                 self.cluster
-                    .ask(
+                    .call(
                         &caller,
                         leader,
                         &ClusterQuery::Append(log.into(), Base64(batch)),

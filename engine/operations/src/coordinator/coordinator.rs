@@ -138,12 +138,12 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Sends a request to the machine. Dropping the future withdraws the request.
-    pub(super) fn ask(self: &Rc<Self>, request: impl FnOnce(Ticket) -> M::Input) -> Awaited<M> {
-        self.ask_in_transaction(None, request)
+    pub(super) fn call(self: &Rc<Self>, request: impl FnOnce(Ticket) -> M::Input) -> Awaited<M> {
+        self.call_in_transaction(None, request)
     }
 
-    /// Like `ask`, for a request that may open a transaction in the log under this guard.
-    pub(super) fn ask_in_transaction(
+    /// Like `call`, for a request that may open a transaction in the log under this guard.
+    pub(super) fn call_in_transaction(
         self: &Rc<Self>,
         guard: Option<Guard>,
         request: impl FnOnce(Ticket) -> M::Input,
@@ -166,7 +166,7 @@ impl<M: Machine> Coordinator<M> {
     pub(super) fn withdraw(self: &Rc<Self>, ticket: Ticket) {
         let waited = self.waiting.borrow_mut().remove(&ticket);
         if waited.is_some() {
-            self.feed(M::hear(ShellEvent::Withdrawn(ticket)));
+            self.feed(M::to_input(ShellEvent::Withdrawn(ticket)));
         }
     }
 
@@ -183,7 +183,7 @@ impl<M: Machine> Coordinator<M> {
         };
         let now = shard.coordinators::<M>().now();
         match self.deadline_timer.rang(now) {
-            TimerEvent::Due => self.feed(M::hear(ShellEvent::Tick)),
+            TimerEvent::Due => self.feed(M::to_input(ShellEvent::Tick)),
             TimerEvent::Early(due) => self.deadline_timer.set(due, now, self),
             TimerEvent::ForNothing => {}
         }
@@ -215,8 +215,8 @@ impl<M: Machine> Coordinator<M> {
 
     /// Performs one step. Returns `false` if nothing can be done now.
     fn step(self: &Rc<Self>, shard: &Rc<Shard>) -> bool {
-        if let Some(fate) = self.coordinator_log.next_result() {
-            self.learn(shard, fate);
+        if let Some(result) = self.coordinator_log.next_result() {
+            self.learn(shard, result);
             return true;
         }
         let is_due = self.checkpoints.is_due(self.coordinator_log.bytes());
@@ -241,13 +241,13 @@ impl<M: Machine> Coordinator<M> {
         true
     }
 
-    fn learn(self: &Rc<Self>, shard: &Rc<Shard>, fate: WriteResult) {
-        match (fate.purpose, fate.result) {
-            (Purpose::Machine(write), _) => self.handle(shard, M::hear(fate.news(write))),
+    fn learn(self: &Rc<Self>, shard: &Rc<Shard>, result: WriteResult) {
+        match (result.purpose, result.result) {
+            (Purpose::Machine(write), _) => self.handle(shard, M::to_input(result.to_event(write))),
             (Purpose::Checkpoint, Ok(())) => self.checkpoints.part_is_durable(),
             (Purpose::Checkpoint, Err(_)) => {}
         }
-        match fate.result {
+        match result.result {
             Ok(()) => self.advance_log_start(shard),
             Err(code) => self.end(shard, code),
         }

@@ -30,7 +30,7 @@ impl DeadlineTimer {
         &self,
         due: Timestamp,
         now: Timestamp,
-        whom: &Rc<Coordinator<M>>,
+        owner: &Rc<Coordinator<M>>,
     ) {
         self.due.set(Some(due));
         let soon_enough = matches!(&*self.running.borrow(), Some((until, _)) if *until <= due);
@@ -40,10 +40,10 @@ impl DeadlineTimer {
         let wait = u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0);
         // Sleep at least 1 ms, so that other tasks run before an overdue deadline is handled.
         let wait = wait.clamp(1, LONGEST_SLEEP_MS);
-        let whom: Weak<_> = Rc::downgrade(whom);
+        let owner: Weak<_> = Rc::downgrade(owner);
         let task = async move {
             sleep(Duration::from_millis(wait)).await;
-            if let Some(coordinator) = whom.upgrade() {
+            if let Some(coordinator) = owner.upgrade() {
                 coordinator.deadline_passed();
             }
         };

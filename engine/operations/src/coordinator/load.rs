@@ -7,7 +7,7 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offset,
     TransactionMarker,
 };
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
 use millrace_shard::clock;
@@ -60,7 +60,7 @@ pub(super) async fn load<M: Machine>(
     let mut machine = M::new(shard, epoch);
     begin_epoch(&partition);
     all_committed(&partition).await?;
-    let told = replay(&partition, &mut machine).await?;
+    let stats = replay(&partition, &mut machine).await?;
     let mut effects = Vec::new();
     // Nothing is awaited from here on, so no metadata change can be missed.
     let now = shard.coordinators::<M>().now();
@@ -68,8 +68,8 @@ pub(super) async fn load<M: Machine>(
     machine.loaded(shard, now, &mut effects);
     let metrics = shard.metrics();
     metrics.count(M::COUNTERS.loads);
-    metrics.add(M::COUNTERS.records_replayed, told.records);
-    let (records, bytes) = (told.records, told.bytes);
+    metrics.add(M::COUNTERS.records_replayed, stats.records);
+    let (records, bytes) = (stats.records, stats.bytes);
     let (what, took) = (M::WHAT, millrace_runtime::elapsed(began));
     millrace_log::info!(
         partition = partition.name(),
@@ -112,7 +112,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
         memory: None,
         growth: None,
         reception: Reception::default(),
-        whole: now,
+        received_at: now,
         turn: now,
         completion: Rc::new(IgnoreResult),
         place: LaneSlot(0),
@@ -145,9 +145,9 @@ async fn replay(
     machine: &mut impl Machine,
 ) -> Result<ReplayStats, Refusal> {
     let (log, seed) = (partition.log(), partition.id().checksum_seed());
-    let mut told = ReplayStats::default();
+    let mut stats = ReplayStats::default();
     let mut scratch = Decompressor::new();
-    let mut stint = Stint::default();
+    let mut time_slice = TimeSlice::default();
     let mut next = log.log_start();
     while next < log.readable_end() {
         let runs = log.read(next, READ_LEN, log.readable_end()).await;
@@ -158,15 +158,15 @@ async fn replay(
                 let frame = Frame::check_stored(bytes, seed)
                     .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
                 bytes = &bytes[frame.len()..];
-                told.bytes += frame.len() as u64;
+                stats.bytes += frame.len() as u64;
                 let records = replay_frame(&frame, next, machine, &mut scratch);
-                told.records += records.map_err(|why| unreadable(&frame, &why))?;
-                stint.go_on().await;
+                stats.records += records.map_err(|why| unreadable(&frame, &why))?;
+                time_slice.go_on().await;
             }
             next = run.next;
         }
     }
-    Ok(told)
+    Ok(stats)
 }
 
 /// Replays the records of a frame starting at `from`, and returns their number.
@@ -181,8 +181,8 @@ fn replay_frame(
     if attributes.is_control() {
         // Other control records do not end a transaction.
         if let Some(marker) = TransactionMarker::of(&batch) {
-            let told = machine.replay(&Replayed::Marker(&marker));
-            told.map_err(|error| error.to_string())?;
+            let result = machine.replay(&Replayed::Marker(&marker));
+            result.map_err(|error| error.to_string())?;
         }
         return Ok(0);
     }
@@ -194,13 +194,13 @@ fn replay_frame(
     for record in records.map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         if let Some(key) = record.key.filter(|_| record.offset >= from) {
-            let told = machine.replay(&Replayed::Record {
+            let result = machine.replay(&Replayed::Record {
                 key,
                 value: record.value,
                 timestamp: record.timestamp,
                 producer,
             });
-            told.map_err(|error| error.to_string())?;
+            result.map_err(|error| error.to_string())?;
             replayed += 1;
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct WriteResult {
 
 impl WriteResult {
     /// Converts the result to an input for the machine.
-    pub(super) fn news(self, write: WriteId) -> ShellEvent {
+    pub(super) fn to_event(self, write: WriteId) -> ShellEvent {
         match self.result {
             Ok(()) => ShellEvent::Written(write),
             // Clients see every log error as an unavailable coordinator.
@@ -140,14 +140,14 @@ impl CoordinatorLog {
             }
             LogBatch::Marker(marker, flow) => BatchInput::Marker(marker, *flow),
         };
-        let begun = millrace_runtime::now();
+        let started_at = millrace_runtime::now();
         let produced = ProducedBatch {
             sent,
             memory: None,
             growth: None,
             reception: Reception::default(),
-            whole: begun,
-            turn: begun,
+            received_at: started_at,
+            turn: started_at,
             completion: Rc::clone(completion),
             place,
             acks: Acks::All,

@@ -65,7 +65,7 @@ pub trait Machine: Sized + 'static {
     fn snapshot(&self) -> Vec<LogBatch>;
 
     /// Converts a generic event to this machine's input.
-    fn hear(news: ShellEvent) -> Self::Input;
+    fn to_input(event: ShellEvent) -> Self::Input;
 
     /// Converts an effect to the shell's representation.
     fn sort(effect: Self::Effect) -> Effect<Self>;

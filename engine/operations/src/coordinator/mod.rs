@@ -88,7 +88,7 @@ pub struct Coordinators<M: Machine> {
     all_found: Signal<()>,
     shared: M::Shared,
     /// The origin of the coordinators' clock, which starts at wall-clock time and never jumps.
-    born: (Timestamp, Instant),
+    clock_origin: (Timestamp, Instant),
 }
 
 enum Slot<M: Machine> {
@@ -115,7 +115,7 @@ impl<M: Machine> Default for Coordinators<M> {
             changed: Notice::default(),
             all_found: Signal::default(),
             shared: M::Shared::default(),
-            born: (clock::timestamp(), millrace_runtime::now()),
+            clock_origin: (clock::timestamp(), millrace_runtime::now()),
         }
     }
 }
@@ -161,7 +161,7 @@ impl<M: Machine> Coordinators<M> {
     /// Returns the coordinators' time in milliseconds since the Unix epoch. It is monotonic, so a
     /// change of the wall clock expires no members or transactions.
     fn now(&self) -> Timestamp {
-        let (start, since) = self.born;
+        let (start, since) = self.clock_origin;
         let passed = millrace_runtime::elapsed(since).saturating_add(clock::ahead());
         let passed = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
         Timestamp(start.0.saturating_add_unsigned(passed))

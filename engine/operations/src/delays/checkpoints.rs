@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 use millrace_delays::{Checkpoint, Page, SortedSpill};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Offset};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::clock;
@@ -98,12 +98,12 @@ impl Checkpoints {
         let Some(mut spill) = of_memory.or_else(|| begin(self.log_bytes)) else {
             return Ok(());
         };
-        let (sources, mut stint) = (spill.sources().to_vec(), Stint::default());
+        let (sources, mut time_slice) = (spill.sources().to_vec(), TimeSlice::default());
         for offset in sources.iter().flat_map(|run| run.page.0..run.end.0) {
             if let Some(page) = reading::page(&mover.stored.partition, Offset(offset)).await? {
                 spill.add(page);
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         let spill = blocking(move || spill.sort(PAGE_BYTES)).await;
         let first_page = mover.stored.end();
@@ -177,15 +177,15 @@ async fn until(mover: &Mover, is_done: impl Fn() -> bool) {
 /// Appends a spill's pages. It does not wait for followers, because a slow one would then block the
 /// spills of other partitions.
 async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Refusal> {
-    let mut stint = Stint::default();
+    let mut time_slice = TimeSlice::default();
     for page in spill.pages() {
         stored
             .append(batch(Page::KEY, &page, spill.codec())?)
             .await?;
         if stored.partition.log().pending_bytes() >= WRITE_BYTES {
-            stint.awaiting(stored.written()).await?;
+            time_slice.awaiting(stored.written()).await?;
         }
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
     stored.written().await
 }

@@ -11,7 +11,7 @@ use millrace_delays::{Checkpoint, Delivery, Limits, Schedule, WaitingRecord};
 use millrace_model::{
     BatchSpec, Companion, Compression, CompressionType, LeaderEpoch, LogId, Offset, Timestamp,
 };
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::metrics::{Counter, ShardMetrics};
@@ -122,7 +122,7 @@ impl Mover {
     /// Delivers records until a log fails or the leadership ends.
     pub(super) async fn run(&self, shard: &Shard) -> Result<Infallible, Refusal> {
         let (movers, metrics) = (shard.service::<Movers>(), shard.metrics());
-        let (mut in_flight, mut stint) = (VecDeque::new(), Stint::default());
+        let (mut in_flight, mut time_slice) = (VecDeque::new(), TimeSlice::default());
         loop {
             let changed = or(self.waiting.changed(), self.wake.notified());
             let has_pages = self.read_pages().await?;
@@ -131,8 +131,8 @@ impl Mover {
             self.report();
             movers.reclaim_memory();
             match has_pages || has_delivered || has_input {
-                true => stint.go_on().await,
-                false => stint.awaiting(or(changed, self.deadline())).await,
+                true => time_slice.go_on().await,
+                false => time_slice.awaiting(or(changed, self.deadline())).await,
             }
         }
     }
@@ -146,7 +146,7 @@ impl Mover {
                 continue;
             }
             sleep(BLOCKED_PAUSE).await;
-            let (mut next, mut stint) = (stable, Stint::default());
+            let (mut next, mut time_slice) = (stable, TimeSlice::default());
             while self.waiting.stable_end() == stable {
                 let (end, known) = (self.waiting.readable_end(), self.blocked_due.get());
                 if next >= end || known.is_some_and(|due| due <= clock::timestamp()) {
@@ -164,7 +164,7 @@ impl Mover {
                     .map(|it| it.key().due.max(input.appended));
                 self.blocked_due.set(due.chain(known).min());
                 next = input.end;
-                stint.go_on().await;
+                time_slice.go_on().await;
             }
             self.blocked_due.set(None);
         }

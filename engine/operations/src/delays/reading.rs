@@ -5,7 +5,7 @@ use std::ops::Range;
 use millrace_delays::{Checkpoint, Cursor, Delivery, Input, Page, WaitingRecord};
 use millrace_model::batch::{CompressionError, FILTER_LIMIT};
 use millrace_model::{BatchError, Decompressor, Frame, LeaderEpoch, Offset, Record, RecordBatch};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 use millrace_shard::partition::{Access, Partition};
@@ -115,7 +115,8 @@ async fn find_last<T: Send + 'static, E: ToString>(
     floor: Offset,
     select: impl Fn(&Record<'_>) -> Result<Option<T>, E> + Copy + Send + 'static,
 ) -> Result<Option<(T, LeaderEpoch)>, Refusal> {
-    let (log, mut scratch, mut stint) = (partition.log(), Decompressor::new(), Stint::default());
+    let (log, mut scratch, mut time_slice) =
+        (partition.log(), Decompressor::new(), TimeSlice::default());
     let mut end = log.readable_end();
     while end > floor
         && let Some(block) = partition
@@ -139,7 +140,7 @@ async fn find_last<T: Send + 'static, E: ToString>(
             if let Some(found) = decode(frame, &mut scratch, select).await?.pop() {
                 return Ok(Some((found, frame.header().leader_epoch)));
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         end = block;
     }

@@ -38,7 +38,7 @@ pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
     let here = async |shard: Rc<Shard>| {
         let services = shard.services().iter();
         services
-            .flat_map(|service| service.told_by_clients())
+            .flat_map(|service| service.pushed_client_metrics())
             .collect::<Vec<_>>()
     };
     for of_one in shard.on_all(here).await {

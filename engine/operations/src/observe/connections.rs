@@ -31,12 +31,12 @@ const WATCHED: Duration = Duration::from_secs(1);
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?.min(MAX_LIMIT);
-    let asked = shards(shard, query.value("shard"))?;
-    let (before, begun) = (gather(shard, &asked).await?, millrace_runtime::now());
+    let requested = shards(shard, query.value("shard"))?;
+    let (before, started_at) = (gather(shard, &requested).await?, millrace_runtime::now());
     sleep(WATCHED).await;
     let (now, seconds) = (
-        gather(shard, &asked).await?,
-        millrace_runtime::elapsed(begun).as_secs_f64(),
+        gather(shard, &requested).await?,
+        millrace_runtime::elapsed(started_at).as_secs_f64(),
     );
     let items = before.len() + now.len();
     let show = move || {
@@ -51,10 +51,10 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 
 pub(super) async fn gather(
     shard: &Rc<Shard>,
-    asked: &[ShardId],
+    requested: &[ShardId],
 ) -> Result<Vec<Connected>, Refusal> {
     let mut all = Vec::new();
-    for owner in asked {
+    for owner in requested {
         let here = async |shard: Rc<Shard>| {
             let mut here = Vec::new();
             for service in shard.services().iter() {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_what_passed_between_two_looks() {
+    fn a_rate_is_the_difference_between_two_samples() {
         let before = vec![connected(1, 1_000_000), connected(2, 100), connected(3, 5)];
         let now = vec![
             connected(1, 1_000_000),
@@ -127,10 +127,10 @@ mod tests {
         ];
         let document = document(before, now, 2.0, 2);
         assert_eq!((document.total, document.connections.len()), (3, 2));
-        let told = document.connections.iter();
-        let told: Vec<_> = told
+        let entries = document.connections.iter();
+        let entries: Vec<_> = entries
             .map(|it| (it.bytes_in, it.bytes_in_per_second))
             .collect();
-        assert_eq!(told, [(2_100, 1_000.0), (500, 250.0)]);
+        assert_eq!(entries, [(2_100, 1_000.0), (500, 250.0)]);
     }
 }

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_latency::{CertificateExpiry, RepairCounts, TroubleEntry, TroublesDocument, VERSION};
-use millrace_net::Stint;
+use millrace_latency::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts, VERSION};
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
@@ -79,7 +79,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
 }
 
 /// Returns the content of `/readyz`: the readiness, followed by the unhealthy partitions.
-pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument {
+pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument {
     let limit = match is_verbose {
         true => DEFAULT_LIMIT,
         false => NAMED,
@@ -88,8 +88,8 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument 
         sleep(ANSWER_TIMEOUT).await;
         Ok(Vec::new())
     };
-    let troubles = or(troubles(shard), too_long).await;
-    with_partitions(condition(shard), troubles.unwrap_or_default(), limit)
+    let found_problems = or(problems(shard), too_long).await;
+    with_partitions(condition(shard), found_problems.unwrap_or_default(), limit)
 }
 
 /// Returns a message if this broker has replicas that must catch up before the next broker may be
@@ -99,12 +99,12 @@ pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     // The clone is cheap because it shares its contents with the original.
     let cluster = shard.metadata().cluster().clone();
     let this = shard.broker();
-    let (mut missing, mut stint) = (0_u32, Stint::default());
+    let (mut missing, mut time_slice) = (0_u32, TimeSlice::default());
     for topic in cluster.topics() {
         for (_, partition) in topic.logs() {
             let is_held = partition.replicas.contains(&this) && !partition.adding.contains(&this);
             missing += u32::from(is_held && !partition.in_sync.contains(&this));
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
     }
     (missing > 0).then(|| format!("{missing} of this broker's replicas are not in sync yet"))
@@ -123,15 +123,15 @@ pub(super) async fn answer(
     let form = query.one_of("format", &forms)?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let (topic, partition) = (query.value("topic"), query.value("partition"));
-    let visible = |entry: TroubleEntry| may_describe(&entry.topic).then_some(entry);
-    let troubles = troubles(shard).await?;
-    let mut troubles = shard.pace().filter_map(troubles, visible).await;
-    troubles.retain(|trouble| {
-        topic.is_none_or(|topic| topic == trouble.topic)
-            && partition.is_none_or(|partition| partition.parse() == Ok(trouble.partition))
+    let visible = |entry: ProblemEntry| may_describe(&entry.topic).then_some(entry);
+    let found_problems = problems(shard).await?;
+    let mut found_problems = shard.pace().filter_map(found_problems, visible).await;
+    found_problems.retain(|problem| {
+        topic.is_none_or(|topic| topic == problem.topic)
+            && partition.is_none_or(|partition| partition.parse() == Ok(problem.partition))
     });
     let broker = match form {
-        Form::Text | Form::Json => TroublesDocument {
+        Form::Text | Form::Json => ProblemsDocument {
             set_aside: SetAside::collect(shard, may_describe)
                 .await?
                 .messages(may_describe),
@@ -139,7 +139,7 @@ pub(super) async fn answer(
         },
         Form::Message => condition(shard),
     };
-    let document = with_partitions(broker, troubles, limit);
+    let document = with_partitions(broker, found_problems, limit);
     Ok(match form {
         Form::Text => text(document.to_string()),
         Form::Json => json(&document),
@@ -152,34 +152,34 @@ pub(super) async fn answer(
 }
 
 fn with_partitions(
-    broker: TroublesDocument,
-    mut troubles: Vec<TroubleEntry>,
+    broker: ProblemsDocument,
+    mut problems: Vec<ProblemEntry>,
     limit: usize,
-) -> TroublesDocument {
-    troubles.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let total = troubles.len() as u64;
-    troubles.truncate(limit);
-    TroublesDocument {
+) -> ProblemsDocument {
+    problems.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    let total = problems.len() as u64;
+    problems.truncate(limit);
+    ProblemsDocument {
         total,
-        troubles,
+        troubles: problems,
         ..broker
     }
 }
 
 /// Returns what this shard knows without the others.
-fn condition(shard: &Shard) -> TroublesDocument {
-    TroublesDocument {
+fn condition(shard: &Shard) -> ProblemsDocument {
+    ProblemsDocument {
         version: VERSION,
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         is_cpu_throttled: shard.is_cpu_throttled(),
         certificates: shard.certificates().refused(),
-        ..TroublesDocument::default()
+        ..ProblemsDocument::default()
     }
 }
 
 /// Returns the part of `/troubles` that names no topic.
-pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<TroublesDocument, Refusal> {
+pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument, Refusal> {
     let storage = storage_status::summary(shard).await?;
     let counts = async |shard: Rc<Shard>| {
         [Counter::ScrubFindings, Counter::LogRepairs].map(|it| shard.metrics().counter(it))
@@ -194,7 +194,7 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<TroublesDocument,
     let expiring = ends
         .into_iter()
         .filter_map(|(name, end)| CertificateExpiry::new(name, end - now));
-    Ok(TroublesDocument {
+    Ok(ProblemsDocument {
         storage: storage.problems(),
         filling: storage.filling_directories(),
         expiring: expiring.collect(),
@@ -209,9 +209,9 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<TroublesDocument,
 }
 
 /// Collects the partitions of all shards that are damaged, offline or out of space.
-pub async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
+pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Refusal> {
     let mut all = Vec::new();
-    let here = async |shard: Rc<Shard>| troubles_here(&shard);
+    let here = async |shard: Rc<Shard>| local_problems(&shard);
     for of_one in shard.on_all(here).await {
         all.extend(of_one?);
     }
@@ -256,13 +256,13 @@ impl SetAside {
     }
 }
 
-fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
-    let known = shard.troubles().into_iter().map(|trouble| TroubleEntry {
-        topic: trouble.topic.to_string(),
-        partition: trouble.partition.0,
-        trouble: trouble.kind.name().to_owned(),
-        since_ms: trouble.since.0,
-        message: trouble.what.to_string(),
+fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
+    let known = shard.problems().into_iter().map(|problem| ProblemEntry {
+        topic: problem.topic.to_string(),
+        partition: problem.partition.0,
+        trouble: problem.kind.name().to_owned(),
+        since_ms: problem.since.0,
+        message: problem.what.to_string(),
     });
     let offline = shard.offline().into_iter();
     let offline = offline.map(|(log, refusal, since)| Blocked {
@@ -271,7 +271,7 @@ fn troubles_here(shard: &Shard) -> Vec<TroubleEntry> {
         since,
         message: refusal.message,
     });
-    let blocked = offline.chain(shard.blocked()).map(|it| TroubleEntry {
+    let blocked = offline.chain(shard.blocked()).map(|it| ProblemEntry {
         topic: shard.metadata().name(it.log.topic).to_string(),
         partition: it.log.parent().partition.0,
         trouble: match it.clients {

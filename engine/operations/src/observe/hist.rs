@@ -10,7 +10,7 @@ use millrace_latency::{
     Counts, Coverage, CoveredBroker, Document, ShardDocument, StageCounts, VERSION,
 };
 use millrace_model::TopicId;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_shard::join;
 use millrace_shard::metrics::{
     Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME,
@@ -117,11 +117,11 @@ impl Report for HistReport {
         };
         let mut uptime = None;
         for owners in shards(shard, self.shard.as_deref())?.chunks(SHARDS_AT_A_TIME) {
-            let asked = owners.iter().map(|owner| {
+            let calls = owners.iter().map(|owner| {
                 let wanted = self.clone();
                 shard.on(*owner, move |owner| gather(owner, wanted))
             });
-            let parts = join::all(asked, SHARDS_AT_A_TIME).await.into_iter();
+            let parts = join::all(calls, SHARDS_AT_A_TIME).await.into_iter();
             let parts = parts
                 .map(|part| part?)
                 .collect::<Result<Vec<_>, PageError>>()?;
@@ -231,7 +231,7 @@ pub(super) fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>,
 async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageError> {
     let (latencies, now) = (shard.metrics().latencies(), millrace_runtime::now());
     let watched = watch(&shard, wanted.topic)?;
-    let uptime = now.saturating_duration_since(shard.begun());
+    let uptime = now.saturating_duration_since(shard.started_at());
     let (base, length) = match wanted.window {
         Window::Start => (None, watched),
         Window::Minutes(minutes) => latencies.base(MINUTE * minutes, now).unzip(),
@@ -241,13 +241,13 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
         seconds: length.unwrap_or(uptime).as_secs_f64(),
         ..Document::default()
     };
-    let mut stint = Stint::default();
+    let mut time_slice = TimeSlice::default();
     for &stage in wanted
         .stage
         .as_ref()
         .map_or(Stage::ALL, std::slice::from_ref)
     {
-        stint.go_on().await;
+        time_slice.go_on().await;
         if stage == Stage::Remote && wanted.stage.is_none() && !shard.has_stores() {
             continue;
         }
@@ -264,7 +264,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
     }
     if wanted.stage.is_none() && wanted.topic.is_none() {
         for (api, latency) in latencies.requests() {
-            stint.go_on().await;
+            time_slice.go_on().await;
             let before = base.as_ref().map(|it| it.request(api)).unwrap_or_default();
             let counts = Counts::from(&latency).since(&before);
             document.requests.insert(api.to_owned(), counts);

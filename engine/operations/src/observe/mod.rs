@@ -33,7 +33,6 @@ mod balance;
 mod broker;
 mod clients;
 mod connections;
-mod glance;
 mod health;
 mod held_back;
 mod hist;
@@ -45,6 +44,7 @@ mod report;
 mod sample;
 mod slow;
 mod storage;
+mod summary;
 mod traffic;
 
 use std::rc::Rc;
@@ -60,11 +60,11 @@ pub(crate) use report::Report;
 pub(crate) use slow::SlowReport;
 
 pub use broker::metrics;
-pub use clients::gather as told_by_clients;
-pub use glance::{ClusterSummary, Move, UnhealthyTopic, glance};
+pub use clients::gather as pushed_client_metrics;
 pub(crate) use health::broker_health;
-pub use health::{SetAside, not_in_sync, readiness, troubles};
+pub use health::{SetAside, not_in_sync, problems, readiness};
 pub use partitions::count_partition;
+pub use summary::{ClusterSummary, Move, UnhealthyTopic, cluster_summary};
 pub use traffic::traffic;
 
 /// A rendered page.
@@ -108,14 +108,14 @@ const JSON: &str = "application/json";
 /// Returns whether the caller may describe a topic.
 pub type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
 
-/// Renders a page that covers only this broker. `asked` is a path with an optional query. The pages
-/// about partitions omit the topics that the caller may not describe.
+/// Renders a page that covers only this broker. `target` is a path with an optional query. The
+/// pages about partitions omit the topics that the caller may not describe.
 pub(crate) async fn answer_for(
     shard: &Rc<Shard>,
-    asked: &str,
+    target: &str,
     may_describe: TopicFilter<'_>,
 ) -> Result<Page, PageError> {
-    let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     match path {
         "/connections" => {
             connections::answer(shard, &Query::parse(query, connections::KEYS)?).await
@@ -155,8 +155,8 @@ async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
 
 /// Returns the topic if the request asks only for that topic's problem messages. Clients use this
 /// to learn why their records are rejected.
-pub fn topic_in_trouble(asked: &str) -> Option<&str> {
-    let query = Query::parse(asked.strip_prefix("/troubles?")?, health::KEYS).ok()?;
+pub fn problems_topic(target: &str) -> Option<&str> {
+    let query = Query::parse(target.strip_prefix("/troubles?")?, health::KEYS).ok()?;
     query
         .value("topic")
         .filter(|_| query.value("format") == Some("message"))

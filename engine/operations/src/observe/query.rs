@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_known_and_stand_once() {
+    fn names_must_be_known_and_unique() {
         let known = ["stage", "shard"];
         let query = Query::parse("stage=ack&shard=1", &known).unwrap();
         assert_eq!(query.value("stage"), Some("ack"));

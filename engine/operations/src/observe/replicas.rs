@@ -5,7 +5,7 @@ use millrace_latency::{ReplicaEntry, ReplicasDocument, TopicReplicas, VERSION};
 use millrace_model::BrokerId;
 use millrace_shard::shard::Shard;
 
-use super::{Page, PageError, Query, TopicFilter, glance, json};
+use super::{Page, PageError, Query, TopicFilter, cluster_summary, json};
 
 pub(super) const KEYS: &[&str] = &["topic", "partition"];
 
@@ -81,7 +81,7 @@ pub(super) async fn answer(
 /// Returns the partitions with one replica, or `null` if there is nothing to warn about.
 pub(super) async fn single(shard: &Shard, may_describe: TopicFilter<'_>) -> Page {
     let cluster = shard.metadata().cluster().clone();
-    let mut single = glance(shard, &cluster).await.single_replicas;
+    let mut single = cluster_summary(shard, &cluster).await.single_replicas;
     if let Some(single) = &mut single {
         single.examples.retain(|name| may_describe(name));
     }

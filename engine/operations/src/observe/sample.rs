@@ -41,7 +41,7 @@ pub(super) async fn answer(
     }
     let mut sample = BrokerSample {
         epoch: shard.broker_epoch()?.0,
-        uptime_us: millrace_runtime::elapsed(shard.begun()).as_micros() as u64,
+        uptime_us: millrace_runtime::elapsed(shard.started_at()).as_micros() as u64,
         is_disk_slow: matches!(
             shard.condition().disk,
             Some(DiskFault::Slow | DiskFault::Hung)

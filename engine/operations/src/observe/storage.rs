@@ -10,7 +10,7 @@ use millrace_shard::shard::pace::beside;
 
 use super::{Page, PageError, Query, TopicFilter, json};
 use crate::operations::disk;
-use crate::operations::owners::ask_owners;
+use crate::operations::owners::call_owners;
 
 pub(super) const KEYS: &[&str] = &["topic"];
 
@@ -33,8 +33,8 @@ pub(super) async fn answer(
         })?;
     let here = |(log, _)| shard.metadata().is_held(log).then_some((log, ()));
     let logs = shard.pace().filter_map(topic.logs(), here).await;
-    let ask = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
-    let entries = ask_owners(shard, logs, ask).await.into_iter();
+    let find_placement = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
+    let entries = call_owners(shard, logs, find_placement).await.into_iter();
     let entries = entries.collect::<Result<Vec<_>, _>>()?;
     Ok(beside(entries.len(), move || json(&entries)).await)
 }

@@ -1,8 +1,9 @@
 //! Browses records page by page, newest first or forward from a position.
 //!
-//! The shard that owns the partition reads it on the catch-up queue, in stints, and returns only
-//! the displayed part of each record. Batches that are large, or may be large after decompression,
-//! are scanned on a blocking thread. With a schema registry, `decoding` scans all batches.
+//! The shard that owns the partition reads it on the catch-up queue, in time slices, and returns
+//! only the displayed part of each record. Batches that are large, or may be large after
+//! decompression, are scanned on a blocking thread. With a schema registry, `decoding` scans all
+//! batches.
 //!
 //! Backward reads go block by block: each block is read forward and then reversed.
 
@@ -17,7 +18,7 @@ use millrace_console::query::Query;
 use millrace_console::record::Record;
 use millrace_model::batch::{self, BatchHeader, RecordBatch};
 use millrace_model::{Compression, Decompressor, ErrorCode, LogId, Offset, Timestamp};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
@@ -28,7 +29,7 @@ use millrace_storage::{AbortedTransaction, ReadError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::decoding::Decoder;
-use super::owners::ask_owner;
+use super::owners::call_owner;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, names};
 use crate::log_io::refresh_offsets;
@@ -177,7 +178,7 @@ pub async fn read(
         };
         shard.spawn_catch_up(reading).await
     };
-    ask_owner(shard, log, read).await
+    call_owner(shard, log, read).await
 }
 
 /// Returns the readable range of a partition, opening its log if necessary.
@@ -196,7 +197,7 @@ pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<
             latest: partition.max_timestamp(),
         })
     };
-    ask_owner(shard, log, ends).await
+    call_owner(shard, log, ends).await
 }
 
 /// Returns the complete value of a record, or `None` if the value is null.
@@ -227,7 +228,7 @@ pub async fn value(
         };
         shard.spawn_catch_up(reading).await
     };
-    ask_owner(shard, log, value).await
+    call_owner(shard, log, value).await
 }
 
 fn first_batch(run: &Run) -> Option<Vec<u8>> {
@@ -280,7 +281,7 @@ struct Reader {
     found: RecordPage,
     /// The response bytes still available for records.
     room: usize,
-    stint: Stint,
+    time_slice: TimeSlice,
     decoder: Option<Decoder>,
 }
 
@@ -323,7 +324,7 @@ impl Reader {
                 next,
                 ..RecordPage::default()
             },
-            stint: Stint::default(),
+            time_slice: TimeSlice::default(),
             decoder,
         })
     }
@@ -426,7 +427,7 @@ impl Reader {
                 self.note_time(&header);
                 if self.decoder.is_some() {
                     to_decode.push(bytes.to_vec());
-                    self.stint.go_on().await;
+                    self.time_slice.go_on().await;
                     continue;
                 }
                 let look = BatchFilter {
@@ -438,7 +439,7 @@ impl Reader {
                 let (records, seen) = match is_long(&header) {
                     true => {
                         let bytes = bytes.to_vec();
-                        self.stint
+                        self.time_slice
                             .awaiting(blocking(move || look.at(&bytes)))
                             .await?
                     }
@@ -446,12 +447,12 @@ impl Reader {
                 };
                 self.found.looked_at.records += seen;
                 found.extend(records);
-                self.stint.go_on().await;
+                self.time_slice.go_on().await;
             }
         }
         if let Some(decoder) = self.decoder.clone().filter(|_| !to_decode.is_empty()) {
             let scan = decoder.scan(to_decode, range, self.wanted.clone());
-            let scan = self.stint.awaiting(scan).await?;
+            let scan = self.time_slice.awaiting(scan).await?;
             self.found.looked_at.records += scan.seen;
             self.found.undecoded.add(&scan.undecoded);
             found = scan.records;

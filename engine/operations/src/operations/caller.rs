@@ -14,7 +14,7 @@ use super::rights::Rights;
 /// The caller of an operation and how it is connected.
 #[derive(Clone, Copy)]
 pub struct Caller<'a> {
-    pub who: CallerIdentity<'a>,
+    pub identity: CallerIdentity<'a>,
     /// The client id, if the client sent one.
     pub client_id: Option<&'a str>,
     pub address: IpAddr,
@@ -67,7 +67,7 @@ impl<'a> Caller<'a> {
     /// Returns the caller for operations that the broker itself initiates.
     pub fn of_broker(broker: BrokerId, audit: &'a Audit) -> Self {
         Self {
-            who: CallerIdentity::Broker(broker),
+            identity: CallerIdentity::Broker(broker),
             client_id: None,
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             protocol: Protocol::Native,
@@ -81,7 +81,7 @@ impl<'a> Caller<'a> {
 impl Caller<'_> {
     /// Returns the broker id if the caller has authenticated as a broker of this cluster.
     pub fn broker(&self) -> Option<BrokerId> {
-        match self.who {
+        match self.identity {
             CallerIdentity::Broker(broker) => Some(broker),
             CallerIdentity::Anonymous | CallerIdentity::User(_) => None,
         }
@@ -107,7 +107,7 @@ impl Caller<'_> {
 
     /// Returns the caller's details for the audit file.
     pub(super) fn origin(&self) -> Origin<'_> {
-        let principal = match self.who {
+        let principal = match self.identity {
             CallerIdentity::Anonymous => ANONYMOUS.into(),
             CallerIdentity::User(user) => short(user.as_str()),
             CallerIdentity::Broker(broker) => format!("Broker:{broker}").into(),
@@ -123,7 +123,7 @@ impl Caller<'_> {
 
 impl fmt::Display for Caller<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.who {
+        match self.identity {
             CallerIdentity::Anonymous => write!(f, "anonymous")?,
             CallerIdentity::User(user) => write!(f, "{}", user.as_str().escape_debug())?,
             CallerIdentity::Broker(broker) => write!(f, "broker {broker}")?,
@@ -150,9 +150,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_is_told_in_one_line_whatever_it_calls_itself() {
+    fn a_caller_is_formatted_as_one_line_with_any_client_id() {
         let caller = Caller {
-            who: CallerIdentity::Anonymous,
+            identity: CallerIdentity::Anonymous,
             client_id: Some("a\nb"),
             address: "::ffff:10.0.0.1".parse().unwrap(),
             protocol: Protocol::Kafka,
@@ -160,7 +160,7 @@ mod tests {
             rights: None,
             audit: &Audit::default(),
         };
-        let told = "anonymous as \"a\\nb\" from 10.0.0.1 (Kafka protocol, listener KAFKA)";
-        assert_eq!(caller.to_string(), told);
+        let expected = "anonymous as \"a\\nb\" from 10.0.0.1 (Kafka protocol, listener KAFKA)";
+        assert_eq!(caller.to_string(), expected);
     }
 }

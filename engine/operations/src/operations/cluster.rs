@@ -38,7 +38,7 @@ pub async fn reassign(
         };
         cluster.check_directories(target.iter().flatten().filter(is_new))?;
     }
-    let told = format!(
+    let description = format!(
         "{}-{}: {target:?}",
         shard.metadata().name(log.topic),
         log.partition
@@ -61,7 +61,7 @@ pub async fn reassign(
         "partition reassignment requested",
         Operation::Alter,
         "partition",
-        told,
+        description,
     );
     if is_manual {
         pins::keep_assignment(shard, log.topic).await;
@@ -91,7 +91,7 @@ pub async fn elect(
         };
         let refused = match shard.controller().propose(command).await {
             Ok(CommandResult::Partitions(outcomes)) if outcomes.len() == partitions.len() => {
-                results.extend(outcomes.iter().map(|outcome| judged(outcome.code)));
+                results.extend(outcomes.iter().map(|outcome| validated(outcome.code)));
                 continue;
             }
             Ok(_) => {
@@ -114,7 +114,7 @@ pub async fn elect(
     results
 }
 
-fn judged(code: ErrorCode) -> Result<(), Refusal> {
+fn validated(code: ErrorCode) -> Result<(), Refusal> {
     let message = match code {
         ErrorCode::None => return Ok(()),
         ErrorCode::ElectionNotNeeded => "the partition already has the requested leader",

@@ -43,7 +43,7 @@ pub(super) struct Decoder {
     registry: Arc<Registry>,
     topic: String,
     partition: u32,
-    begun: Instant,
+    started_at: Instant,
     max_scans: usize,
 }
 
@@ -74,7 +74,7 @@ impl Decoder {
             registry: Arc::clone(registry),
             topic,
             partition: log.partition.0,
-            begun: millrace_runtime::now(),
+            started_at: millrace_runtime::now(),
             max_scans: max_scans(
                 config.shard_memory_bytes.as_usize(),
                 shard.all_shards().count(),
@@ -83,7 +83,7 @@ impl Decoder {
     }
 
     pub(super) fn is_page_due(&self) -> bool {
-        millrace_runtime::elapsed(self.begun) >= PAGE_TIME
+        millrace_runtime::elapsed(self.started_at) >= PAGE_TIME
     }
 
     /// Finds the matching records of `batches` within `range`.
@@ -141,9 +141,9 @@ impl Decoder {
         let [key, value] = parts.map(|(part, bytes)| {
             let headers = record.headers().map(|header| (header.key, header.value));
             let framed = Framed::find(part, bytes?, headers)?;
-            let result = self
-                .registry
-                .decode(&self.topic, &framed, Some(self.begun + MAX_TIME));
+            let result =
+                self.registry
+                    .decode(&self.topic, &framed, Some(self.started_at + MAX_TIME));
             Some(Outcome {
                 id: framed.id,
                 result,

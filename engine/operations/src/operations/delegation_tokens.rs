@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, Secret};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     Command, DelegationToken, Operation, QUEUES, ResourceType, TokenChange,
@@ -49,7 +49,7 @@ impl<'a> TokenAdmin<'a> {
     /// `DELEGATION_TOKEN_REQUEST_NOT_ALLOWED` if the caller is anonymous, or has logged in with a
     /// token and could otherwise extend its own access.
     pub fn new(shard: &'a Shard, caller: Caller<'a>, login: LoginKind) -> Result<Self, Refusal> {
-        match (caller.who, login) {
+        match (caller.identity, login) {
             (CallerIdentity::User(user), LoginKind::Direct) => Ok(Self {
                 shard,
                 caller,
@@ -163,7 +163,7 @@ impl<'a> TokenAdmin<'a> {
                 .as_ref()
                 .is_none_or(|users| users.contains::<str>(user))
         };
-        let (mut listed, mut stint) = (Vec::new(), Stint::default());
+        let (mut listed, mut time_slice) = (Vec::new(), TimeSlice::default());
         for token in cluster.tokens() {
             if !token.has_expired(now_ms) && token.users().any(is_selected) && self.can_see(token) {
                 listed.push(IssuedToken {
@@ -171,7 +171,7 @@ impl<'a> TokenAdmin<'a> {
                     token: Arc::clone(token),
                 });
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         Ok(listed)
     }
@@ -204,13 +204,13 @@ impl<'a> TokenAdmin<'a> {
     }
 
     async fn find(&self, hmac: &Secret) -> Result<Arc<DelegationToken>, Refusal> {
-        let (key, mut stint) = (self.key()?, Stint::default());
+        let (key, mut time_slice) = (self.key()?, TimeSlice::default());
         let cluster = self.shard.metadata().cluster().clone();
         for token in cluster.tokens() {
             if key.hmac(&token.id) == *hmac {
                 return Ok(Arc::clone(token));
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         Err(Refusal::new(
             ErrorCode::DelegationTokenNotFound,

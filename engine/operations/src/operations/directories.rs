@@ -14,7 +14,7 @@ use millrace_shard::partition::{Directory, partition_name};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::moves::MoveStatus;
 
-use super::owners::ask_owners;
+use super::owners::call_owners;
 use super::{Caller, pins};
 
 /// The storage of one replica, including its companions.
@@ -57,7 +57,7 @@ pub async fn measure(
         })
     };
     // Boxing keeps the futures of all other requests small.
-    Box::pin(ask_owners(shard, logs, measure))
+    Box::pin(call_owners(shard, logs, measure))
         .await
         .into_iter()
         .collect()

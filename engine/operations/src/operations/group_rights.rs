@@ -35,7 +35,7 @@ pub(super) enum Withheld {
 }
 
 /// Rejects a request, or removes its unauthorized items.
-pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withheld, Refusal> {
+pub(super) fn authorize(caller: &Caller<'_>, request: &mut Request) -> Result<Withheld, Refusal> {
     if caller.rights.is_none() {
         return Ok(Withheld::Nothing);
     }
@@ -95,7 +95,7 @@ pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withhe
 /// ACLs apply to it.
 pub(super) fn topic_rights(shard: &Shard, caller: &Caller<'_>) -> Option<TopicRights> {
     caller.rights?;
-    let principal = match caller.who {
+    let principal = match caller.identity {
         CallerIdentity::User(user) => user.clone(),
         CallerIdentity::Anonymous | CallerIdentity::Broker(_) => Principal::anonymous(),
     };
@@ -176,7 +176,7 @@ impl Withheld {
     }
 
     /// Filters the coordinator's response and adds the errors for denied items.
-    pub(super) fn told_in(self, caller: &Caller<'_>, response: Response) -> Response {
+    pub(super) fn apply_to(self, caller: &Caller<'_>, response: Response) -> Response {
         let describes = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
         match (self, response) {
             (Self::Places(refused), Response::Committed(codes)) => {
@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_stand_where_their_offsets_stood() {
+    fn refusals_keep_the_positions_of_their_offsets() {
         let mut all = vec!["a", "secret", "b", "secret"];
         let Withheld::Places(refused) = take_out(&mut all, |it| *it == "secret") else {
             panic!("something was refused");

@@ -8,14 +8,14 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::Caller;
-use super::group_rights::{Withheld, judge, refused, topic_rights};
+use super::group_rights::{Withheld, authorize, refused, topic_rights};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
 
 /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
 /// future withdraws the request.
-pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
-    let withheld = match judge(caller, &mut request) {
+pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
+    let withheld = match authorize(caller, &mut request) {
         Ok(withheld) => withheld,
         Err(refusal) => return refused(refusal),
     };
@@ -29,7 +29,7 @@ pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -
         Request::Delete { group } => Some(group.clone()),
         _ => None,
     };
-    let response = Groups::of(shard).ask(client(caller), request).await;
+    let response = Groups::of(shard).call(client(caller), request).await;
     if let (Some(group), Response::Done) = (deleted, &response) {
         caller.audit_change(
             "group deleted",
@@ -46,7 +46,7 @@ pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -
             };
             Response::Listed(shard.pace().filter_map(groups, known).await)
         }
-        (withheld, response) => withheld.told_in(caller, response),
+        (withheld, response) => withheld.apply_to(caller, response),
     };
     without_unknown(shard, caller, response)
 }
@@ -70,18 +70,18 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
     response
 }
 
-/// Like [`ask`], for a heartbeat that may be held. The hold ends when `enough` resolves.
-pub async fn ask_until(
+/// Like [`call`], for a heartbeat that may be held. The hold ends when `enough` resolves.
+pub async fn call_until(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     mut request: Request,
     enough: impl Future<Output = ()>,
 ) -> Response {
-    if let Err(refusal) = judge(caller, &mut request) {
+    if let Err(refusal) = authorize(caller, &mut request) {
         return refused(refusal);
     }
     let groups = Groups::of(shard);
-    groups.ask_until(client(caller), request, enough).await
+    groups.call_until(client(caller), request, enough).await
 }
 
 /// Commits offsets in a producer's transaction.
@@ -96,7 +96,7 @@ pub async fn commit_in_transaction(
         return refused(refusal);
     }
     let mut request = Request::CommitInTransaction(commit);
-    let withheld = match judge(caller, &mut request) {
+    let withheld = match authorize(caller, &mut request) {
         Ok(withheld) => withheld,
         Err(refusal) => return refused(refusal),
     };
@@ -108,7 +108,7 @@ pub async fn commit_in_transaction(
     };
     let groups = Groups::of(shard);
     let committed = groups.commit_in_transaction(client(caller), transaction, commit);
-    withheld.told_in(caller, committed.await)
+    withheld.apply_to(caller, committed.await)
 }
 
 /// Returns the caller as shown in member lists. Kafka's tools expect the leading slash.

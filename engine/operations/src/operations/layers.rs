@@ -72,8 +72,8 @@ impl Layers {
     /// settings.
     pub fn names(&self) -> BTreeSet<String> {
         let own = self.configured.iter().map(|entry| entry.name);
-        let kafkas = catalogue::brokers().filter(|setting| !setting.row.is_internal);
-        let all = own.chain(kafkas.map(|setting| setting.row.name));
+        let kafka_settings = catalogue::brokers().filter(|setting| !setting.row.is_internal);
+        let all = own.chain(kafka_settings.map(|setting| setting.row.name));
         all.map(str::to_owned).collect()
     }
 
@@ -135,10 +135,10 @@ impl Layers {
         let Some(row) = row else {
             return Vec::new();
         };
-        match row.heeded_as {
+        match row.alias_of {
             Some((key, unit)) => {
-                let heeded = self.fixed(key).into_iter();
-                let same = heeded.filter_map(|layer| {
+                let supported = self.fixed(key).into_iter();
+                let same = supported.filter_map(|layer| {
                     let value = translated(name, &layer.value, unit)?;
                     Some(Layer::new(name, &value, layer.source))
                 });
@@ -201,16 +201,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_told_in_the_words_of_the_name_that_was_asked_for() {
-        let told = |name, value, unit| translated(name, value, unit);
-        let hours = told("log.retention.hours", "604800000", Unit::Hours);
+    fn values_use_the_unit_of_the_requested_name() {
+        let translate = |name, value, unit| translated(name, value, unit);
+        let hours = translate("log.retention.hours", "604800000", Unit::Hours);
         assert_eq!(hours.as_deref(), Some("168"));
-        assert_eq!(told("log.retention.hours", "5", Unit::Hours), None);
+        assert_eq!(translate("log.retention.hours", "5", Unit::Hours), None);
         assert_eq!(
-            told("log.retention.minutes", "-1", Unit::Minutes).as_deref(),
+            translate("log.retention.minutes", "-1", Unit::Minutes).as_deref(),
             Some("-1")
         );
-        let listeners = told("listeners", "0.0.0.0:9092", Unit::Same);
+        let listeners = translate("listeners", "0.0.0.0:9092", Unit::Same);
         assert_eq!(listeners.as_deref(), Some("PLAINTEXT://0.0.0.0:9092"));
     }
 }

@@ -110,16 +110,16 @@ impl Service for Logins {
 }
 
 impl Logins {
-    /// Runs `judge` with verifiers for the current users of a Kafka listener. Without a listener,
+    /// Runs `verify` with verifiers for the current users of a Kafka listener. Without a listener,
     /// the JAAS users of all listeners are accepted.
     ///
     /// # Errors
     /// The system cannot provide random bytes.
-    pub fn judge<T>(
+    pub fn with_verifiers<T>(
         &self,
         shard: &Shard,
         listener: Option<&KafkaListener>,
-        judge: impl FnOnce(&mut Verifiers<'_>) -> T,
+        verify: impl FnOnce(&mut Verifiers<'_>) -> T,
     ) -> io::Result<T> {
         let cluster = shard.metadata().cluster();
         let mut passwords = self.passwords()?.borrow_mut();
@@ -135,7 +135,7 @@ impl Logins {
                 .clone()
                 .map(DelegationVerifier::new);
         }
-        Ok(judge(&mut Verifiers {
+        Ok(verify(&mut Verifiers {
             delegation: delegation.as_ref(),
             settings: &settings(&shard.config(), listener),
             users: &cluster,
@@ -265,14 +265,14 @@ impl Logins {
         session.handshake(1, Mechanism::Plain.name(), &[Mechanism::Plain]);
         let message = [b"\0", user.as_bytes(), b"\0", password.expose()].concat();
         let message = Secret::new(message);
-        let progress = self.judge(shard, None, |by| {
+        let progress = self.with_verifiers(shard, None, |by| {
             session.authenticate(now, message.expose(), [0; NONCE_LEN], by)
         })?;
         let answer = match progress {
             Progress::Answer(answer) => answer,
             Progress::Check(check) => {
                 let checked = self.check(check).await.map_err(io::Error::other)?;
-                self.judge(shard, None, |by| session.password_checked(now, checked, by))?
+                self.with_verifiers(shard, None, |by| session.password_checked(now, checked, by))?
             }
         };
         match (answer.failure, session.principal()) {
@@ -301,7 +301,7 @@ pub enum NoLogin {
     Refused(#[from] LoginFailure),
     /// Too many passwords are being checked, or the system has no random bytes.
     #[error(transparent)]
-    Unjudged(#[from] io::Error),
+    Unverified(#[from] io::Error),
 }
 
 /// Generates the broker's part of a nonce.

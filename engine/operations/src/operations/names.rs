@@ -12,7 +12,7 @@ use millrace_shard::shard::{Shard, partition_count};
 use super::Caller;
 
 /// The name of Kafka's metadata log. A topic with this name would be mistaken for it.
-pub const KAFKAS_METADATA: &str = "__cluster_metadata";
+pub const KAFKA_METADATA: &str = "__cluster_metadata";
 
 /// A reference to a topic in a request.
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +35,9 @@ pub struct ResolvedTopic<Name = String> {
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
-pub fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
+pub fn find(shard: &Shard, topic_ref: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
     let cluster = shard.metadata().cluster();
-    find_in(&cluster, asked).map(|topic| ResolvedTopic {
+    find_in(&cluster, topic_ref).map(|topic| ResolvedTopic {
         id: topic.id,
         name: topic.name.to_owned(),
         partitions: topic.partitions,
@@ -50,9 +50,9 @@ pub fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal
 /// Those of [`find`].
 pub fn find_in<'a>(
     cluster: &'a Cluster,
-    asked: TopicRef<'_>,
+    topic_ref: TopicRef<'_>,
 ) -> Result<ResolvedTopic<&'a str>, Refusal> {
-    let (topic, refusal) = match asked {
+    let (topic, refusal) = match topic_ref {
         TopicRef::Name(name) => (
             cluster.topic_named(name),
             ErrorCode::UnknownTopicOrPartition,
@@ -77,10 +77,10 @@ pub fn find_for(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
-    asked: TopicRef<'_>,
+    topic_ref: TopicRef<'_>,
 ) -> Result<ResolvedTopic, Refusal> {
-    let found = find(shard, asked);
-    match (&found, asked) {
+    let found = find(shard, topic_ref);
+    match (&found, topic_ref) {
         (Ok(known), _) => caller.may_with_topic(operation, known.id, &known.name)?,
         (Err(_), TopicRef::Name(name)) => caller.may(operation, Resource::topic(name))?,
         // Ids cannot be guessed, so the error reveals nothing.

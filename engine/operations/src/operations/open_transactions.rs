@@ -89,7 +89,7 @@ async fn describe(
     transactional_id: String,
 ) -> Option<OpenTransaction> {
     let request = Request::Describe { transactional_id };
-    let Response::Described(found) = transactions::ask_here(shard, caller, request).await else {
+    let Response::Described(found) = transactions::call_local(shard, caller, request).await else {
         return None;
     };
     let topics = || found.partitions.topics();

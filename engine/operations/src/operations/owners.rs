@@ -17,7 +17,7 @@ const REMOTE_AT_A_TIME: usize = 64;
 type Questions<Q> = (Vec<usize>, Vec<(LogId, Q)>);
 
 /// Runs `answer` on the shard that owns a partition, which may be this one.
-pub(crate) async fn ask_owner<T, F>(
+pub(crate) async fn call_owner<T, F>(
     shard: &Rc<Shard>,
     log: LogId,
     answer: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
@@ -31,7 +31,7 @@ where
 
 /// Sends each owner all its queries in one message, and returns the results in query order. An
 /// owner runs its queries sequentially, except those that may wait for an object store.
-pub async fn ask_owners<Q, A, F>(
+pub async fn call_owners<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<(LogId, Q)>,
     answer: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,
@@ -116,8 +116,8 @@ async fn answer_concurrently<Q, A, F: Future<Output = A>>(
     answers
 }
 
-/// Like [`ask_owners`], but passes through queries that have already failed.
-pub(crate) async fn ask_owners_unless<Q, A, F>(
+/// Like [`call_owners`], but passes through queries that have already failed.
+pub(crate) async fn call_owners_unless<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<Result<(LogId, Q), Refusal>>,
     answer: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,
@@ -138,7 +138,7 @@ where
             Err(refusal) => refused.push(Some(refusal)),
         }
     }
-    let mut answers = ask_owners(shard, open, answer).await.into_iter();
+    let mut answers = call_owners(shard, open, answer).await.into_iter();
     let answered = refused.into_iter().map(|refusal| match refusal {
         Some(refusal) => Err(refusal),
         None => answers.next().expect("there is one result per query"),

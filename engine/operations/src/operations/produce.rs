@@ -14,7 +14,7 @@ use millrace_shard::partition::ValidationLevel;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
-use super::owners::ask_owner;
+use super::owners::call_owner;
 use super::{Caller, records};
 use crate::log_io;
 
@@ -54,7 +54,7 @@ pub(crate) async fn produce_batch(
     shard.metadata().led(log)?;
     records::check_batch_len(batch.len(), takes.longest_batch)?;
     let append = async move |shard: Rc<Shard>| append(&shard, log, batch).await;
-    ask_owner(shard, log, append).await
+    call_owner(shard, log, append).await
 }
 
 fn batch(record: &NewRecord) -> Result<Bytes, Refusal> {

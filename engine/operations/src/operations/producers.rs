@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_model::Timestamp;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_shard::partition::Partition;
@@ -11,7 +11,7 @@ use millrace_shard::shard::Shard;
 use millrace_storage::ActiveProducer;
 
 use super::Caller;
-use super::owners::ask_owners_unless;
+use super::owners::call_owners_unless;
 use super::records::{Questions, allowed};
 
 /// An idempotent producer of a partition.
@@ -38,17 +38,17 @@ pub async fn describe(
         let replica = shard.in_sync_replica(log).await?;
         Ok(shard.spawn_catch_up(producers_of(replica)).await)
     };
-    ask_owners_unless(shard, questions, list).await
+    call_owners_unless(shard, questions, list).await
 }
 
 async fn producers_of(replica: Rc<Partition>) -> Vec<DescribedProducer> {
-    let (mut described, mut stint) = (Vec::new(), Stint::default());
+    let (mut described, mut time_slice) = (Vec::new(), TimeSlice::default());
     for producer in replica.log().producers() {
         described.push(DescribedProducer {
             last_timestamp: last_timestamp(&replica, &producer).await,
             producer,
         });
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
     described
 }

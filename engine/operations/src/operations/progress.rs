@@ -22,7 +22,7 @@ use millrace_shard::shard::pace::beside;
 use millrace_shard::shard::{Shard, partition_count};
 use serde::{Deserialize, Serialize};
 
-use super::owners::ask_owners;
+use super::owners::call_owners;
 use super::readers::{Isolation, ReadSource};
 use super::records::within_deadline;
 use super::{Caller, as_text, groups};
@@ -118,7 +118,7 @@ pub(crate) async fn without_ends(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
 ) -> Result<(Vec<GroupSummary>, bool), Refusal> {
-    let listed = match groups::ask(shard, caller, Request::List).await {
+    let listed = match groups::call(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
     };
@@ -182,7 +182,7 @@ pub async fn set_offsets(
         retention_ms: None,
         offsets: offsets.collect(),
     });
-    match groups::ask(shard, caller, commit).await {
+    match groups::call(shard, caller, commit).await {
         Response::Committed(codes) => Ok(codes),
         other => Err(refusal(other)),
     }
@@ -193,7 +193,7 @@ pub async fn set_offsets(
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
 pub async fn delete(shard: &Rc<Shard>, caller: &Caller<'_>, group: String) -> Result<(), Refusal> {
-    match groups::ask(shard, caller, Request::Delete { group }).await {
+    match groups::call(shard, caller, Request::Delete { group }).await {
         Response::Done => Ok(()),
         other => Err(refusal(other)),
     }
@@ -229,7 +229,7 @@ fn by_name(listed: ListedGroup) -> GroupSummary {
     }
 }
 
-fn told(group: DescribedGroup, places: Vec<PartitionProgress>) -> GroupSummary {
+fn to_summary(group: DescribedGroup, places: Vec<PartitionProgress>) -> GroupSummary {
     let members = group.members.iter().map(|member| Member {
         member: member.member.clone(),
         client_id: member.client.id.clone(),
@@ -260,7 +260,7 @@ async fn look(
         group: group.to_owned(),
         only: None,
     };
-    let described = match groups::ask(shard, caller, describe).await {
+    let described = match groups::call(shard, caller, describe).await {
         Response::Described(described) if described.state != GroupState::Dead => described,
         Response::Described(_) => {
             let message = format!("there is no group `{}`", group.escape_debug());
@@ -270,7 +270,7 @@ async fn look(
     };
     if described.group_type == GroupType::Share {
         // A share group has no committed offsets.
-        return Ok(told(described, Vec::new()));
+        return Ok(to_summary(described, Vec::new()));
     }
     let fetch = Request::FetchOffsets(FetchOffsets {
         group: group.to_owned(),
@@ -279,7 +279,7 @@ async fn look(
         partitions: None,
         require_stable: false,
     });
-    let offsets = match groups::ask(shard, caller, fetch).await {
+    let offsets = match groups::call(shard, caller, fetch).await {
         Response::Offsets(offsets) => offsets,
         other => return Err(refusal(other)),
     };
@@ -307,7 +307,7 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSum
         PartitionProgress::new(place.0, place.1, committed)
     });
     let places = places.collect();
-    told(described, places)
+    to_summary(described, places)
 }
 
 /// Adds up to `room` partitions without a committed offset to a group that has no assignment to name
@@ -343,14 +343,14 @@ pub(crate) async fn find_ends<'a>(
     shard: &Rc<Shard>,
     places: impl Iterator<Item = &'a mut PartitionProgress>,
 ) {
-    let (mut asked, mut questions) = (Vec::new(), Vec::new());
+    let (mut requested, mut questions) = (Vec::new(), Vec::new());
     let reads = Arc::new(AtomicUsize::new(0));
     let mut pace = shard.pace();
     for place in places {
         pace.step().await;
         if let Some(log) = log_of(shard, place) {
             questions.push((log, (place.committed, Arc::clone(&reads))));
-            asked.push(place);
+            requested.push(place);
         }
     }
     let deadline = millrace_runtime::now() + REMOTE_WAIT;
@@ -377,8 +377,8 @@ pub(crate) async fn find_ends<'a>(
         };
         Ok((end, next_at, range))
     };
-    let answers = ask_owners(shard, questions, end).boxed_local().await;
-    for (place, answer) in asked.into_iter().zip(answers) {
+    let answers = call_owners(shard, questions, end).boxed_local().await;
+    for (place, answer) in requested.into_iter().zip(answers) {
         if let Ok((end, next_at, range)) = answer {
             (place.end, place.next_at, place.log) = (Some(end), next_at, Some(range));
         }

@@ -51,11 +51,11 @@ pub async fn alter(
         }
         allow_access_control(shard).await?;
     }
-    let told = format!("{entity:?}: {changes:?}");
+    let description = format!("{entity:?}: {changes:?}");
     let request = ClusterRequest::AlterQuotas { entity, changes };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change("quotas changed", Operation::Alter, "quota", told);
+        caller.audit_change("quotas changed", Operation::Alter, "quota", description);
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ use millrace_shard::shard::{Shard, longest_batch};
 use millrace_storage::ReadError;
 use serde::{Deserialize, Serialize};
 
-use super::owners::{ask_owner, ask_owners_unless};
+use super::owners::{call_owner, call_owners_unless};
 use super::readers::Isolation;
 use super::{Caller, as_text, names};
 use crate::log_io::refresh_offsets;
@@ -106,7 +106,7 @@ pub async fn find_offsets_within(
             leader_epoch: epoch_at(&partition, offset),
         }))
     };
-    ask_owners_unless(shard, questions, find).await
+    call_owners_unless(shard, questions, find).await
 }
 
 /// Like [`locate`], but fails instead of waiting for a stalled disk, because the request may also
@@ -163,19 +163,19 @@ pub async fn find_ends_of_epochs(
         true => questions,
         false => allowed(shard, caller, Operation::Describe, questions),
     };
-    let find = |shard: Rc<Shard>, log, (asked, epoch): (LeaderEpoch, _)| async move {
+    let find = |shard: Rc<Shard>, log, (requested, epoch): (LeaderEpoch, _)| async move {
         let partition = led(&shard, log, epoch).await?;
         let current = partition.leader_epoch();
-        Ok(match asked.cmp(&current) {
+        Ok(match requested.cmp(&current) {
             std::cmp::Ordering::Greater => None,
             // Uploaded records are never truncated, and this replica's head may lag behind the client's.
-            _ if partition.is_read_only() => Some((asked, Offset(u64::MAX))),
+            _ if partition.is_read_only() => Some((requested, Offset(u64::MAX))),
             // The current epoch ends at the log end, even if it has no records yet.
             std::cmp::Ordering::Equal => Some((current, partition.log().accepted_end())),
-            std::cmp::Ordering::Less => Some(partition.log().end_offset_for_epoch(asked)),
+            std::cmp::Ordering::Less => Some(partition.log().end_offset_for_epoch(requested)),
         })
     };
-    ask_owners_unless(shard, questions, find).await
+    call_owners_unless(shard, questions, find).await
 }
 
 /// Deletes the records before an offset, or all committed records. Returns the new log start
@@ -204,7 +204,7 @@ pub async fn delete_before(
             leader_epoch: epoch_at(&partition, log_start),
         })
     };
-    ask_owners_unless(shard, questions.collect(), delete).await
+    call_owners_unless(shard, questions.collect(), delete).await
 }
 
 /// Replaces the queries that the caller is not authorized for with errors.
@@ -314,7 +314,7 @@ pub async fn describe(
             bytes: shard.open_disk_bytes(partition.id()),
         })
     };
-    ask_owner(shard, log, describe).await
+    call_owner(shard, log, describe).await
 }
 
 /// Returns a partition of this shard after checking leadership and the caller's leader epoch.
@@ -350,8 +350,8 @@ pub(super) fn check_epoch(
 fn epoch_at(partition: &Partition, offset: Offset) -> LeaderEpoch {
     let log = partition.log();
     let epochs = log.leader_epochs();
-    let begun = epochs.starts().iter();
-    let last = begun.take_while(|begun| begun.start <= offset).last();
+    let starts = epochs.starts().iter();
+    let last = starts.take_while(|starts| starts.start <= offset).last();
     match last.filter(|_| offset < log.accepted_end()) {
         Some(found) => found.epoch,
         None => partition.leader_epoch(),

@@ -159,7 +159,7 @@ impl Caller<'_> {
 
     fn principal(&self) -> &Principal {
         static ANONYMOUS: OnceLock<Principal> = OnceLock::new();
-        match self.who {
+        match self.identity {
             CallerIdentity::User(user) => user,
             CallerIdentity::Anonymous | CallerIdentity::Broker(_) => {
                 ANONYMOUS.get_or_init(Principal::anonymous)
@@ -181,7 +181,7 @@ mod tests {
     fn without_rules_everything_is_allowed_and_without_a_right_nothing() {
         let audit = Audit::default();
         let open = Caller {
-            who: CallerIdentity::Anonymous,
+            identity: CallerIdentity::Anonymous,
             client_id: None,
             address: "10.0.0.1".parse().expect("an address"),
             protocol: Protocol::Kafka,

@@ -65,7 +65,7 @@ pub async fn exchange(
         allow_access_control(shard).await?;
     }
     let was_overridden = overrides_allow_everyone(shard);
-    let added: Vec<String> = add.iter().map(told).collect();
+    let added: Vec<String> = add.iter().map(format_acl).collect();
     let request = ClusterRequest::AlterAcls { remove, add };
     let removed = match shard.controller().request(request).await? {
         CommandResult::AclsRemoved(removed) => removed,
@@ -79,7 +79,7 @@ pub async fn exchange(
         caller.audit_change(ADDED, Operation::Create, "rule", rule);
     }
     for rule in removed.iter().flatten() {
-        caller.audit_change("ACL removed", Operation::Delete, "rule", told(rule));
+        caller.audit_change("ACL removed", Operation::Delete, "rule", format_acl(rule));
     }
     if !was_overridden && overrides_allow_everyone(shard) {
         millrace_log::warn!("{ALLOW_EVERYONE_IS_OVERRIDDEN}");
@@ -127,18 +127,18 @@ fn check_remaining(shard: &Shard, remove: &[AclFilter]) -> Result<(), Refusal> {
 pub fn explain(
     shard: &Shard,
     caller: &Caller<'_>,
-    who: Subject<'_>,
+    subject: Subject<'_>,
     operation: Operation,
     with: Resource<'_>,
 ) -> Result<Explanation, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let rules = shard.access().rules_of(&cluster, &shard.config());
-    Ok(rules.explain(who, operation, with))
+    Ok(rules.explain(subject, operation, with))
 }
 
 /// Formats an ACL for the log.
-fn told(acl: &Acl) -> String {
+fn format_acl(acl: &Acl) -> String {
     let Acl {
         resource,
         name,

@@ -157,7 +157,7 @@ impl<'a> Resource<'a> {
                 request
             }
             Subject::Named(owner) => {
-                let changes = self.judged(caller, owner, changes)?;
+                let changes = self.validated(caller, owner, changes)?;
                 if changes.is_empty() {
                     return Ok(());
                 }
@@ -196,7 +196,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Validates the changes and returns them with canonical values.
-    fn judged(
+    fn validated(
         &self,
         caller: &Caller<'_>,
         owner: &NamedOwner,
@@ -208,14 +208,14 @@ impl<'a> Resource<'a> {
         };
         let own = self.own();
         let changes = changes.into_iter();
-        let judged = changes.map(|(name, value)| {
+        let validated = changes.map(|(name, value)| {
             let Some(setting) = self.known(&name) else {
                 return Err(Refusal::new(code, format!("there is no setting `{name}`")));
             };
             let Some(value) = value else {
                 return Ok((name, None));
             };
-            let mut legal = judge(setting, owner, &value);
+            let mut legal = validate_value(setting, owner, &value);
             if name == CORDONED_LOG_DIRS {
                 legal = legal.and_then(|it| check_cordons(self.shard, owner, &it).map(|()| it));
             }
@@ -223,19 +223,19 @@ impl<'a> Resource<'a> {
                 legal.map_err(|why| Refusal::new(code, format!("{name}={value}: {why}")))?;
             Ok((name, Some(value)))
         });
-        let judged: Vec<Change> = judged.collect::<Result<_, _>>()?;
+        let validated: Vec<Change> = validated.collect::<Result<_, _>>()?;
         if owner.kind == NamedKind::Group {
             let mut all = own;
-            for (name, value) in &judged {
+            for (name, value) in &validated {
                 match value {
                     Some(value) => all.insert(name.clone(), value.clone()),
                     None => all.remove(name),
                 };
             }
-            self.check_group(&judged, &all)?;
-            super::share_settings::check(self.shard, caller, &judged, &all)?;
+            self.check_group(&validated, &all)?;
+            super::share_settings::check(self.shard, caller, &validated, &all)?;
         }
-        Ok(judged)
+        Ok(validated)
     }
 
     /// Checks that a group's settings are within the broker's limits, and that the resulting
@@ -319,12 +319,12 @@ impl fmt::Display for Subject {
 }
 
 /// Validates a value for this owner and returns the form in which it is stored.
-fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, String> {
+fn validate_value(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, String> {
     let row = setting.row;
     if owner.kind == NamedKind::Broker {
         let is_of_all = owner.name.is_empty();
         match row.change {
-            _ if row.heeded_as.is_some() => {
+            _ if row.alias_of.is_some() => {
                 return Err("it is read from the configuration when the broker starts".to_owned());
             }
             catalogue::Change::ReadOnly => {
@@ -354,20 +354,20 @@ mod tests {
 
     use super::*;
 
-    fn judged(owner: &NamedOwner, name: &str, value: &str) -> Result<String, String> {
+    fn validated(owner: &NamedOwner, name: &str, value: &str) -> Result<String, String> {
         let setting = catalogue::broker(name).ok_or("there is none")?;
-        judge(setting, owner, value)
+        validate_value(setting, owner, value)
     }
 
     #[test]
-    fn what_can_be_set_while_the_broker_runs() {
+    fn dynamic_settings_can_be_set_at_run_time() {
         let (all, one) = (NamedOwner::all_brokers(), NamedOwner::broker(BrokerId(7)));
         for (owner, name, value, stored) in [
             (&one, "log.retention.ms", "7 days", "604800000"),
             (&all, "num.io.threads", " 16 ", "16"),
             (&all, "min.insync.replicas", "2", "2"),
         ] {
-            assert_eq!(judged(owner, name, value).as_deref(), Ok(stored));
+            assert_eq!(validated(owner, name, value).as_deref(), Ok(stored));
         }
         for (owner, name, value) in [
             (&one, "node.id", "5"),
@@ -382,7 +382,7 @@ mod tests {
             (&all, "log.retention.ms", "many"),
             (&all, "num.io.threads", "0"),
         ] {
-            assert!(judged(owner, name, value).is_err(), "{name}={value}");
+            assert!(validated(owner, name, value).is_err(), "{name}={value}");
         }
     }
 }

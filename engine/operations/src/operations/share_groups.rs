@@ -12,7 +12,7 @@ use millrace_shard::join;
 use millrace_shard::shard::Shard;
 
 use crate::coordinator::groups::share::peer::{
-    MAX_MESSAGES, PeerRequest, ask_coordinator, ask_leader, by_leader,
+    MAX_MESSAGES, PeerRequest, by_leader, call_coordinator, call_leader,
 };
 use crate::operations::Caller;
 use crate::operations::names::{TopicRef, find, find_for};
@@ -71,13 +71,13 @@ pub async fn offsets(
         }
     }
     let messages = by_leader(shard, wanted, |(_, log)| *log).into_iter();
-    let asked = messages.map(|(leader, wanted)| async move {
+    let calls = messages.map(|(leader, wanted)| async move {
         let request =
             PeerRequest::Statistics(wanted.iter().map(|(_, log)| (*log).into()).collect());
-        let results = ask_leader(shard, leader, group, request, wanted.len()).await;
+        let results = call_leader(shard, leader, group, request, wanted.len()).await;
         wanted.into_iter().zip(results)
     });
-    for ((index, _), statistics) in join::all(asked, MAX_MESSAGES).await.into_iter().flatten() {
+    for ((index, _), statistics) in join::all(calls, MAX_MESSAGES).await.into_iter().flatten() {
         offsets[index].statistics = statistics;
     }
     Ok(offsets)
@@ -152,7 +152,7 @@ async fn change(
         PeerRequest::DeleteTopics(_) => ("share group offsets deleted", Operation::Delete),
         _ => ("share group offsets reset", Operation::Alter),
     };
-    let result = ask_coordinator(shard, group, request).await;
+    let result = call_coordinator(shard, group, request).await;
     // A change that timed out still takes effect.
     if result
         .as_ref()
@@ -166,7 +166,7 @@ async fn change(
 
 async fn partitions(shard: &Rc<Shard>, group: &str) -> Result<BTreeSet<LogId>, Refusal> {
     check_enabled(shard)?;
-    let response = ask_coordinator(shard, group, PeerRequest::ListPartitions).await?;
+    let response = call_coordinator(shard, group, PeerRequest::ListPartitions).await?;
     Ok(response.partitions.into_iter().map(LogId::from).collect())
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
     );
     let queries = others.into_iter().map(|broker| {
         let differs = async move {
-            let response = shard.peers()?.ask(broker, ShardId(0), request).await;
+            let response = shard.peers()?.call(broker, ShardId(0), request).await;
             matches!(response, Ok(Response::Text(id)) if id != *own).then_some(broker)
         };
         or(differs, async {

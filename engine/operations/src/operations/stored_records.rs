@@ -13,7 +13,7 @@ use millrace_shard::shard::Shard;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::browse::{UNPACKED_LIMIT, refuse, unreadable};
-use super::owners::ask_owner;
+use super::owners::call_owner;
 use super::readers::ReadSource;
 use crate::log_io::refresh_offsets;
 
@@ -158,7 +158,7 @@ pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<Sto
         };
         shard.spawn_catch_up(reading).await
     };
-    ask_owner(shard, log, read).await
+    call_owner(shard, log, read).await
 }
 
 struct StoredBatch {

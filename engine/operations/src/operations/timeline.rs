@@ -12,7 +12,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
 use super::browse::refuse;
-use super::owners::ask_owners;
+use super::owners::call_owners;
 use super::readers::{Isolation, ReadSource};
 use super::records::within_deadline;
 use super::{Caller, names};
@@ -56,7 +56,7 @@ pub async fn of(
         };
         shard.spawn_catch_up(finding).await
     };
-    let found = ask_owners(shard, questions, find).await;
+    let found = call_owners(shard, questions, find).await;
     found.into_iter().flatten().collect()
 }
 

@@ -34,7 +34,7 @@ pub fn describe(shard: &Shard, caller: &Caller<'_>, topic: &ClusterTopic) -> Vec
             value,
             is_default: !overrides(topic, name),
             default,
-            kind: told(setting.row.kind),
+            kind: kafka_name(setting.row.kind),
             documentation: setting.documentation(),
         }
     });
@@ -42,7 +42,7 @@ pub fn describe(shard: &Shard, caller: &Caller<'_>, topic: &ClusterTopic) -> Vec
 }
 
 /// Returns the type name used in Kafka's documentation.
-const fn told(kind: Kind) -> &'static str {
+const fn kafka_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Boolean => "boolean",
         Kind::String => "string",

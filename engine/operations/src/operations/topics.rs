@@ -8,7 +8,7 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::dynamic::check_deletion;
 use millrace_shard::shard::{Shard, default_replication};
 
-use super::names::{self, KAFKAS_METADATA, TopicRef};
+use super::names::{self, KAFKA_METADATA, TopicRef};
 use super::{Caller, Intent, change, pins, tiering_settings};
 
 /// A topic to create.
@@ -155,10 +155,10 @@ pub fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
 }
 
 pub(crate) fn refuse_metadata(name: &str) -> Result<(), Refusal> {
-    if name != KAFKAS_METADATA {
+    if name != KAFKA_METADATA {
         return Ok(());
     }
-    let message = format!("`{KAFKAS_METADATA}` is reserved for Kafka's metadata log");
+    let message = format!("`{KAFKA_METADATA}` is reserved for Kafka's metadata log");
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 

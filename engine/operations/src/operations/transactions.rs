@@ -28,7 +28,7 @@ pub async fn coordinator_of(
 }
 
 /// Sends a request to its coordinator, which must be on this broker.
-pub async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
+pub async fn call_local(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
     let operation = match request {
         Request::Describe { .. } => Operation::Describe,
         _ => Operation::Write,
@@ -37,7 +37,7 @@ pub async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) 
     if let Err(refusal) = id.map_or(Ok(()), |id| caller.may(operation, id)) {
         return Response::Failed(refusal.code);
     }
-    let mut response = Transactions::of(shard).ask_here(request).await;
+    let mut response = Transactions::of(shard).call_local(request).await;
     if let Response::Described(described) = &mut response {
         let partitions = &mut described.partitions;
         partitions.retain_topics(|topic| may_describe_topic(caller, topic));
@@ -49,7 +49,7 @@ pub async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) 
 ///
 /// # Errors
 /// The coordinator rejects the request or is unreachable.
-pub async fn ask(
+pub async fn call(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: TransactionRequest,
@@ -65,7 +65,7 @@ pub async fn ask(
     if let Some((operation, id)) = needed {
         caller.may(operation, Resource::transactional_id(id))?;
     }
-    let mut response = Transactions::of(shard).ask(request).await?;
+    let mut response = Transactions::of(shard).call(request).await?;
     if let TransactionResponse::Described(described) = &mut response {
         let partitions = &mut described.partitions;
         partitions.retain(|of| may_describe_topic(caller, &of.topic));
@@ -139,11 +139,11 @@ pub async fn write_markers(
 ) -> Vec<Vec<ErrorCode>> {
     let is_allowed = caller.broker().is_some() || caller.can(Operation::Alter, Resource::CLUSTER);
     if is_allowed {
-        let asker = match caller.broker() {
+        let origin = match caller.broker() {
             Some(_) => coordinator::MarkerOrigin::Coordinator,
             None => coordinator::MarkerOrigin::Person,
         };
-        return coordinator::write_markers(shard, asker, markers).await;
+        return coordinator::write_markers(shard, origin, markers).await;
     }
     let partitions = |marker: &MarkerToWrite| {
         let partitions = marker.partitions.iter().map(|topic| topic.partitions.len());

@@ -172,7 +172,7 @@ async fn set(
     role: Role,
 ) -> Result<(), Refusal> {
     check_deletions(&shard.metadata().cluster(), name, &changes)?;
-    let asked_for_logins = shard.access().asks_for_logins();
+    let required_logins = shard.access().requires_logins();
     let needs_acls = needs_acls(shard, name, role)?;
     allow_access_control(shard).await?;
     if needs_acls {
@@ -182,7 +182,7 @@ async fn set(
     store(shard, name, changes).await?;
     let message = "user credential changed";
     caller.audit_change(message, Operation::Alter, "user", name.escape_debug());
-    if !asked_for_logins && shard.access().asks_for_logins() {
+    if !required_logins && shard.access().requires_logins() {
         let ports = match shard.access().setup().listeners.are_named() {
             true => "native and HTTP clients",
             false => "clients",

@@ -16,7 +16,7 @@ use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
 use millrace_shard::partition::ValidationLevel;
-use millrace_shard::peers::strange;
+use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::{Shard, default_replication, partition_count};
 use millrace_wire::{MAX_MESSAGE_LEN, Request, Response};
 
@@ -129,7 +129,7 @@ async fn copy_records(
     queue: &Queue,
     mut letters: Letters,
 ) -> Result<Letters, Refusal> {
-    let (partition, mut stint) = (queue.partition(), millrace_net::Stint::default());
+    let (partition, mut time_slice) = (queue.partition(), millrace_net::TimeSlice::default());
     let unreadable = |code| Refusal::new(code, "the original record cannot be read");
     while let Some(from) = letters.next_offset() {
         if from < partition.log_start() {
@@ -143,7 +143,7 @@ async fn copy_records(
         letters = batch
             .decode(move |bytes| letters.with_copies(bytes, end))
             .await;
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
     Ok(letters)
 }
@@ -208,11 +208,14 @@ async fn send(shard: &Rc<Shard>, log: LogId, batch: Vec<u8>) -> Result<(), Refus
         .and_then(ShardCount::new)
         .map_or(ShardId(0), |it| log.shard(it));
     match peers
-        .ask(leader, owner, &Request::DeadLetters(Box::new((log, batch))))
+        .call(leader, owner, &Request::DeadLetters(Box::new((log, batch))))
         .await?
     {
         Response::Done => Ok(()),
-        _ => Err(strange(leader, "unexpected response to dead letters")),
+        _ => Err(unexpected_response(
+            leader,
+            "unexpected response to dead letters",
+        )),
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LogId};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_queues::{AcquireMode, AcquiredRange};
 use millrace_replication::Refusal;
 use millrace_shard::budget::Permit;
@@ -116,10 +116,10 @@ pub(crate) async fn collect(
         has_new_error: false,
         memory: None,
     };
-    let (budget, mut stint) = (shard.responses(), Stint::default());
+    let (budget, mut time_slice) = (shard.responses(), TimeSlice::default());
     // After an error, the other ready partitions still get their turn.
     while !limits.is_exhausted() && delivery.memory.is_none() {
-        stint.go_on().await;
+        time_slice.go_on().await;
         let reserved = async {
             consumer.until_ready().await.then_some(())?;
             budget.acquire(MIN_RESERVED.min(budget.limit())).await.ok()
@@ -130,7 +130,7 @@ pub(crate) async fn collect(
             }
             None
         };
-        let Some(mut memory) = stint.awaiting(or(reserved, stopped)).await else {
+        let Some(mut memory) = time_slice.awaiting(or(reserved, stopped)).await else {
             break;
         };
         let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
@@ -239,7 +239,7 @@ impl Drop for Delivery {
         let unsent = self.partitions.iter().filter(|it| it.error.is_none());
         let logs = unsent.map(|it| it.log).chain(self.visiting.drain(..));
         self.consumer
-            .tell(&self.shard, logs, move |shard, queue, consumer| {
+            .dispatch(&self.shard, logs, move |shard, queue, consumer| {
                 queue.update(shard, &consumer.group, |it, _| {
                     it.give_back(&consumer.holder, fetch)
                 });

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{CoordinatorEpoch, Offset};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_queues::HoleCounts;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
@@ -113,7 +113,7 @@ async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
         return;
     };
     let (partition, settings) = (queue.partition(), group.settings(shard));
-    let (max_len, mut stint) = (scan_len(partition), Stint::default());
+    let (max_len, mut time_slice) = (scan_len(partition), TimeSlice::default());
     let holes = || group.backlog.holes(settings.read_committed);
     loop {
         let Some(wanted) = holes().next_read(&backlog, max_len) else {
@@ -135,7 +135,7 @@ async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
             &portion.holes,
             portion.len,
         );
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
 }
 

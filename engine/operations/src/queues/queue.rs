@@ -183,7 +183,7 @@ impl Queue {
         if group.is_replaced.get() {
             return None;
         }
-        let uptime = millrace_runtime::elapsed(shard.begun()) + clock::ahead();
+        let uptime = millrace_runtime::elapsed(shard.started_at()) + clock::ahead();
         let context = Context {
             settings: group.delivery_settings(shard),
             monotonic: Timestamp(i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX)),

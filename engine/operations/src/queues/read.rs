@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_model::{ErrorCode, LogId, Offset, ShardId};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_queues::{AcquireMode, AcquireRequest, Acquisition};
 use millrace_shard::partition::reader_id;
 use millrace_shard::shard::Shard;
@@ -56,12 +56,12 @@ impl Visit {
         shard: Rc<Shard>,
         logs: Vec<LogId>,
     ) -> (Self, Vec<PartitionRecords>) {
-        let (mut found, mut stint) = (Vec::new(), Stint::default());
+        let (mut found, mut time_slice) = (Vec::new(), TimeSlice::default());
         for log in logs {
             if self.limits.is_exhausted() {
                 break;
             }
-            match self.partition(&shard, log, &mut stint).await {
+            match self.partition(&shard, log, &mut time_slice).await {
                 Ok(records) => found.extend(records),
                 Err(code) => found.push(PartitionRecords::failed(log, code)),
             }
@@ -73,7 +73,7 @@ impl Visit {
         &mut self,
         shard: &Rc<Shard>,
         log: LogId,
-        stint: &mut Stint,
+        time_slice: &mut TimeSlice,
     ) -> Result<Option<PartitionRecords>, ErrorCode> {
         let slot = shard.service::<Queues>().slot(shard, log);
         let slot = slot.map_err(|it| it.code)?.ok_or(NO_STATE)?;
@@ -96,7 +96,9 @@ impl Visit {
             acquisition: Acquisition::new(request, &group.delivery_settings(shard)),
             chunks: Chunks::default(),
         };
-        let result = self.acquire(shard, &queue, &group, &mut taken, stint).await;
+        let result = self
+            .acquire(shard, &queue, &group, &mut taken, time_slice)
+            .await;
         self.consumer.visited(log);
         let is_exhausted = !queue.follow_up(shard, &group);
         let Taken {
@@ -152,7 +154,7 @@ impl Visit {
         queue: &Queue,
         group: &Group,
         taken: &mut Taken,
-        stint: &mut Stint,
+        time_slice: &mut TimeSlice,
     ) -> Result<(), ErrorCode> {
         let partition = queue.partition();
         // The first read is a single batch, whose record size determines the length of the next.
@@ -172,7 +174,7 @@ impl Visit {
             if partition.is_lost_at(from) {
                 // Lost records are reported once to each group, in a response without records.
                 let reader = reader_id(Ipv4Addr::UNSPECIFIED.into(), Some(&group.name));
-                if taken.acquisition.records() > 0 || partition.tells_loss(from, reader) {
+                if taken.acquisition.records() > 0 || partition.should_report_loss(from, reader) {
                     return Err(ErrorCode::CorruptMessage);
                 }
             }
@@ -216,7 +218,7 @@ impl Visit {
             position = portion.end;
             read_len = portion.estimate_len(taken.acquisition.remaining());
             read_len = read_len.min(self.limits.max_bytes).min(READ_LEN);
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         Ok(())
     }

@@ -289,10 +289,10 @@ where
         let (places, requests): (Vec<usize>, Vec<_>) = group.into_iter().unzip();
         let begin = begin.clone();
         let work = move |owner: Rc<Shard>| {
-            let begun = requests
+            let pending = requests
                 .into_iter()
                 .map(|(log, it)| within(TIMEOUT, begin(&owner, log, it)));
-            join::all(begun.collect::<Vec<_>>(), usize::MAX)
+            join::all(pending.collect::<Vec<_>>(), usize::MAX)
         };
         places.into_iter().zip(shard.call(owner, work).await)
     });

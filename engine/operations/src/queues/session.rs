@@ -98,7 +98,7 @@ impl ShareSession {
         drop(state);
         if was_known && shard.metadata().led(log).is_ok() {
             self.0
-                .tell(shard, [log], |_, queue, consumer| queue.leave(consumer));
+                .dispatch(shard, [log], |_, queue, consumer| queue.leave(consumer));
         }
     }
 
@@ -115,7 +115,7 @@ impl ShareSession {
             .union(&state.locked)
             .copied()
             .chain(state.woken_by);
-        self.0.tell(shard, logs, |shard, queue, consumer| {
+        self.0.dispatch(shard, logs, |shard, queue, consumer| {
             queue.leave(consumer);
             queue.update(shard, &consumer.group, |it, context| {
                 it.release(&consumer.holder, context)
@@ -189,7 +189,7 @@ impl Consumer {
     /// Wakes another consumer if this one was woken and has not visited the partition.
     pub(super) fn pass_on(self: &Arc<Self>, shard: &Rc<Shard>) {
         let log = self.state().woken_by.take();
-        self.tell(shard, log, |shard, queue, consumer| {
+        self.dispatch(shard, log, |shard, queue, consumer| {
             queue.refresh(shard, &consumer.group)
         });
     }
@@ -209,7 +209,7 @@ impl Consumer {
     }
 
     /// Runs `action` for each loaded partition on its shard, without waiting for it.
-    pub(super) fn tell(
+    pub(super) fn dispatch(
         self: &Arc<Self>,
         shard: &Rc<Shard>,
         logs: impl IntoIterator<Item = LogId>,

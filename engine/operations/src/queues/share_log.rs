@@ -11,7 +11,7 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Companion, Decompressor, ErrorCode, LeaderEpoch, LogId, Offset,
     RecordBatch, TopicId,
 };
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_queues::{LogView, ShareState, WriteId, WriteLimits};
 use millrace_replication::Refusal;
 use millrace_shard::clock;
@@ -100,7 +100,7 @@ async fn replay(companion: &Partition) -> Result<ShareState, Refusal> {
     }
     let (log, mut state) = (companion.log(), ShareState::new(write_limits()));
     let (mut next, end) = (log.log_start(), log.accepted_end());
-    let (mut scratch, mut stint) = (Decompressor::new(), Stint::default());
+    let (mut scratch, mut time_slice) = (Decompressor::new(), TimeSlice::default());
     while next < end {
         let runs = log.read(next, CHUNK_LEN, end).await.map_err(|error| {
             companion.read_failed(&error);
@@ -111,7 +111,7 @@ async fn replay(companion: &Partition) -> Result<ShareState, Refusal> {
             for at in run.batches() {
                 let replayed = replay_batch(&run.as_bytes()[at], &mut state, &mut scratch);
                 replayed.map_err(|error| unreadable(companion, error))?;
-                stint.go_on().await;
+                time_slice.go_on().await;
             }
         }
     }

@@ -78,7 +78,7 @@ pub struct Cluster {
     pub brokers: Vec<Broker>,
     pub rates: Option<Rates>,
     pub acknowledged: Option<Acknowledged>,
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<ClusterProblem>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     pub moving: usize,
@@ -186,7 +186,7 @@ pub enum Severity {
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Trouble {
+pub struct ClusterProblem {
     pub severity: Severity,
     pub text: String,
     pub topic: Option<String>,
@@ -469,9 +469,9 @@ pub struct Latency {
     pub window: String,
     pub seconds: f64,
     pub sentence: String,
-    pub stages: Vec<StageTold>,
+    pub stages: Vec<StageLatency>,
     pub total_p50_us: Option<f64>,
-    pub total: Option<StageTold>,
+    pub total: Option<StageLatency>,
     pub breakdown: Vec<millrace_latency::Band>,
     pub requests: BTreeMap<String, millrace_latency::Summary>,
     pub brokers: Vec<millrace_latency::CoveredBroker>,
@@ -494,13 +494,13 @@ pub struct LagHistory {
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Before {
     pub sentence: String,
-    pub stages: Vec<StageTold>,
+    pub stages: Vec<StageLatency>,
 }
 
 /// The latencies of a stage.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct StageTold {
+pub struct StageLatency {
     pub stage: String,
     pub words: &'static str,
     pub count: u64,
@@ -515,7 +515,7 @@ pub struct StageTold {
 /// `GET cores`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct CoresTold {
+pub struct CoresResponse {
     pub seconds: f64,
     pub shards: Vec<Core>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_say_what_is_done() {
+    fn commands_describe_the_change() {
         let configs = [("retention.ms".to_owned(), "1".to_owned())];
         assert_eq!(
             create_topic("orders", Some(12), None, &configs),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use millrace_latency::words::visible;
-use millrace_latency::{HeldBackEntry, SingleReplicas, TroublesDocument};
+use millrace_latency::{HeldBackEntry, ProblemsDocument, SingleReplicas};
 use millrace_model::BrokerId;
 use millrace_wire::BrokerMode;
 
@@ -31,7 +31,7 @@ pub struct Facts {
     /// The registered brokers.
     pub members: Vec<Member>,
     /// The report of each running broker, or why it did not respond.
-    pub reports: BTreeMap<BrokerId, Result<TroublesDocument, String>>,
+    pub reports: BTreeMap<BrokerId, Result<ProblemsDocument, String>>,
     /// The partitions with one replica.
     pub single_replicas: Option<SingleReplicas>,
 }
@@ -188,7 +188,7 @@ impl Facts {
         let mut keys = BTreeMap::<_, Vec<String>>::new();
         for (id, report) in &self.reports {
             // A report without a version is the partial one of an earlier release.
-            if let Ok(report @ TroublesDocument { version: 1.., .. }) = report {
+            if let Ok(report @ ProblemsDocument { version: 1.., .. }) = report {
                 keys.entry(report.delegation_key)
                     .or_default()
                     .push(id.to_string());
@@ -210,7 +210,7 @@ impl Facts {
     }
 }
 
-fn check_storage(id: BrokerId, report: &TroublesDocument, all: &mut Findings) {
+fn check_storage(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
     let mut add = |level, text| all.add(level, Subject::Storage(id), text);
     if let Some(fault) = &report.disk {
         let text = match report.is_cpu_throttled && fault != "full" {
@@ -231,7 +231,7 @@ fn check_storage(id: BrokerId, report: &TroublesDocument, all: &mut Findings) {
     }
 }
 
-fn check_certificates(id: BrokerId, report: &TroublesDocument, all: &mut Findings) {
+fn check_certificates(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
     for expiry in &report.expiring {
         let level = match expiry.has_expired() {
             true => Level::Failure,
@@ -247,7 +247,7 @@ fn check_certificates(id: BrokerId, report: &TroublesDocument, all: &mut Finding
     }
 }
 
-fn check_replicas(id: BrokerId, report: &TroublesDocument, all: &mut Findings) {
+fn check_replicas(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
     for it in &report.troubles {
         let text = format!(
             "{}-{} on broker {id}: {}",
@@ -358,9 +358,9 @@ mod tests {
     const IDS: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
 
     fn healthy() -> Facts {
-        let report = TroublesDocument {
+        let report = ProblemsDocument {
             version: 1,
-            ..TroublesDocument::default()
+            ..ProblemsDocument::default()
         };
         let member = |id| Member {
             id,

@@ -41,21 +41,28 @@ pub enum PartitionProblem {
 
 /// Describes a problem that affects `count` of a topic's partitions.
 #[must_use]
-pub fn ill(topic: &str, ill: PartitionProblem, count: u32, partitions: u32) -> String {
+pub fn partition_problem(
+    topic: &str,
+    problem: PartitionProblem,
+    count: u32,
+    partitions: u32,
+) -> String {
     let (have, are, them) = match count {
         1 => ("has", "is", "it"),
         _ => ("have", "are", "them"),
     };
-    let whom = format!("{topic}: {count} of {partitions} partitions");
-    match ill {
+    let subject = format!("{topic}: {count} of {partitions} partitions");
+    match problem {
         PartitionProblem::Leaderless => {
-            format!("{whom} {have} no leader. Clients cannot read or write {them}.")
+            format!("{subject} {have} no leader. Clients cannot read or write {them}.")
         }
         PartitionProblem::UnderMinInSync => {
-            format!("{whom} {have} too few replicas in sync. Producers with acks=all are refused.")
+            format!(
+                "{subject} {have} too few replicas in sync. Producers with acks=all are refused."
+            )
         }
         PartitionProblem::UnderReplicated => {
-            format!("{whom} {are} under-replicated. Another failure may leave no leader.")
+            format!("{subject} {are} under-replicated. Another failure may leave no leader.")
         }
     }
 }
@@ -156,15 +163,15 @@ pub struct Rule<'a> {
 /// Describes an access rule in a sentence.
 #[must_use]
 pub fn rule(rule: Rule<'_>) -> String {
-    let who = match rule.principal.strip_prefix("User:") {
+    let subject = match rule.principal.strip_prefix("User:") {
         Some("*") => "All users".to_owned(),
         Some(user) => visible(user, NAME),
         None => visible(rule.principal, NAME),
     };
-    let (who, may) = match (rule.is_allowed, rule.principal) {
-        (true, _) => (who, "may"),
+    let (subject, may) = match (rule.is_allowed, rule.principal) {
+        (true, _) => (subject, "may"),
         (false, "User:*") => ("No user".to_owned(), "may"),
-        (false, _) => (who, "may never"),
+        (false, _) => (subject, "may never"),
     };
     let what = match rule.operation {
         "All" => "do everything with".to_owned(),
@@ -182,7 +189,7 @@ pub fn rule(rule: Rule<'_>) -> String {
         "*" => String::new(),
         host => format!(", from {}", visible(host, NAME)),
     };
-    format!("{who} {may} {what} {with}{from}")
+    format!("{subject} {may} {what} {with}{from}")
 }
 
 /// Splits a name into lowercase words: `ClusterAction` becomes `cluster action`.
@@ -254,17 +261,20 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         ),
         _ => String::new(),
     };
-    let told = format!(
+    let sentence = format!(
         "A batch is acknowledged after {} in the median. {where_to}",
         micros(total)
     );
     let compared = before.and_then(|(when, before)| Some((when, before.median_us()?)));
     match compared {
         Some((when, usual)) if total > 2.0 * usual && total - usual > UNUSUAL_US => {
-            format!("{told} That is unusual: {when} it was {}.", micros(usual))
+            format!(
+                "{sentence} That is unusual: {when} it was {}.",
+                micros(usual)
+            )
         }
-        Some((when, usual)) => format!("{told} {} it was {}.", capital(when), micros(usual)),
-        None => told,
+        Some((when, usual)) => format!("{sentence} {} it was {}.", capital(when), micros(usual)),
+        None => sentence,
     }
 }
 
@@ -301,9 +311,9 @@ mod tests {
             (Stage::Device, 1_052),
             (Stage::Deliver, 99_000),
         ]);
-        let told = latency(&now, None);
+        let sentence = latency(&now, None);
         assert_eq!(
-            told,
+            sentence,
             "A batch is acknowledged after 1.06 ms in the median. The device stage takes 99 % of that."
         );
         let usual = stages(&[(Stage::Device, 900)]);
@@ -312,20 +322,20 @@ mod tests {
                 .ends_with(" Since the start it was 900 \u{b5}s.")
         );
         let quick = stages(&[(Stage::Device, 200)]);
-        let told = latency(&now, Some(("since the start", &quick)));
+        let sentence = latency(&now, Some(("since the start", &quick)));
         assert!(
-            told.contains("That is unusual: since the start it was 200"),
-            "{told}"
+            sentence.contains("That is unusual: since the start it was 200"),
+            "{sentence}"
         );
         let even = stages(&[
             (Stage::Receive, 40),
             (Stage::Queue, 35),
             (Stage::Device, 25),
         ]);
-        let told = latency(&even, None);
+        let sentence = latency(&even, None);
         assert!(
-            told.ends_with("The receive stage takes 40 % of that, and queue 35 %."),
-            "{told}"
+            sentence.ends_with("The receive stage takes 40 % of that, and queue 35 %."),
+            "{sentence}"
         );
         assert_eq!(
             latency(&stages(&[]), None),
@@ -334,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_told_by_its_worst_partition() {
+    fn a_group_is_described_by_its_worst_partition() {
         let worst = |verdict, speeds| Worst {
             topic: "orders",
             partition: 3,
@@ -389,13 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn troubles_say_what_clients_feel() {
+    fn problems_describe_their_effect_on_clients() {
         assert_eq!(
-            ill("payments", PartitionProblem::UnderMinInSync, 2, 12),
+            partition_problem("payments", PartitionProblem::UnderMinInSync, 2, 12),
             "payments: 2 of 12 partitions have too few replicas in sync. Producers with acks=all are refused."
         );
         assert!(
-            ill("t", PartitionProblem::Leaderless, 1, 1)
+            partition_problem("t", PartitionProblem::Leaderless, 1, 1)
                 .contains("has no leader. Clients cannot read or write it.")
         );
     }

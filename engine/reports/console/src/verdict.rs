@@ -6,7 +6,7 @@ use serde::Serialize;
 pub const KEEPS_UP_MS: i64 = 5_000;
 
 /// Number of samples compared.
-pub const LOOKS: usize = 3;
+pub const SAMPLES: usize = 3;
 
 /// A group's status in a partition, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -79,8 +79,8 @@ impl Sample {
 /// Classifies the samples, which are ordered oldest first. `has_members` distinguishes an inactive
 /// group from a stuck one.
 #[must_use]
-pub fn judge(looks: &[Sample], has_members: bool) -> Verdict {
-    let Some(now) = looks.last() else {
+pub fn classify(samples: &[Sample], has_members: bool) -> Verdict {
+    let Some(now) = samples.last() else {
         return Verdict::Idle;
     };
     let lag = now.lag();
@@ -96,12 +96,12 @@ pub fn judge(looks: &[Sample], has_members: bool) -> Verdict {
     if now.committed.is_none() {
         return Verdict::NeverRead;
     }
-    let pairs = || looks.iter().zip(looks.iter().skip(1));
+    let pairs = || samples.iter().zip(samples.iter().skip(1));
     // A group without members is not stuck just because it does not commit.
     if !has_members && pairs().all(|(one, next)| one.committed == next.committed) {
         return Verdict::Behind;
     }
-    let is_known = looks.len() >= LOOKS;
+    let is_known = samples.len() >= SAMPLES;
     if is_known
         && pairs().all(|(one, next)| {
             one.committed == next.committed && one.end > now.committed.unwrap_or(0)
@@ -117,8 +117,8 @@ pub fn judge(looks: &[Sample], has_members: bool) -> Verdict {
 
 /// Returns the records per second produced and consumed between the first and last sample.
 #[must_use]
-pub fn speeds(looks: &[Sample]) -> Option<(f64, f64)> {
-    let (first, last) = (looks.first()?, looks.last()?);
+pub fn speeds(samples: &[Sample]) -> Option<(f64, f64)> {
+    let (first, last) = (samples.first()?, samples.last()?);
     let millis = last.at - first.at;
     let read = last.committed?.saturating_sub(first.committed?);
     let a_second = |records: u64| records as f64 * 1_000.0 / millis as f64;
@@ -129,7 +129,7 @@ pub fn speeds(looks: &[Sample]) -> Option<(f64, f64)> {
 mod tests {
     use super::*;
 
-    fn looks(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
+    fn samples(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
         let look = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_judged_by_how_late_it_is_and_where_it_goes() {
+    fn a_group_is_classified_by_its_lag_and_trend() {
         for (rows, members, verdict) in [
             (vec![(5, 5, 0)], false, Verdict::Idle),
             (vec![(5, 5, 0)], true, Verdict::KeepsUp),
@@ -176,9 +176,9 @@ mod tests {
                 Verdict::FallingBack,
             ),
         ] {
-            assert_eq!(judge(&looks(&rows), members), verdict, "{rows:?}");
+            assert_eq!(classify(&samples(&rows), members), verdict, "{rows:?}");
         }
-        let mut waiting = looks(&[(40, 141, 9_000)]);
+        let mut waiting = samples(&[(40, 141, 9_000)]);
         for (stable_end, verdict) in [
             (40, Verdict::Blocked),
             (41, Verdict::Blocked),
@@ -186,7 +186,7 @@ mod tests {
             (10, Verdict::Behind),
         ] {
             waiting[0].stable_end = stable_end;
-            assert_eq!((judge(&waiting, true), waiting[0].lag()), (verdict, 101));
+            assert_eq!((classify(&waiting, true), waiting[0].lag()), (verdict, 101));
         }
         let never = Sample {
             at: 0,
@@ -196,14 +196,14 @@ mod tests {
             end: 7,
             behind_ms: None,
         };
-        assert_eq!(judge(&[never], true), Verdict::NeverRead);
+        assert_eq!(classify(&[never], true), Verdict::NeverRead);
         assert_eq!(never.lag(), 5);
     }
 
     #[test]
-    fn speeds_are_told_between_two_looks() {
-        let looks = looks(&[(0, 100, 1), (4_000, 5_700, 1), (8_000, 22_900, 1)]);
-        assert_eq!(speeds(&looks), Some((5_700.0, 2_000.0)));
-        assert_eq!(speeds(&looks[..1]), None);
+    fn rates_are_computed_between_two_samples() {
+        let recent_samples = samples(&[(0, 100, 1), (4_000, 5_700, 1), (8_000, 22_900, 1)]);
+        assert_eq!(speeds(&recent_samples), Some((5_700.0, 2_000.0)));
+        assert_eq!(speeds(&recent_samples[..1]), None);
     }
 }

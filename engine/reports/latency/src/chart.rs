@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_placed_is_left_out() {
+    fn points_that_cannot_be_plotted_are_omitted() {
         let axis = |scale| Axis {
             title: "t",
             scale,

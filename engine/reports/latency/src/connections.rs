@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_a_line_whatever_its_client_calls_itself() {
+    fn a_connection_is_one_line_with_any_client_id() {
         let connection = ConnectionEntry {
             protocol: "kafka".to_owned(),
             peer: "[::1]:5000".to_owned(),

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_come_since_is_told_apart() {
+    fn new_counts_are_separated_from_earlier_ones() {
         let before = counts(&[100, 200, 200, 900_000]);
         let now = counts(&[100, 200, 200, 900_000, 200, 300, 1_000_000]);
         assert_eq!(now.since(&before), counts(&[200, 300, 1_000_000]));

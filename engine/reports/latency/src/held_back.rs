@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_who_holds_a_partition_back_and_since_when() {
+    fn a_line_names_the_blocking_transaction_and_its_age() {
         let mut document = HeldBackDocument::default();
         assert!(document.to_string().starts_with("no consumer is blocked"));
         document.total = 2;

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_stays_as_small_as_its_documentation_says() {
+    fn a_histogram_stays_within_its_documented_size() {
         for (latency, most) in [(Latency::fine(), 184 << 10), (Latency::coarse(), 26 << 10)] {
             let counts = latency.histogram.distinct_values();
             assert!(counts * size_of::<u64>() <= most, "{counts} counts");

@@ -13,7 +13,7 @@
 //! | [`SlowDocument`] | the slowest batches of the last minutes |
 //! | [`ConnectionsDocument`] | the connections and their activity |
 //! | [`ClientsDocument`] | the metrics that clients report |
-//! | [`TroublesDocument`] | a broker's readiness and its partitions with problems |
+//! | [`ProblemsDocument`] | a broker's readiness and its partitions with problems |
 //! | [`storage::StorageDocument`] | data directories, object stores and upload backlogs |
 //! | [`HeldBackDocument`] | open transactions that block `read_committed` consumers |
 //! | [`ReplicasDocument`], [`SingleReplicas`] | the replicas of all partitions, and the partitions that have only one |
@@ -41,6 +41,7 @@ pub mod history;
 pub mod otlp;
 mod packed;
 pub mod page;
+mod problems;
 mod replicas;
 pub mod sample;
 mod scale;
@@ -49,7 +50,6 @@ mod slow;
 mod stage;
 mod stage_list;
 pub mod storage;
-mod troubles;
 pub mod words;
 
 pub use breakdown::{Band, Breakdown, BreakdownRecorder, StageNanos};
@@ -62,8 +62,8 @@ pub use document::{Document, ShardDocument, StageCounts, VERSION};
 pub use held_back::{HeldBackDocument, HeldBackEntry};
 pub use histogram::{LONGEST_NANOS, Latency, SHORTEST_NANOS};
 pub use packed::PackedLatency;
+pub use problems::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts};
 pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas};
 pub use shard_time::ShardTime;
 pub use slow::{SlowDocument, SlowEntry};
 pub use stage::Stage;
-pub use troubles::{CertificateExpiry, RepairCounts, TroubleEntry, TroublesDocument};

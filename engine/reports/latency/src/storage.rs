@@ -179,7 +179,7 @@ impl StorageDocument {
     }
 
     /// Describes the directories that have a fault. The fault of a broker's only directory is
-    /// reported as [`crate::TroublesDocument::disk`] instead.
+    /// reported as [`crate::ProblemsDocument::disk`] instead.
     #[must_use]
     pub fn directory_problems(&self) -> Vec<String> {
         let has_several = self.directories.len() > 1;

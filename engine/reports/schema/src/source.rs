@@ -79,7 +79,7 @@ impl Client {
     pub(crate) fn download(&self, id: SchemaId, subject: &str) -> Result<Source, Error> {
         let mut download = Download {
             client: self,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             len: 0,
             seen: HashSet::new(),
             files: Vec::new(),
@@ -132,7 +132,7 @@ impl Client {
 
 struct Download<'a> {
     client: &'a Client,
-    begun: Instant,
+    started_at: Instant,
     len: usize,
     seen: HashSet<String>,
     files: Vec<File>,
@@ -174,7 +174,7 @@ impl Download<'_> {
     }
 
     fn get(&mut self, path: &str) -> Result<Response, Error> {
-        if self.begun.elapsed() > TIMEOUT {
+        if self.started_at.elapsed() > TIMEOUT {
             return Err(Error::Unavailable(
                 RequestError::Timeout(TIMEOUT).to_string(),
             ));

@@ -249,8 +249,8 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             When::OfOtherUsers => " (for the tokens of other users)",
             When::Transactional => " (for transactions)",
             When::NotTransactional => " (without a transactional ID)",
-            When::TellsSettings => " (to return the configuration)",
-            When::TellsOperations => " (to return the authorized operations)",
+            When::ReturnsSettings => " (to return the configuration)",
+            When::ReturnsOperations => " (to return the authorized operations)",
             When::ChangesPartitions => " (to change the number of partitions)",
             When::ChangesSettings => " (to change the configuration)",
         };

@@ -40,7 +40,7 @@ pub(super) struct Arrival {
     /// Time taken to receive the request.
     pub(super) reception: Reception,
     /// When its last byte arrived.
-    pub(super) whole: Instant,
+    pub(super) received_at: Instant,
     /// The replicas that must have the batches before they are acknowledged.
     pub(super) acks: Acks,
 }
@@ -60,7 +60,7 @@ pub(super) struct Append {
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
     /// Receives the result, under the key `place`.
-    pub(super) batch_fates: Rc<dyn ResultSink>,
+    pub(super) append_results: Rc<dyn ResultSink>,
     pub(super) place: LaneSlot,
     /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,
@@ -290,9 +290,9 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         memory: None,
         growth: None,
         reception: append.arrival.reception,
-        whole: append.arrival.whole,
+        received_at: append.arrival.received_at,
         turn: millrace_runtime::now(),
-        completion: Rc::clone(&append.batch_fates) as _,
+        completion: Rc::clone(&append.append_results) as _,
         place: append.place,
         acks: append.arrival.acks,
     };
@@ -313,5 +313,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
 }
 
 fn refuse(append: Append, refused: impl Into<BatchRefusal>) {
-    append.batch_fates.set(append.place, refused.into().into());
+    append
+        .append_results
+        .set(append.place, refused.into().into());
 }

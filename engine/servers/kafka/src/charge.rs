@@ -186,9 +186,9 @@ pub(super) fn timed<T>(charge: Option<&Charge>, work: impl FnOnce() -> T) -> T {
     let Some(time) = charge.and_then(|charge| charge.quotas.time.as_ref()) else {
         return work();
     };
-    let begun = millrace_runtime::now();
+    let started_at = millrace_runtime::now();
     let output = work();
     let percents = 100.0;
-    time.spend(millrace_runtime::elapsed(begun).as_secs_f64() * percents);
+    time.spend(millrace_runtime::elapsed(started_at).as_secs_f64() * percents);
     output
 }

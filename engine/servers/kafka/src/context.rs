@@ -52,9 +52,9 @@ pub(crate) struct RequestContext {
     /// When the request reached the machine.
     pub(crate) arrived_at: Instant,
     /// When the request's first bytes were seen.
-    pub begun: Instant,
+    pub started_at: Instant,
     /// When its last byte arrived.
-    pub(crate) whole: Instant,
+    pub(crate) received_at: Instant,
     /// Whether the client tolerates held heartbeats.
     pub(crate) is_patient: bool,
     /// Watches for later requests on the same connection.
@@ -101,7 +101,7 @@ impl RequestContext {
     /// Returns the caller to pass to operations.
     pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
-            who: self
+            identity: self
                 .user
                 .as_ref()
                 .map_or(CallerIdentity::Anonymous, CallerIdentity::User),

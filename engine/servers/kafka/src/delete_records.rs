@@ -39,14 +39,14 @@ pub(super) async fn delete_records(
     let mut answers = deleted.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let partitions = topic.partitions.iter().map(|asked| {
+        let partitions = topic.partitions.iter().map(|requested| {
             let answer = answers.next().expect("there is one result per partition");
             let (code, low_watermark) = match answer {
                 Ok(start) => (ErrorCode::None, signed(start.offset)),
                 Err(refusal) => (refusal.code, -1),
             };
             DeleteRecordsPartitionResult {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 low_watermark,
                 error_code: code as i16,
             }

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_named_again_is_left_out() {
+    fn duplicates_are_omitted() {
         let named = distinct(["a", "b", "a", "c", "b"], |name| *name);
         assert_eq!(named.collect::<Vec<_>>(), ["a", "b", "c"]);
     }

@@ -18,7 +18,7 @@ use super::context::RequestContext;
 pub(super) struct Leaders<'a> {
     shard: &'a Shard,
     context: &'a RequestContext,
-    are_told: bool,
+    are_reported: bool,
     named: BTreeSet<BrokerId>,
     /// Computed for the first hint, because most responses have none.
     without_listener: Option<WithoutListener>,
@@ -37,7 +37,7 @@ impl<'a> Leaders<'a> {
         Self {
             shard,
             context,
-            are_told: context.version >= first,
+            are_reported: context.version >= first,
             named: BTreeSet::new(),
             without_listener: None,
         }
@@ -50,11 +50,11 @@ impl<'a> Leaders<'a> {
         topic: TopicRef<'_>,
         partition: i32,
     ) -> Option<Leader> {
-        let is_news = matches!(
+        let is_new = matches!(
             code,
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
         );
-        if !self.are_told || !is_news {
+        if !self.are_reported || !is_new {
             return None;
         }
         let log = names::find(self.shard, topic).and_then(|named| named.partition(partition));
@@ -70,7 +70,7 @@ impl<'a> Leaders<'a> {
 
     /// Returns the next leader of a partition, if this broker is shutting down.
     pub(super) fn next(&mut self, topic: TopicRef<'_>, partition: i32) -> Option<Leader> {
-        if !self.are_told || !self.shard.metadata().is_leaving() {
+        if !self.are_reported || !self.shard.metadata().is_leaving() {
             return None;
         }
         let log = names::find(self.shard, topic).and_then(|named| named.partition(partition));

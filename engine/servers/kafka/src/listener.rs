@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_config::config::ByteSize;
 use millrace_net::task_watch::{Work, named};
-use millrace_net::{Stint, TcpAcceptor, TcpConnection};
+use millrace_net::{TcpAcceptor, TcpConnection, TimeSlice};
 use millrace_operations::operations::until_secured;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
@@ -40,7 +40,7 @@ const LONGEST_REFUSAL: Duration = Duration::from_secs(1);
 
 /// Idle checks per idle timeout. An idle connection is closed at most an eighth of the timeout
 /// late.
-const LOOKS: u32 = 8;
+const IDLE_CHECKS: u32 = 8;
 
 /// Minimum interval between idle checks.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
@@ -59,7 +59,7 @@ pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
     }
     shard.spawn(close_idle(Rc::clone(shard), connections));
     if shard.id().0 == 0 {
-        shard.spawn(openness::tell(Rc::clone(shard)));
+        shard.spawn(openness::log_changes(Rc::clone(shard)));
         shard.spawn(issuer::keep_keys(Rc::clone(shard)));
     }
 }
@@ -168,9 +168,9 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
         until_secured(&shard).await;
     };
     or(secured, shard.draining().wait()).await;
-    let mut stint = Stint::default();
+    let mut time_slice = TimeSlice::default();
     loop {
-        stint.go_on().await;
+        time_slice.go_on().await;
         let accepted = async {
             let accepted = acceptor.accept().await;
             if accepted.is_ok()
@@ -185,7 +185,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
             shard.draining().wait().await;
             None
         };
-        match stint.awaiting(or(draining, accepted)).await {
+        match time_slice.awaiting(or(draining, accepted)).await {
             Some(Ok(socket)) => admit(&shard, &listener, socket),
             Some(Err(error)) => {
                 millrace_log::warn!(%error, "accepting a Kafka connection failed");
@@ -200,10 +200,10 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
 /// returns.
 async fn close_waiting_clients(acceptor: &TcpAcceptor) {
     sleep(MAX_JOIN_WAIT).await;
-    let mut stint = Stint::default();
+    let mut time_slice = TimeSlice::default();
     loop {
-        stint.go_on().await;
-        if stint.awaiting(acceptor.accept()).await.is_err() {
+        time_slice.go_on().await;
+        if time_slice.awaiting(acceptor.accept()).await.is_err() {
             sleep(ACCEPT_PAUSE).await;
         }
     }
@@ -282,7 +282,7 @@ async fn close_idle(shard: Rc<Shard>, connections: Rc<Connections>) {
     loop {
         connections.some_open().await;
         let limit = shard.config().connections_max_idle.0;
-        sleep((limit / LOOKS).max(SHORTEST_PAUSE)).await;
+        sleep((limit / IDLE_CHECKS).max(SHORTEST_PAUSE)).await;
         let now = millrace_runtime::now();
         let all: Vec<_> = {
             let all = connections.all.borrow();

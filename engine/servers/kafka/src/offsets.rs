@@ -82,7 +82,7 @@ pub(super) async fn list(
     let found =
         records::find_offsets_within(shard, &context.caller(), isolation, questions, timeout).await;
     let mut answers = found.into_iter();
-    let mut partition = |asked: &ListOffsetsPartition| {
+    let mut partition = |requested: &ListOffsetsPartition| {
         let answer = answers.next().expect("there is one result per partition");
         let (error_code, found) = match answer {
             Ok(found) => (ErrorCode::None, found),
@@ -92,7 +92,7 @@ pub(super) async fn list(
             Err(refusal) => (refusal.code, None),
         };
         ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
+            partition_index: requested.partition_index,
             error_code: error_code as i16,
             timestamp: found.map_or(-1, |found| found.timestamp.0),
             offset: found.map_or(-1, |found| signed(found.offset)),
@@ -172,16 +172,16 @@ pub(super) async fn for_leader_epoch(
                 .map_err(Clone::clone)
                 .and_then(|named| named.partition(partition.partition));
             // Treat a negative epoch as one that never occurs.
-            let asked = epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX));
+            let requested = epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX));
             let current = epoch(partition.current_leader_epoch);
-            questions.push(log.map(|log| (log, (asked, current))));
+            questions.push(log.map(|log| (log, (requested, current))));
         }
     }
     let found = records::find_ends_of_epochs(shard, &context.caller(), questions).await;
     let mut answers = found.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let partitions = topic.partitions.iter().map(|asked| {
+        let partitions = topic.partitions.iter().map(|requested| {
             let answer = answers.next().expect("there is one result per partition");
             let (code, found) = match answer {
                 Ok(found) => (ErrorCode::None, found),
@@ -189,7 +189,7 @@ pub(super) async fn for_leader_epoch(
             };
             EpochEndOffset {
                 error_code: code as i16,
-                partition: asked.partition,
+                partition: requested.partition,
                 leader_epoch: found.map_or(-1, |(epoch, _)| signed_epoch(epoch)),
                 end_offset: found.map_or(-1, |(_, end)| signed(end)),
             }

@@ -20,9 +20,9 @@ enum Message {
 }
 
 /// Logs the messages once the broker has joined its cluster, and new ones later. Never returns.
-pub(super) async fn tell(shard: Rc<Shard>) {
+pub(super) async fn log_changes(shard: Rc<Shard>) {
     shard.joined().wait().await;
-    let (mut logged, mut asked_for_logins) = (Vec::new(), false);
+    let (mut logged, mut required_logins) = (Vec::new(), false);
     let mut is_starting = true;
     loop {
         let changed = shard.access().changed();
@@ -31,10 +31,10 @@ pub(super) async fn tell(shard: Rc<Shard>) {
         if std::mem::take(&mut is_starting) && rules::overrides_allow_everyone(&shard) {
             millrace_log::warn!("{}", rules::ALLOW_EVERYONE_IS_OVERRIDDEN);
         }
-        if asked_for_logins && !shard.access().asks_for_logins() {
+        if required_logins && !shard.access().requires_logins() {
             millrace_log::warn!("clients no longer have to authenticate");
         }
-        asked_for_logins = shard.access().asks_for_logins();
+        required_logins = shard.access().requires_logins();
         let listeners = config.kafka_listeners();
         let mut messages = messages(setup, &listeners, config.allow_everyone);
         messages.extend(open_native_port(setup, &listeners, config.quic));

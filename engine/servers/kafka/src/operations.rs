@@ -5,8 +5,12 @@ use millrace_security::rules::Resource;
 
 /// Returns the operations that the caller may perform on a resource, or the value for "not
 /// requested".
-pub(super) fn told(caller: &Caller<'_>, with: Resource<'_>, is_asked_for: bool) -> i32 {
-    match is_asked_for {
+pub(super) fn authorized_operations(
+    caller: &Caller<'_>,
+    with: Resource<'_>,
+    is_requested: bool,
+) -> i32 {
+    match is_requested {
         true => caller.operations(with),
         false => i32::MIN,
     }

@@ -52,7 +52,7 @@ pub(super) async fn init(
         timeout_ms: request.transaction_timeout_ms,
         producer: given,
     });
-    match transactions::ask_here(shard, &caller, init).await {
+    match transactions::call_local(shard, &caller, init).await {
         Response::Initialized(producer) => InitProducerIdResponse {
             producer_id: producer.id.0,
             producer_epoch: producer.epoch.0,

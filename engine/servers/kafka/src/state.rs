@@ -126,7 +126,7 @@ impl Service for KafkaShard {
         Box::pin(connected(shard))
     }
 
-    fn told_by_clients(&self) -> Vec<ClientEntry> {
+    fn pushed_client_metrics(&self) -> Vec<ClientEntry> {
         self.telemetry.clients()
     }
 }

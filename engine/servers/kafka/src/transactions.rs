@@ -130,7 +130,7 @@ async fn add_or_verify(
         true => Request::Verify(add),
         false => Request::Add(add),
     };
-    let response = transactions::ask_here(shard, &caller, add).await;
+    let response = transactions::call_local(shard, &caller, add).await;
     topic_results(request.topics, |topic, index| {
         let code = match &response {
             Response::Failed(code) => *code,
@@ -178,7 +178,7 @@ pub(super) async fn add_offsets(
                 producer: producer(request.producer_id, request.producer_epoch),
                 partitions,
             });
-            match transactions::ask_here(shard, &context.caller(), add).await {
+            match transactions::call_local(shard, &context.caller(), add).await {
                 Response::Failed(code) => code_for(Api::AddOffsetsToTxn, context.version, code),
                 _ => ErrorCode::None,
             }
@@ -208,7 +208,7 @@ pub(super) async fn end(
             false => TransactionFlow::Tv1,
         },
     });
-    match transactions::ask_here(shard, &context.caller(), end).await {
+    match transactions::call_local(shard, &context.caller(), end).await {
         Response::Ended(next) => EndTxnResponse {
             producer_id: next.id.0,
             producer_epoch: next.epoch.0,

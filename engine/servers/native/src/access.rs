@@ -9,7 +9,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Acl;
 use millrace_security::Principal;
 use millrace_security::native::{
-    asked_filter, asked_passwords, asked_right, asked_rule, told_explanation, told_rule,
+    explanation_to_wire, filter_from_wire, passwords_from_wire, right_from_wire, rule_from_wire,
+    rule_to_wire,
 };
 use millrace_security::rules::{Resource, Subject};
 use millrace_shard::shard::Shard;
@@ -19,9 +20,9 @@ use millrace_wire::{AccessAsk, AccessTold, Response, UserEntry};
 pub(super) async fn answer(
     shard: &Shard,
     caller: &Caller<'_>,
-    ask: AccessAsk,
+    request: AccessAsk,
 ) -> Result<Response, Refusal> {
-    let told = match ask {
+    let response = match request {
         AccessAsk::ListUsers => AccessTold::Users(list(shard, caller)?),
         AccessAsk::CreateUser {
             name,
@@ -32,11 +33,11 @@ pub(super) async fn answer(
                 true => Role::Administrator,
                 false => Role::Ordinary,
             };
-            users::create(shard, caller, &name, asked_passwords(passwords), role).await?;
+            users::create(shard, caller, &name, passwords_from_wire(passwords), role).await?;
             AccessTold::Done
         }
         AccessAsk::ChangePassword { name, passwords } => {
-            users::change_password(shard, caller, &name, asked_passwords(passwords)).await?;
+            users::change_password(shard, caller, &name, passwords_from_wire(passwords)).await?;
             AccessTold::Done
         }
         AccessAsk::DeleteUser { name } => {
@@ -44,15 +45,15 @@ pub(super) async fn answer(
             AccessTold::Done
         }
         AccessAsk::FindRules(filter) => {
-            let found = asked_filter(&filter).and_then(|it| rules::find(shard, caller, &it))?;
-            AccessTold::Rules(found.iter().map(|acl| told_rule(acl)).collect())
+            let found = filter_from_wire(&filter).and_then(|it| rules::find(shard, caller, &it))?;
+            AccessTold::Rules(found.iter().map(|acl| rule_to_wire(acl)).collect())
         }
         AccessAsk::ExchangeRules { remove, add } => {
-            let remove: Result<_, _> = remove.iter().map(asked_filter).collect();
-            let add: Result<_, _> = add.iter().map(asked_rule).collect();
+            let remove: Result<_, _> = remove.iter().map(filter_from_wire).collect();
+            let add: Result<_, _> = add.iter().map(rule_from_wire).collect();
             let removed = rules::exchange(shard, caller, remove?, add?).await?;
-            let told = |rules: &Vec<Acl>| rules.iter().map(told_rule).collect();
-            AccessTold::Removed(removed.iter().map(told).collect())
+            let response = |rules: &Vec<Acl>| rules.iter().map(rule_to_wire).collect();
+            AccessTold::Removed(removed.iter().map(response).collect())
         }
         AccessAsk::Explain {
             principal,
@@ -61,23 +62,23 @@ pub(super) async fn answer(
             resource,
             name,
         } => {
-            let (operation, kind) = asked_right(operation, resource)?;
+            let (operation, kind) = right_from_wire(operation, resource)?;
             let principal: Principal = principal.parse().map_err(invalid)?;
             let address: Option<IpAddr> = address
                 .map(|text| text.parse())
                 .transpose()
                 .map_err(invalid)?;
-            let who = Subject {
+            let subject = Subject {
                 principal: &principal,
                 address: address.unwrap_or(caller.address),
             };
             let with = Resource { kind, name: &name };
-            let explained = rules::explain(shard, caller, who, operation, with)?;
+            let explained = rules::explain(shard, caller, subject, operation, with)?;
             let rules_hold = shard.access().rules().is_some();
-            AccessTold::Explained(told_explanation(explained, rules_hold))
+            AccessTold::Explained(explanation_to_wire(explained, rules_hold))
         }
     };
-    Ok(Response::Access(Box::new(told)))
+    Ok(Response::Access(Box::new(response)))
 }
 
 fn list(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<UserEntry>, Refusal> {

@@ -43,7 +43,7 @@ pub(super) struct CallerState {
 
 impl CallerState {
     pub(super) fn of(shard: &Shard, connection: &NativeConnection) -> Self {
-        let standing = Self {
+        let state = Self {
             user: connection.login().user(),
             broker: connection.broker(),
             client_id: connection.client_id(),
@@ -51,8 +51,8 @@ impl CallerState {
             rules: None,
             audit: Rc::clone(shard.audit()),
         };
-        let rules = rules_for(shard, &standing.caller());
-        Self { rules, ..standing }
+        let rules = rules_for(shard, &state.caller());
+        Self { rules, ..state }
     }
 
     pub(super) fn caller(&self) -> Caller<'_> {
@@ -61,7 +61,7 @@ impl CallerState {
             .as_ref()
             .map_or(CallerIdentity::Anonymous, CallerIdentity::User);
         Caller {
-            who: self.broker.map_or(user, CallerIdentity::Broker),
+            identity: self.broker.map_or(user, CallerIdentity::Broker),
             client_id: self.client_id.as_deref(),
             address: self.address,
             protocol: Protocol::Native,
@@ -73,14 +73,14 @@ impl CallerState {
 }
 
 /// Returns whether the client must still authenticate.
-pub(super) fn is_stranger(shard: &Shard, connection: &NativeConnection) -> bool {
+pub(super) fn is_unauthenticated(shard: &Shard, connection: &NativeConnection) -> bool {
     let has_proof = connection.broker().is_some() || connection.login().user().is_some();
-    shard.access().asks_for_logins() && !has_proof && !is_trusted(shard, connection.address())
+    shard.access().requires_logins() && !has_proof && !is_trusted(shard, connection.address())
 }
 
 /// Returns the ACLs that apply to a caller, or `None` if everything is allowed.
 pub(super) fn rules_for(shard: &Shard, caller: &Caller<'_>) -> Option<Arc<Rules>> {
-    match caller.who {
+    match caller.identity {
         CallerIdentity::Broker(_) => None,
         CallerIdentity::Anonymous if is_trusted(shard, caller.address) => None,
         CallerIdentity::Anonymous => shard.access().rules_without_login(),
@@ -96,10 +96,10 @@ fn is_trusted(shard: &Shard, address: IpAddr) -> bool {
 /// Returns the cluster id as a caller may see it. If the keys of the brokers are derived from it, a
 /// client that has yet to authenticate gets an empty id.
 pub(super) fn visible_cluster_id(shard: &Shard, caller: &Caller<'_>) -> String {
-    let is_stranger = caller.who == CallerIdentity::Anonymous
-        && shard.access().asks_for_logins()
+    let is_unauthenticated = caller.identity == CallerIdentity::Anonymous
+        && shard.access().requires_logins()
         && !is_trusted(shard, caller.address);
-    match is_stranger && shard.config().derives_peer_keys {
+    match is_unauthenticated && shard.config().derives_peer_keys {
         true => String::new(),
         false => shard.cluster_id().to_owned(),
     }

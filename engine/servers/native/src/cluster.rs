@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
-use millrace_operations::observe::{ClusterSummary, count_partition, glance};
+use millrace_operations::observe::{ClusterSummary, cluster_summary, count_partition};
 use millrace_operations::operations::{Caller, cluster, directories, pins};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -19,37 +19,41 @@ use millrace_wire::{
     QuorumStanding, Response, Trouble, TroubledPartition,
 };
 
-use super::control::told_broker;
+use super::control::broker_to_wire;
 
 /// Handles one request.
 pub(super) async fn answer(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    ask: ClusterAsk,
+    request: ClusterAsk,
 ) -> Result<Response, Refusal> {
-    let told = match ask {
+    let response = match request {
         ClusterAsk::Describe => {
             let status = cluster::status(shard, caller).await?;
             ClusterTold::Described(describe(shard, &status).await)
         }
         ClusterAsk::Voters => {
             let report = cluster::quorum(shard, caller).await?;
-            ClusterTold::Voters(standing(&report))
+            ClusterTold::Voters(quorum_to_wire(&report))
         }
         ClusterAsk::Compare => {
             let copies = cluster::compare_metadata(shard, caller).await?;
-            ClusterTold::Compared(copies.into_iter().map(told_copy).collect())
+            ClusterTold::Compared(copies.into_iter().map(copy_to_wire).collect())
         }
-        ask => {
-            change(shard, caller, ask).await?;
+        request => {
+            change(shard, caller, request).await?;
             ClusterTold::Done
         }
     };
-    Ok(Response::Cluster(Box::new(told)))
+    Ok(Response::Cluster(Box::new(response)))
 }
 
-async fn change(shard: &Rc<Shard>, caller: &Caller<'_>, ask: ClusterAsk) -> Result<(), Refusal> {
-    match ask {
+async fn change(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    request: ClusterAsk,
+) -> Result<(), Refusal> {
+    match request {
         ClusterAsk::AddVoter { broker } => {
             cluster::change_voters(shard, caller, VoterChange::Add(broker)).await
         }
@@ -79,7 +83,7 @@ async fn change(shard: &Rc<Shard>, caller: &Caller<'_>, ask: ClusterAsk) -> Resu
     }
 }
 
-fn told_copy((broker, summary): (BrokerId, Option<MetadataSummary>)) -> MetadataCopy {
+fn copy_to_wire((broker, summary): (BrokerId, Option<MetadataSummary>)) -> MetadataCopy {
     let state = summary.map(|it| CopyState {
         founding: (it.claim.founding)
             .filter(|_| it.claim.is_committed)
@@ -93,7 +97,7 @@ fn told_copy((broker, summary): (BrokerId, Option<MetadataSummary>)) -> Metadata
     MetadataCopy { broker, state }
 }
 
-fn standing(report: &QuorumReport) -> QuorumStanding {
+fn quorum_to_wire(report: &QuorumReport) -> QuorumStanding {
     let member = |it: &MemberReport| MemberStanding {
         broker: it.id,
         votes: it.votes,
@@ -136,8 +140,8 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     let membership = &quorum.membership;
     let voters = membership.voters.iter().map(member(true));
     let learners = membership.learners.iter().map(member(false));
-    let (partitions, troubled) = look_over(shard, &cluster).await;
-    let mut brokers = standings(&cluster, &glance(shard, &cluster).await);
+    let (partitions, unhealthy) = look_over(shard, &cluster).await;
+    let mut brokers = broker_statuses(&cluster, &cluster_summary(shard, &cluster).await);
     if shard.check_joined().is_err() {
         // The image is from an earlier broker epoch, in which this broker was active.
         let own = brokers.iter_mut().find(|it| it.info.id == shard.broker());
@@ -153,16 +157,16 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
         feature_level: cluster.feature_level(),
         brokers,
         partitions,
-        troubled,
+        troubled: unhealthy,
     }
 }
 
-fn standings(cluster: &Cluster, glance: &ClusterSummary) -> Vec<BrokerStanding> {
-    let held = |id| glance.brokers.get(&id).copied().unwrap_or_default();
+fn broker_statuses(cluster: &Cluster, summary: &ClusterSummary) -> Vec<BrokerStanding> {
+    let held = |id| summary.brokers.get(&id).copied().unwrap_or_default();
     cluster
         .brokers()
         .map(|broker| BrokerStanding {
-            info: told_broker(broker),
+            info: broker_to_wire(broker),
             mode: match broker.state {
                 BrokerState::Fenced => BrokerMode::Fenced,
                 BrokerState::Active => BrokerMode::Active,
@@ -179,25 +183,25 @@ fn standings(cluster: &Cluster, glance: &ClusterSummary) -> Vec<BrokerStanding> 
 async fn look_over(shard: &Shard, cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
     let mut pace = shard.pace();
     let mut counts = PartitionCounts::default();
-    let mut troubled = Vec::new();
+    let mut unhealthy = Vec::new();
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);
         for (log, partition) in topic.logs() {
             pace.step().await;
-            let trouble = count_partition(partition, least, &mut counts);
-            if let Some(trouble) = trouble.filter(|_| troubled.len() < MAX_TROUBLED_PARTITIONS) {
-                troubled.push(told(topic, log, partition, trouble));
+            let problem = count_partition(partition, least, &mut counts);
+            if let Some(problem) = problem.filter(|_| unhealthy.len() < MAX_TROUBLED_PARTITIONS) {
+                unhealthy.push(partition_to_wire(topic, log, partition, problem));
             }
         }
     }
-    (counts, troubled)
+    (counts, unhealthy)
 }
 
-fn told(
+fn partition_to_wire(
     topic: &ClusterTopic,
     log: LogId,
     partition: &Partition,
-    trouble: Trouble,
+    problem: Trouble,
 ) -> TroubledPartition {
     TroubledPartition {
         topic: topic.name.to_string(),
@@ -205,6 +209,6 @@ fn told(
         leader: partition.leader,
         replicas: partition.replicas.clone(),
         in_sync: partition.in_sync.clone(),
-        trouble,
+        trouble: problem,
     }
 }

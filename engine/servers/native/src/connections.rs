@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use millrace_latency::ConnectionEntry;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
 use millrace_shard::clock;
@@ -42,7 +42,7 @@ pub(super) struct NativeConnection {
     broker: Option<BrokerId>,
     login: Login,
     since: Timestamp,
-    begun: Instant,
+    started_at: Instant,
     streams: Cell<u64>,
     /// Streams whose opening message has not arrived yet.
     opening: Cell<usize>,
@@ -96,7 +96,7 @@ impl Service for NativeConnections {
     }
 
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
-        Box::pin(self.told(shard))
+        Box::pin(self.describe(shard))
     }
 }
 
@@ -113,7 +113,7 @@ impl NativeConnections {
             broker,
             login: Login::default(),
             since: clock::timestamp(),
-            begun: now,
+            started_at: now,
             streams: Cell::new(0),
             opening: Cell::new(0),
             opened: Notice::default(),
@@ -141,25 +141,25 @@ impl NativeConnections {
 
     /// Samples the activity of all connections.
     async fn look(&self) {
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         for connection in self.alive() {
             if let Some(connection) = connection.upgrade() {
                 connection.look(millrace_runtime::now());
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
     }
 
     /// Lists all connections.
-    async fn told(&self, shard: &Shard) -> Vec<Connected> {
-        let (mut told, mut stint) = (Vec::new(), Stint::default());
+    async fn describe(&self, shard: &Shard) -> Vec<Connected> {
+        let (mut entries, mut time_slice) = (Vec::new(), TimeSlice::default());
         for connection in self.alive() {
             if let Some(connection) = connection.upgrade() {
-                told.push(connection.told(shard));
+                entries.push(connection.describe(shard));
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
-        told
+        entries
     }
 
     fn alive(&self) -> Vec<Weak<NativeConnection>> {
@@ -275,7 +275,7 @@ impl NativeConnection {
         );
     }
 
-    fn told(&self, shard: &Shard) -> Connected {
+    fn describe(&self, shard: &Shard) -> Connected {
         let now = millrace_runtime::now();
         self.look(now);
         let stats = self.connection.stats();
@@ -293,7 +293,7 @@ impl NativeConnection {
                 group: group.flatten(),
                 broker: self.broker.map(|broker| broker.0),
                 since_ms: self.since.0,
-                age_seconds: seconds(self.begun),
+                age_seconds: seconds(self.started_at),
                 idle_seconds: seconds(self.moved.get().1),
                 requests: self.streams.get(),
                 answered: self.ended.get(),

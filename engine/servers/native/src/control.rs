@@ -87,7 +87,7 @@ fn items(response: &Response) -> usize {
             QueueResponse::Partitions(partitions) => partitions.len(),
             _ => 0,
         },
-        Response::Access(told) => match &**told {
+        Response::Access(reply) => match &**reply {
             AccessTold::Rules(rules) => rules.len(),
             AccessTold::Users(users) => users.len(),
             _ => 0,
@@ -104,7 +104,7 @@ async fn answer(
 ) -> Result<Response, Refusal> {
     match request {
         Request::Metadata { topics } => {
-            shard.doubts_resolved().await;
+            shard.suspicions_resolved().await;
             let metadata = metadata::whole(shard, caller, topics.as_deref()).await;
             metadata.map(Response::Metadata)
         }
@@ -140,13 +140,13 @@ async fn answer(
         Request::DescribeTopic { name } => {
             caller.may(Operation::DescribeConfigs, Resource::topic(&name))?;
             let topic = topics::describe(shard, caller, &name)?;
-            Ok(Response::Topic(told_topic(shard, &topic)))
+            Ok(Response::Topic(topic_to_wire(shard, &topic)))
         }
         Request::DeleteRecords { log, before } => delete_records(shard, caller, log, before).await,
         Request::ListOffset { log, at } => list_offset(shard, caller, log, at).await,
         Request::DescribePartition { log } => {
             let status = records::describe(shard, caller, log).await?;
-            Ok(Response::Partition(told_partition(log, &status)))
+            Ok(Response::Partition(partition_to_wire(log, &status)))
         }
         Request::InitProducerId => producer_id(shard, caller).await,
         Request::Metrics => {
@@ -156,7 +156,7 @@ async fn answer(
         }
         Request::Group(request) => groups::answer(shard, caller, *request).await,
         Request::Observe { path } => {
-            let about = observe::topic_in_trouble(&path).map_or(Resource::CLUSTER, Resource::topic);
+            let about = observe::problems_topic(&path).map_or(Resource::CLUSTER, Resource::topic);
             caller.may(Operation::Describe, about)?;
             if caller.broker().is_some()
                 && let Some(answer) = cluster_queries::answer(shard, &path).await
@@ -165,7 +165,7 @@ async fn answer(
             }
             observe(shard, caller, &path).await
         }
-        Request::Cluster(ask) => cluster::answer(shard, caller, ask).await,
+        Request::Cluster(requested) => cluster::answer(shard, caller, requested).await,
         Request::Transaction(request) => {
             let response = transactions::answer(shard, caller, *request).await?;
             Ok(Response::Transaction(Box::new(response)))
@@ -186,7 +186,7 @@ async fn answer(
             let response = recovery::respond(shard, *request).await?;
             Ok(Response::Logs(Box::new(response)))
         }
-        Request::Access(ask) => access::answer(shard, caller, *ask).await,
+        Request::Access(requested) => access::answer(shard, caller, *requested).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,
         // The connection has already recorded the client id.
@@ -204,14 +204,14 @@ async fn answer(
     }
 }
 
-pub(super) fn told_leader(partition: &Partition) -> PartitionLeader {
+pub(super) fn leader_to_wire(partition: &Partition) -> PartitionLeader {
     PartitionLeader {
         broker: partition.leader,
         epoch: partition.leader_epoch,
     }
 }
 
-pub(super) fn told_broker(broker: &Broker) -> BrokerInfo {
+pub(super) fn broker_to_wire(broker: &Broker) -> BrokerInfo {
     let quic = broker.endpoint(QUIC_LISTENER);
     BrokerInfo {
         id: broker.id,
@@ -245,7 +245,7 @@ async fn alter_topic(
     Ok(Response::Done)
 }
 
-fn told_topic(shard: &Shard, topic: &ClusterTopic) -> TopicDescription {
+fn topic_to_wire(shard: &Shard, topic: &ClusterTopic) -> TopicDescription {
     let is_default = |name: &str| !overrides(topic, name);
     let entries = topic_settings_of(shard, topic).entries().into_iter();
     let configs = entries.map(|(name, value)| TopicConfig {
@@ -254,7 +254,7 @@ fn told_topic(shard: &Shard, topic: &ClusterTopic) -> TopicDescription {
         value,
     });
     let partitions = topic.partitions.iter().map(|partition| PartitionReplicas {
-        leader: told_leader(partition),
+        leader: leader_to_wire(partition),
         replicas: partition.replicas.clone(),
         in_sync: partition.in_sync.clone(),
     });
@@ -271,7 +271,7 @@ async fn delete_records(
     before: Option<Offset>,
 ) -> Result<Response, Refusal> {
     let deleted = records::delete_before(shard, caller, vec![Ok((log, before))]).await;
-    only(deleted).map(told_offset)
+    only(deleted).map(offset_to_wire)
 }
 
 async fn list_offset(
@@ -285,10 +285,10 @@ async fn list_offset(
         // No record is that recent, so return the end of the log.
         found = find_offset(shard, caller, log, Position::Latest).await?;
     }
-    Ok(told_offset(found.expect("every log has an end")))
+    Ok(offset_to_wire(found.expect("every log has an end")))
 }
 
-fn told_offset(found: FoundOffset) -> Response {
+fn offset_to_wire(found: FoundOffset) -> Response {
     Response::Offset {
         offset: found.offset,
         timestamp: found.timestamp,
@@ -311,7 +311,7 @@ fn only<T>(mut answers: Vec<Result<T, Refusal>>) -> Result<T, Refusal> {
     answers.pop().expect("there is one result per query")
 }
 
-fn told_partition(log: LogId, status: &PartitionStatus) -> PartitionState {
+fn partition_to_wire(log: LogId, status: &PartitionStatus) -> PartitionState {
     PartitionState {
         partition: log.partition,
         shard: status.shard,

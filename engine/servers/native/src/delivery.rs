@@ -134,7 +134,7 @@ impl Delivery {
         mut position: usize,
         send: &mut SendStream,
     ) -> Result<usize, AbortReason> {
-        let begun = millrace_runtime::now();
+        let started_at = millrace_runtime::now();
         let (mut remaining, mut at) = (runs, position);
         while let [run, later @ ..] = remaining {
             if at >= run.range.len() {
@@ -156,7 +156,7 @@ impl Delivery {
             let written = len - chunk.len();
             (position, at) = (position + written, at + written);
             let is_blocking_others = written == 0 && self.is_memory_awaited();
-            if is_blocking_others || millrace_runtime::elapsed(begun) >= MAX_HOLD {
+            if is_blocking_others || millrace_runtime::elapsed(started_at) >= MAX_HOLD {
                 break;
             }
         }

@@ -44,15 +44,15 @@ pub(super) async fn answer(
     };
     let wanted = AnswerScope::of(&request);
     let transaction = transaction_of(&request);
-    let response = match (asked(request), transaction) {
+    let response = match (request_from_wire(request), transaction) {
         (groups::Request::CommitInTransaction(commit), Some(transaction)) => {
             operations::groups::commit_in_transaction(shard, &caller, transaction, commit).await
         }
-        (request, _) => operations::groups::ask(shard, &caller, request).await,
+        (request, _) => operations::groups::call(shard, &caller, request).await,
     };
     let response = match response {
         groups::Response::Listed(all) => beside(all.len(), move || list(all, &wanted)).await,
-        response => told(shard, response, &wanted)?,
+        response => response_to_wire(shard, response, &wanted)?,
     };
     Ok(Response::Group(Box::new(response)))
 }
@@ -98,17 +98,17 @@ fn client_id(request: &GroupRequest) -> String {
     }
 }
 
-fn asked(request: GroupRequest) -> groups::Request {
+fn request_from_wire(request: GroupRequest) -> groups::Request {
     match request {
         GroupRequest::Heartbeat(heartbeat) => {
-            groups::Request::ConsumerHeartbeat(asked_heartbeat(heartbeat))
+            groups::Request::ConsumerHeartbeat(heartbeat_from_wire(heartbeat))
         }
-        GroupRequest::Commit(commit) => groups::Request::Commit(asked_commit(commit)),
-        GroupRequest::CommitInTransaction(asked) => {
+        GroupRequest::Commit(commit) => groups::Request::Commit(commit_from_wire(commit)),
+        GroupRequest::CommitInTransaction(transactional) => {
             groups::Request::CommitInTransaction(groups::TransactionalCommit {
-                commit: asked_commit(asked.commit),
-                producer: asked.producer.id,
-                epoch: asked.producer.epoch,
+                commit: commit_from_wire(transactional.commit),
+                producer: transactional.producer.id,
+                epoch: transactional.producer.epoch,
             })
         }
         GroupRequest::FetchOffsets { group, partitions } => {
@@ -141,7 +141,7 @@ fn asked(request: GroupRequest) -> groups::Request {
     }
 }
 
-fn asked_heartbeat(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
+fn heartbeat_from_wire(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
     let owned = heartbeat
         .owned
         .into_iter()
@@ -162,7 +162,7 @@ fn asked_heartbeat(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
     }
 }
 
-fn asked_commit(commit: GroupCommit) -> groups::CommitOffset {
+fn commit_from_wire(commit: GroupCommit) -> groups::CommitOffset {
     let offset = |offset: millrace_wire::CommitOffset| groups::AlterOffsets {
         topic: offset.topic,
         partition: offset.partition,
@@ -187,7 +187,7 @@ pub(super) fn assignment(
     shard: &Shard,
     response: groups::Response,
 ) -> Result<GroupAssignment, Refusal> {
-    match told(shard, response, &AnswerScope::Nothing)? {
+    match response_to_wire(shard, response, &AnswerScope::Nothing)? {
         GroupResponse::Heartbeat(assignment) => Ok(assignment),
         _ => Err(Refusal::new(
             ErrorCode::UnknownServerError,
@@ -196,7 +196,7 @@ pub(super) fn assignment(
     }
 }
 
-fn told(
+fn response_to_wire(
     shard: &Shard,
     response: groups::Response,
     wanted: &AnswerScope,
@@ -235,7 +235,7 @@ fn told(
             Err(Refusal::new(ErrorCode::UnstableOffsetCommit, message))
         }
         groups::Response::Offsets(offsets) => Ok(GroupResponse::Offsets(
-            offsets.into_iter().map(told_offset).collect(),
+            offsets.into_iter().map(offset_to_wire).collect(),
         )),
         groups::Response::Described(group) if group.state == GroupState::Dead => {
             let name = match wanted {
@@ -245,7 +245,7 @@ fn told(
             let message = format!("there is no group `{name}`");
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         }
-        groups::Response::Described(group) => Ok(GroupResponse::Described(told_group(group))),
+        groups::Response::Described(group) => Ok(GroupResponse::Described(group_to_wire(group))),
         groups::Response::MemberIdRequired { .. }
         | groups::Response::Listed(_)
         | groups::Response::SharePartitions(_)
@@ -287,7 +287,7 @@ fn named(shard: &Shard, of: groups::OwnedPartitions) -> AssignedPartitions {
     }
 }
 
-fn told_offset(offset: groups::DescribedOffset) -> GroupOffset {
+fn offset_to_wire(offset: groups::DescribedOffset) -> GroupOffset {
     // A negative value committed by a Kafka client is reported as no offset.
     let committed = |committed: groups::CommittedOffset| {
         let offset = committed.offset.offset()?;
@@ -307,7 +307,7 @@ fn told_offset(offset: groups::DescribedOffset) -> GroupOffset {
 
 /// Returns the groups sorted by id, or the requested page of them.
 fn list(groups: Vec<groups::ListedGroup>, wanted: &AnswerScope) -> GroupResponse {
-    let mut listed: Vec<_> = groups.into_iter().map(told_listed).collect();
+    let mut listed: Vec<_> = groups.into_iter().map(listed_to_wire).collect();
     listed.sort_by(|a, b| a.group.cmp(&b.group));
     match wanted {
         AnswerScope::After(after) => part_of(listed, after),
@@ -315,7 +315,7 @@ fn list(groups: Vec<groups::ListedGroup>, wanted: &AnswerScope) -> GroupResponse
     }
 }
 
-fn told_listed(group: groups::ListedGroup) -> ListedGroup {
+fn listed_to_wire(group: groups::ListedGroup) -> ListedGroup {
     ListedGroup {
         group: group.group,
         group_type: group.group_type.name().to_owned(),
@@ -350,9 +350,9 @@ fn len_of(group: &ListedGroup) -> usize {
     LINE_LEN + words.map(String::len).iter().sum::<usize>()
 }
 
-fn told_group(group: groups::DescribedGroup) -> DescribedGroup {
+fn group_to_wire(group: groups::DescribedGroup) -> DescribedGroup {
     let has_epochs = group.group_type != GroupType::Classic;
-    let member = |member| told_member(member, has_epochs);
+    let member = |member| member_to_wire(member, has_epochs);
     DescribedGroup {
         group: group.group,
         group_type: group.group_type.name().to_owned(),
@@ -365,7 +365,7 @@ fn told_group(group: groups::DescribedGroup) -> DescribedGroup {
     }
 }
 
-fn told_member(member: groups::DescribedMember, has_epochs: bool) -> DescribedMember {
+fn member_to_wire(member: groups::DescribedMember, has_epochs: bool) -> DescribedMember {
     let by_topic = |assigned: Vec<(_, String, Vec<u32>)>| {
         let by_name = assigned.into_iter();
         by_name
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_classic_leader_has_assigned_is_read() {
+    fn the_assignment_of_a_classic_leader_is_decoded() {
         let blob =
             b"\0\x01\0\0\0\x02\0\x01a\0\0\0\x02\0\0\0\0\0\0\0\x07\0\x02bc\0\0\0\0\xff\xff\xff\xff";
         let expected =

@@ -98,7 +98,7 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
             turn_away(send, recv, ErrorCode::ThrottlingQuotaExceeded);
             continue;
         }
-        if callers::is_stranger(&shard, &known) {
+        if callers::is_unauthenticated(&shard, &known) {
             known.room_to_open().await;
         }
         let counted = allowance.opened(&connection);
@@ -132,17 +132,17 @@ async fn serve_stream(
     budgets: ConnectionBudgets,
 ) {
     let mut incoming = Incoming::new(&shard, known.connection(), recv, budgets);
-    let is_strangers = callers::is_stranger(&shard, known);
+    let is_unauthenticated = callers::is_unauthenticated(&shard, known);
     let late = async {
-        match is_strangers {
-            true => sleep(STRANGERS_TIME).await,
+        match is_unauthenticated {
+            true => sleep(UNAUTHENTICATED_TIMEOUT).await,
             false => pending().await,
         }
         Err(OpeningError::Ended(AbortReason::Reset(
             ErrorCode::RequestTimedOut,
         )))
     };
-    let opened = or(open(&mut incoming, is_strangers), late).await;
+    let opened = or(open(&mut incoming, is_unauthenticated), late).await;
     known.stream_opened();
     let opened = match opened {
         Ok(opened) => opened,
@@ -158,8 +158,8 @@ async fn serve_stream(
         return refuse(&mut send, refusal).await;
     }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
-    let standing = CallerState::of(&shard, known);
-    let caller = standing.caller();
+    let state = CallerState::of(&shard, known);
+    let caller = state.caller();
     if let Err(refusal) = shard.check_joined()
         && opened.alters_the_cluster()
         && callers::may_be_bound(&shard, &caller)
@@ -230,15 +230,15 @@ async fn serve_stream(
 }
 
 /// Maximum message size for a client that has yet to authenticate.
-const MAX_STRANGERS_MESSAGE: u32 = 64 << 10;
+const MAX_UNAUTHENTICATED_MESSAGE: u32 = 64 << 10;
 
 /// Time for such a client to send a stream's opening message. Equal to the Kafka login timeout.
-const STRANGERS_TIME: Duration = Duration::from_secs(10);
+const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a stream's opening message.
-async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, OpeningError> {
+async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opened, OpeningError> {
     let (opening, preface) = Opening::begin(incoming).await?;
-    if is_strangers && preface.message_len > MAX_STRANGERS_MESSAGE {
+    if is_unauthenticated && preface.message_len > MAX_UNAUTHENTICATED_MESSAGE {
         let message = "unauthenticated clients may send only short messages";
         let refusal = Refusal::new(ErrorCode::ClusterAuthorizationFailed, message);
         return Err(OpeningError::Refused(refusal));

@@ -30,7 +30,7 @@ enum State {
     #[default]
     Silent,
     /// The challenge with the salt has been sent.
-    Begun(Box<BoundLogin>),
+    Challenged(Box<BoundLogin>),
     Done {
         user: Principal,
         source: UserSource,
@@ -97,20 +97,20 @@ impl Login {
             // A starting broker may not know its users yet.
             super::callers::check_secured(shard).await?;
             let setup = shard.access().setup();
-            if !setup.has_users && !setup.has_jaas_users && !shard.access().asks_for_logins() {
+            if !setup.has_users && !setup.has_jaas_users && !shard.access().requires_logins() {
                 return Err(out_of_turn("this broker does not require authentication"));
             }
         }
         let before = self.0.replace(State::Refused);
-        let (claimed, mechanism, heard) = match before {
+        let (claimed, mechanism, result) = match before {
             State::Silent => {
-                let heard = self.begin(shard, connection, message)?;
-                (None, "SCRAM", heard)
+                let result = self.begin(shard, connection, message)?;
+                (None, "SCRAM", result)
             }
-            State::Begun(login) => {
+            State::Challenged(login) => {
                 let mechanism = Mechanism::Scram(login.mechanism()).name();
-                let heard = self.finish(shard, &login, message).await?;
-                (Some(login.claimed().to_owned()), mechanism, heard)
+                let result = self.finish(shard, &login, message).await?;
+                (Some(login.claimed().to_owned()), mechanism, result)
             }
             before => {
                 self.0.replace(before);
@@ -125,7 +125,7 @@ impl Login {
             protocol: Protocol::Native.name(),
             mechanism,
         };
-        match heard {
+        match result {
             Ok(answer) => {
                 if self.user().is_some() {
                     shard.audit().logged_in(attempt);
@@ -151,14 +151,14 @@ impl Login {
         let mut key = [0; LOGIN_KEY_LEN];
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
-        let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
-        let begun = begun.map_err(|error| unverifiable(&error))?;
-        Ok(begun.map(|login| {
+        let result = shard.service::<Logins>().begin_bound(shard, message, &key);
+        let result = result.map_err(|error| unverifiable(&error))?;
+        Ok(result.map(|login| {
             let answer = LoginAnswer {
                 mechanism: login.mechanism().number(),
                 message: login.challenge().to_vec(),
             };
-            self.0.replace(State::Begun(Box::new(login)));
+            self.0.replace(State::Challenged(Box::new(login)));
             answer
         }))
     }
@@ -172,7 +172,7 @@ impl Login {
         let (user, source) = match verify(shard, login, message).await {
             Ok(verified) => verified,
             Err(NoLogin::Refused(failure)) => return Ok(Err(failure)),
-            Err(NoLogin::Unjudged(error)) => return Err(unverifiable(&error)),
+            Err(NoLogin::Unverified(error)) => return Err(unverifiable(&error)),
         };
         let lifetime = logins::lifetime(&shard.config());
         self.0.replace(State::Done {

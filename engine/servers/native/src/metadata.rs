@@ -8,7 +8,7 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_wire::{MAX_MESSAGE_LEN, Metadata, Topic};
 
-use super::control::{told_broker, told_leader};
+use super::control::{broker_to_wire, leader_to_wire};
 
 /// A page ends with the topic that takes it beyond this many bytes.
 const PAGE_LEN: usize = MAX_MESSAGE_LEN / 4;
@@ -75,7 +75,11 @@ async fn gather(
             gathered.push(Topic {
                 name: topic.name.to_string(),
                 id: topic.id,
-                leaders: topic.partitions.iter().map(|it| told_leader(it)).collect(),
+                leaders: topic
+                    .partitions
+                    .iter()
+                    .map(|it| leader_to_wire(it))
+                    .collect(),
                 max_message_bytes: topic_settings_of(shard, topic).max_message_bytes,
             });
         }
@@ -99,7 +103,7 @@ fn with_topics(
         broker: shard.broker(),
         shards: shard.shards().get(),
         connected_shard: shard.id(),
-        brokers: cluster.brokers().map(told_broker).collect(),
+        brokers: cluster.brokers().map(broker_to_wire).collect(),
         topics,
     }
 }

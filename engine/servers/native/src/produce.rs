@@ -20,7 +20,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, FrameHeader, LogId, Offset, TransactionFlow};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_net::transport::SendStream;
 use millrace_operations::coordinator::transactions::{InTransaction, admit};
 use millrace_operations::operations::names::Operation;
@@ -72,13 +72,13 @@ impl From<ProduceOpen> for StreamRequest {
 }
 
 impl From<TransactionalProduceOpen> for StreamRequest {
-    fn from(asked: TransactionalProduceOpen) -> Self {
+    fn from(request: TransactionalProduceOpen) -> Self {
         let transaction = InTransaction {
-            id: asked.transactional_id.into(),
+            id: request.transactional_id.into(),
             flow: TransactionFlow::Tv2,
         };
         Self {
-            open: asked.open,
+            open: request.open,
             transaction: Some(transaction),
         }
     }
@@ -121,7 +121,7 @@ pub(super) struct WholeFrame {
     pub(super) chunks: Vec<Bytes>,
     pub(super) memory: Permit,
     pub(super) reception: Reception,
-    pub(super) whole: Instant,
+    pub(super) received_at: Instant,
 }
 
 impl WholeFrame {
@@ -161,13 +161,13 @@ pub(super) async fn serve(
         log: open.log,
         acks: replicas(open.acks),
         transaction: transaction.as_ref(),
-        standing: (&caller, wanted.need()),
+        authorization: (&caller, wanted.need()),
         stream: &stream,
         destination: &destination,
         cutter: FrameCutter::new(rest, open.log.checksum_seed()),
         max_batch_len: opened.max_message_bytes,
         may_reset: open.acks != Acks::None,
-        stint: Stint::default(),
+        time_slice: TimeSlice::default(),
         client: ValidationSampler::default(),
         spending,
         incoming: &mut incoming,
@@ -245,7 +245,7 @@ struct Reader<'a> {
     acks: partition::Acks,
     transaction: Option<&'a InTransaction>,
     /// The caller and the permission that it needs.
-    standing: (&'a Caller<'a>, Need<'a>),
+    authorization: (&'a Caller<'a>, Need<'a>),
     stream: &'a Stream,
     destination: &'a Destination,
     cutter: FrameCutter,
@@ -253,7 +253,7 @@ struct Reader<'a> {
     /// Whether the stream may be reset under memory pressure: the client then resends all
     /// unacknowledged frames, and none of them would be stored twice.
     may_reset: bool,
-    stint: Stint,
+    time_slice: TimeSlice,
     client: ValidationSampler,
     spending: QuotaMeter,
     incoming: &'a mut Incoming,
@@ -266,7 +266,7 @@ impl Reader<'_> {
             let stream = self.stream;
             let acker_ended = async { Err(stream.acker_ended.wait().await) };
             let ended = ended(self.destination);
-            let (caller, need) = self.standing;
+            let (caller, need) = self.authorization;
             let refused = async { Err(need.lost(&shard, caller).await) };
             let ended = or(ended, refused);
             until_drain(&shard, or(acker_ended, or(ended, self.frames()))).await
@@ -295,7 +295,7 @@ impl Reader<'_> {
                 // End the stream: if only this frame were rejected, later ones would overtake it.
                 return Err(AbortReason::Reset(ErrorCode::ThrottlingQuotaExceeded));
             }
-            let begun = self.turn(header.len()).await;
+            let turn = self.turn(header.len()).await;
             let memory = self.memory_for(&header).await;
             drop(waiting);
             match memory {
@@ -305,7 +305,7 @@ impl Reader<'_> {
                 }
                 Err(code) => self.refuse(&header, code),
             }
-            drop(begun);
+            drop(turn);
         }
     }
 
@@ -322,7 +322,7 @@ impl Reader<'_> {
             } else {
                 self.incoming.watch.begin_once();
             }
-            match self.stint.awaiting(self.incoming.chunk()).await? {
+            match self.time_slice.awaiting(self.incoming.chunk()).await? {
                 Some(chunk) => self.cutter.push(chunk),
                 None if self.cutter.is_between_frames() => return Ok(None),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
@@ -336,9 +336,12 @@ impl Reader<'_> {
         if self.cutter.has(len) {
             return None;
         }
-        let begun = &self.incoming.budgets.partial_frames;
+        let partial_frames = &self.incoming.budgets.partial_frames;
         // Cannot fail: the queue has room for all streams of a connection.
-        begun.acquire(len.min(begun.limit())).await.ok()
+        partial_frames
+            .acquire(len.min(partial_frames.limit()))
+            .await
+            .ok()
     }
 
     /// Acquires memory for a whole frame. Nothing is read until it is granted.
@@ -374,7 +377,7 @@ impl Reader<'_> {
             }
             self.incoming.watch.begin_once();
             self.incoming.watch.holds(HeldMemory::Budget(header.len()));
-            match self.stint.awaiting(self.incoming.chunk()).await? {
+            match self.time_slice.awaiting(self.incoming.chunk()).await? {
                 Some(chunk) => self.cutter.push(chunk),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
@@ -382,10 +385,10 @@ impl Reader<'_> {
         self.incoming.watch.done();
         // A reset discards acknowledgements, and only idempotent batches are recognized again.
         self.may_reset = self.may_reset && stamp_of_frame(&chunks).is_some();
-        let whole = millrace_runtime::now();
+        let received_at = millrace_runtime::now();
         let reception = Reception {
             socket_nanos,
-            receive_nanos: nanos(whole - seen),
+            receive_nanos: nanos(received_at - seen),
         };
         let metrics = self.shard.metrics();
         metrics.record_reception(self.log.topic, reception);
@@ -393,7 +396,7 @@ impl Reader<'_> {
             chunks,
             memory,
             reception,
-            whole,
+            received_at,
         })
         .await
     }
@@ -420,8 +423,8 @@ impl Reader<'_> {
                     growth,
                     memory: Some(frame.memory),
                     reception: frame.reception,
-                    whole: frame.whole,
-                    turn: frame.whole,
+                    received_at: frame.received_at,
+                    turn: frame.received_at,
                     completion: Rc::clone(&self.stream.lane) as _,
                     place,
                     acks: self.acks,
@@ -431,7 +434,7 @@ impl Reader<'_> {
             Destination::Elsewhere(link) => link.send(frame, &self.stream.lane).await,
         }
         // Many frames may be ready, so yield to other tasks.
-        self.stint.go_on().await;
+        self.time_slice.go_on().await;
         Ok(())
     }
 

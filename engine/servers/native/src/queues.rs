@@ -40,7 +40,7 @@ pub(super) async fn answer(
             });
             QueueResponse::Heartbeat(assignment(
                 shard,
-                groups::ask(shard, &caller, request).await,
+                groups::call(shard, &caller, request).await,
             )?)
         }
         QueueRequest::Describe { group } => {

@@ -44,7 +44,7 @@ impl QuotaMeter {
         caller: &Caller<'_>,
         way: Direction,
     ) -> Self {
-        let user = match caller.who {
+        let user = match caller.identity {
             CallerIdentity::User(user) => Some(user.name().to_owned()),
             CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
         };
@@ -66,7 +66,7 @@ impl QuotaMeter {
             if owed.is_zero() || self.connection.close_reason().is_some() {
                 return;
             }
-            let begun = millrace_runtime::now();
+            let started_at = millrace_runtime::now();
             let changed = async {
                 self.shard.quotas().changed().await;
             };
@@ -77,7 +77,7 @@ impl QuotaMeter {
                 sleep(owed).await;
             };
             or(over, or(changed, closed)).await;
-            let muted = millrace_runtime::elapsed(begun).as_millis();
+            let muted = millrace_runtime::elapsed(started_at).as_millis();
             let muted = u64::try_from(muted).unwrap_or(u64::MAX);
             self.shard.metrics().add(Counter::NativeMutedMillis, muted);
         }

@@ -258,7 +258,7 @@ pub(super) async fn refuse(send: &mut SendStream, refusal: Refusal) {
 
 /// How long to wait for the client to acknowledge all data of a finished stream. Shutdown also
 /// waits for this, so a vanished client must not block it.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Finishes a stream gracefully and waits until the client has received all of it.
 pub(super) async fn finish(send: &mut SendStream) {
@@ -267,7 +267,7 @@ pub(super) async fn finish(send: &mut SendStream) {
     let confirmed = async {
         let _ = send.stopped().await;
     };
-    or(confirmed, sleep(FAREWELL)).await;
+    or(confirmed, sleep(CLOSE_TIMEOUT)).await;
 }
 
 /// Resets a stream with an error code.

@@ -65,7 +65,7 @@ pub(super) async fn answer(
             let start = shard.on(shard.owner(log), start).await?;
             Ok(TransactionResponse::LocalStart(start))
         }
-        request => transactions::ask(shard, caller, request).await,
+        request => transactions::call(shard, caller, request).await,
     }
 }
 
@@ -75,7 +75,7 @@ async fn describe(
     id: String,
 ) -> Result<TransactionResponse, Refusal> {
     let unknown = format!("there is no transactional id `{id}`");
-    let described = transactions::ask(shard, caller, TransactionRequest::Describe { id }).await;
+    let described = transactions::call(shard, caller, TransactionRequest::Describe { id }).await;
     described.map_err(|refusal| match refusal.code {
         // The second code comes from a cluster that has never had a transaction.
         ErrorCode::TransactionalIdNotFound | ErrorCode::InvalidProducerIdMapping => {
@@ -92,9 +92,9 @@ async fn list(
     after: &str,
 ) -> Result<Vec<TransactionInfo>, Refusal> {
     let listed = transactions::page(shard, caller, after, MOST_LISTED).await?;
-    let told: Vec<TransactionInfo> = listed.into_iter().map(told).collect();
-    let described = RefCell::new(told.clone());
-    let all = told.iter().enumerate().map(|(at, info)| {
+    let infos: Vec<TransactionInfo> = listed.into_iter().map(transaction_to_wire).collect();
+    let described = RefCell::new(infos.clone());
+    let all = infos.iter().enumerate().map(|(at, info)| {
         let described = &described;
         async move {
             let answer = describe(shard, caller, info.id.clone()).await;
@@ -125,7 +125,7 @@ fn len_of(info: &TransactionInfo) -> usize {
     INFO_LEN + info.id.len() + info.partitions.iter().map(topic).sum::<usize>()
 }
 
-fn told(listed: ListedTransaction) -> TransactionInfo {
+fn transaction_to_wire(listed: ListedTransaction) -> TransactionInfo {
     TransactionInfo {
         id: listed.transactional_id,
         state: listed.state.name().to_owned(),

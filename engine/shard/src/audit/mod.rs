@@ -83,7 +83,7 @@ impl Audit {
     }
 
     /// Returns the recent changes made through this broker, newest first.
-    pub fn lately(&self) -> Vec<Change> {
+    pub fn recent_changes(&self) -> Vec<Change> {
         self.trail.recent.all()
     }
 
@@ -216,12 +216,12 @@ impl RepeatedDenials {
             self.0.clear();
         }
         match self.0.get_mut(&what) {
-            Some((told, times)) if now.saturating_duration_since(*told) < PAUSE => {
+            Some((logged_at, times)) if now.saturating_duration_since(*logged_at) < PAUSE => {
                 *times += 1;
                 None
             }
-            Some((told, times)) => {
-                *told = now;
+            Some((logged_at, times)) => {
+                *logged_at = now;
                 Some(std::mem::take(times) + 1)
             }
             None => {
@@ -237,10 +237,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_told_once_a_minute_with_how_often_it_came() {
-        let (mut known, begun) = (RepeatedDenials::default(), Instant::now());
+    fn repeated_events_are_logged_once_a_minute_with_a_count() {
+        let (mut known, started_at) = (RepeatedDenials::default(), Instant::now());
         let mut note = |what: &str, seconds| {
-            let now = begun + Duration::from_secs(seconds);
+            let now = started_at + Duration::from_secs(seconds);
             known.note(what.to_owned(), now)
         };
         assert_eq!(note("a", 0), Some(1));

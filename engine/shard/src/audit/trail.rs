@@ -38,7 +38,7 @@ const BURST: f64 = 10_000.0;
 const A_SECOND: f64 = 100.0;
 
 /// Maximum time that shutdown waits for queued lines to be written.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// File mode: readable by the owner and the group.
 const MODE: u32 = 0o640;
@@ -148,7 +148,7 @@ impl Trail {
         if let Some(Writer { orders, ended }) = writer {
             drop(orders);
             // Nothing is ever sent: the channel disconnects when the thread exits.
-            let _ = ended.recv_timeout(FAREWELL);
+            let _ = ended.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -160,7 +160,7 @@ struct AuditWriter {
     path: PathBuf,
     file: Option<File>,
     /// Number of lost lines already reported in the file.
-    told: u64,
+    reported_lost: u64,
     has_failed: bool,
     allowance: TokenBucket,
 }
@@ -189,7 +189,7 @@ impl AuditWriter {
             shared,
             path: PathBuf::new(),
             file: None,
-            told: 0,
+            reported_lost: 0,
             has_failed: false,
             allowance: TokenBucket {
                 left: BURST,
@@ -222,7 +222,7 @@ impl AuditWriter {
             (self.path, self.file) = (path, None);
         }
         let lost = self.shared.lost.load(Ordering::Relaxed);
-        let missing = match lost - self.told {
+        let missing = match lost - self.reported_lost {
             0 => String::new(),
             times => {
                 let event = Event {
@@ -236,7 +236,7 @@ impl AuditWriter {
         let file = self.path.display();
         match written {
             Ok(()) => {
-                self.told = lost;
+                self.reported_lost = lost;
                 if std::mem::take(&mut self.has_failed) {
                     millrace_log::info!(%file, "writing to the audit file has resumed");
                 }
@@ -287,18 +287,18 @@ mod tests {
     /// Returns the event names in a file, interleaved with the counts of lost events.
     fn read(path: &Path) -> Vec<String> {
         let text = std::fs::read_to_string(path).unwrap_or_default();
-        let told = |line: &str| {
+        let parse = |line: &str| {
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             match line["event"] == "lost" {
                 true => format!("{} lost", line["times"]),
                 false => line["name"].as_str().unwrap().to_owned(),
             }
         };
-        text.lines().map(told).collect()
+        text.lines().map(parse).collect()
     }
 
     #[test]
-    fn a_file_is_opened_anew_when_it_was_moved_away() {
+    fn a_moved_file_is_reopened() {
         let directory = tempfile::tempdir().unwrap();
         let (path, old) = (
             directory.path().join("audit"),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_is_counted_and_told_later() {
+    fn unwritten_lines_are_counted_and_reported_later() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("later/audit");
         let trail = Trail::new(BrokerId(0));
@@ -341,14 +341,14 @@ mod tests {
     }
 
     #[test]
-    fn strangers_fill_a_part_of_the_file_only() {
-        let begun = Instant::now();
+    fn unauthenticated_clients_fill_only_part_of_the_file() {
+        let started_at = Instant::now();
         let mut allowance = TokenBucket {
             left: BURST,
-            at: begun,
+            at: started_at,
         };
         let mut taken = |seconds| {
-            let now = begun + Duration::from_secs(seconds);
+            let now = started_at + Duration::from_secs(seconds);
             (0..20_000).filter(|_| allowance.take(now)).count()
         };
         assert_eq!([taken(0), taken(1), taken(3)], [10_000, 100, 200]);
@@ -356,7 +356,7 @@ mod tests {
 
     /// A pipe without a reader simulates a hung disk.
     #[test]
-    fn a_file_that_takes_nothing_holds_nobody_up() {
+    fn a_blocked_file_does_not_block_callers() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
         let name = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).unwrap();

@@ -40,9 +40,9 @@ impl Exposition {
     /// match wins. The default is OpenMetrics.
     #[must_use]
     pub fn accepted(accept: &str) -> Self {
-        let open_metrics = wish(accept, "application", &["openmetrics-text"], &["0.", "1."]);
+        let open_metrics = preference(accept, "application", &["openmetrics-text"], &["0.", "1."]);
         // Browsers display plain text but would download OpenMetrics.
-        let text = wish(accept, "text", &["plain", "html"], &["0.0.4", "1."]);
+        let text = preference(accept, "text", &["plain", "html"], &["0.0.4", "1."]);
         match text > open_metrics {
             true => Self::Prometheus,
             false => Self::OpenMetrics,
@@ -52,7 +52,7 @@ impl Exposition {
 
 /// Returns a media type's weight in thousandths and the specificity of the match. If several ranges
 /// match, the most specific applies (RFC 9110, section 12.5.1).
-fn wish(accept: &str, kind: &str, subtypes: &[&str], versions: &[&str]) -> (u16, u8) {
+fn preference(accept: &str, kind: &str, subtypes: &[&str], versions: &[&str]) -> (u16, u8) {
     let ranges = accept.split(',').filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);
         let (range_kind, subtype) = parts.next()?.split_once('/')?;
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_for_text_gets_text_and_everybody_else_open_metrics() {
+    fn open_metrics_is_the_default_unless_text_is_requested() {
         use Exposition::{OpenMetrics, Prometheus};
         let prometheus_2 = "application/openmetrics-text;version=1.0.0,\
              application/openmetrics-text;version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";

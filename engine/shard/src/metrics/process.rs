@@ -6,7 +6,7 @@ use std::fs;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 
 use super::Unit;
 use super::exposition::{Kind, Page};
@@ -56,10 +56,10 @@ async fn open_files() -> Option<u64> {
     const FILES: &str = "/proc/self/fd";
     match fs::metadata(FILES).ok()?.len() {
         0 => {
-            let (mut count, mut stint) = (0_u64, Stint::default());
+            let (mut count, mut time_slice) = (0_u64, TimeSlice::default());
             for _ in fs::read_dir(FILES).ok()? {
                 count += 1;
-                stint.go_on().await;
+                time_slice.go_on().await;
             }
             // Exclude the descriptor of the directory itself.
             Some(count.saturating_sub(1))

@@ -69,8 +69,11 @@ impl SlowBatches {
     #[inline]
     pub(super) fn offer(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
         let mut minutes = self.minutes.borrow_mut();
-        let is_over = |begun: &Instant| now.saturating_duration_since(*begun) >= MINUTE;
-        if minutes.back().is_none_or(|(begun, _)| is_over(begun)) {
+        let is_over = |started_at: &Instant| now.saturating_duration_since(*started_at) >= MINUTE;
+        if minutes
+            .back()
+            .is_none_or(|(started_at, _)| is_over(started_at))
+        {
             minutes.push_back((now, Vec::with_capacity(KEPT_A_MINUTE)));
             if minutes.len() > KEPT_MINUTES + 1 {
                 minutes.pop_front();
@@ -95,7 +98,7 @@ impl SlowBatches {
         let oldest = MINUTE * u32::try_from(KEPT_MINUTES + 1).expect("few");
         let recent = minutes
             .iter()
-            .filter(|(begun, _)| now.saturating_duration_since(*begun) < oldest);
+            .filter(|(started_at, _)| now.saturating_duration_since(*started_at) < oldest);
         let mut kept: Vec<SlowBatch> = recent.flat_map(|(_, batches)| batches).copied().collect();
         kept.sort_by_key(|batch| std::cmp::Reverse(batch.total()));
         kept
@@ -126,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_of_a_minute_are_kept_in_whatever_order_they_come() {
+    fn the_slowest_of_a_minute_are_kept_in_any_arrival_order() {
         let (slow, start) = (SlowBatches::default(), Instant::now());
         let mut all: Vec<u64> = (1..=1_000).collect();
         fastrand::Rng::with_seed(3).shuffle(&mut all);

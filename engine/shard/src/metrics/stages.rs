@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use millrace_latency::history::{HistoryDocument, STEP_MS};
 use millrace_latency::{Breakdown, Counts, Latency, PackedLatency, Stage};
 use millrace_model::TopicId;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 
 use super::series::Series;
 use crate::notice::Notice;
@@ -202,15 +202,15 @@ impl StageRecorder {
     /// Stores a snapshot, and drops expired topic watches. May yield after each histogram.
     pub(crate) async fn turn_minute(&self, now: Instant) {
         self.in_minute.is_fresh.set(false);
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         let mut requests = Vec::new();
         for (api, latency) in self.requests() {
             requests.push((api, PackedLatency::from(&latency)));
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
         let mut stages: [PackedLatency; Stage::COUNT] = Default::default();
         for (at, copy) in stages.iter_mut().enumerate() {
-            stint.go_on().await;
+            time_slice.go_on().await;
             *copy = self.packed(at);
         }
         let breakdown = self.breakdown(None);

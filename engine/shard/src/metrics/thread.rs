@@ -57,9 +57,9 @@ pub(super) fn clock(id: libc::clockid_t) -> Duration {
         tv_nsec: 0,
     };
     // SAFETY: the pointer refers to a writable `timespec` that outlives the call.
-    let told = unsafe { libc::clock_gettime(id, &raw mut time) };
+    let result = unsafe { libc::clock_gettime(id, &raw mut time) };
     match (
-        told,
+        result,
         u64::try_from(time.tv_sec),
         u32::try_from(time.tv_nsec),
     ) {

@@ -18,24 +18,24 @@ const LEND_FROM: usize = 64 << 10;
 
 /// Lends the pages of its shard.
 pub struct Lender {
-    home: flume::Sender<Homeward>,
+    home: flume::Sender<ReturningChunks>,
 }
 
 /// The receiver of returned loans.
-pub struct Returned(flume::Receiver<Homeward>);
+pub struct Returned(flume::Receiver<ReturningChunks>);
 
 /// Chunks being returned to their shard. If that shard has ended they are leaked, because no other
 /// thread may drop them.
-struct Homeward(Vec<Bytes>);
+struct ReturningChunks(Vec<Bytes>);
 
-impl Homeward {
+impl ReturningChunks {
     /// Frees the pages and the vector. Must be called on the shard that lent them.
     fn free(mut self) {
         drop(std::mem::take(&mut self.0));
     }
 }
 
-impl Drop for Homeward {
+impl Drop for ReturningChunks {
     fn drop(&mut self) {
         std::mem::forget(std::mem::take(&mut self.0));
     }
@@ -44,12 +44,12 @@ impl Drop for Homeward {
 /// Chunks that are lent and returned together.
 struct Loan {
     chunks: Vec<Bytes>,
-    home: flume::Sender<Homeward>,
+    home: flume::Sender<ReturningChunks>,
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let chunks = Homeward(std::mem::take(&mut self.chunks));
+        let chunks = ReturningChunks(std::mem::take(&mut self.chunks));
         // The shard may have ended.
         let _ = self.home.send(chunks);
     }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_to_nobody_is_leaked() {
+    fn chunks_returned_to_an_ended_shard_are_leaked() {
         let (lender, returned) = Lender::new();
         let ((early, first), (late, second)) = (page(LEND_FROM), page(LEND_FROM));
         let (first, second) = (lender.lend(vec![first]), lender.lend(vec![second]));

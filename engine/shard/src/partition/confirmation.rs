@@ -22,19 +22,19 @@ impl Confirmation {
     /// Returns the result of a query that starts after this call.
     pub(super) async fn answer<F: Future<Output = bool> + 'static>(
         self: &Rc<Self>,
-        ask: impl Fn() -> F + 'static,
+        query: impl Fn() -> F + 'static,
     ) -> bool {
         let signal = Rc::clone(self.next.borrow_mut().get_or_insert_default());
         if !self.runs.replace(true) {
             let confirmation = Rc::clone(self);
-            let asking = async move {
+            let task = async move {
                 while let Some(signal) = confirmation.take() {
-                    signal.raise(ask().await);
+                    signal.raise(query().await);
                 }
                 confirmation.runs.set(false);
             };
             // Run in a separate task, because the first caller may be cancelled while others wait.
-            spawn(Class::Foreground, asking).detach();
+            spawn(Class::Foreground, task).detach();
         }
         signal.wait().await
     }

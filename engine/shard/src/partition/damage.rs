@@ -78,7 +78,7 @@ impl Partition {
             self.repair.failed_rebuild.set(None);
             return self.come_back();
         }
-        self.note_trouble();
+        self.note_problem();
         // First let the state machine give up its role, if necessary.
         self.settle();
         if self.wants_rebuild() {
@@ -100,12 +100,12 @@ impl Partition {
         let Some(partition) = self.me.upgrade().filter(|_| self.repair.begin()) else {
             return;
         };
-        let mending = async move {
-            partition.mend().await;
+        let task = async move {
+            partition.repair_damage().await;
             partition.repair.end();
         };
-        let mending = named(Work::OpenLog.on(self.id), mending);
-        spawn(Class::CatchUp, mending).detach();
+        let task = named(Work::OpenLog.on(self.id), task);
+        spawn(Class::CatchUp, task).detach();
     }
 
     fn start_rebuild(&self) {
@@ -116,7 +116,7 @@ impl Partition {
             partition.rebuild().await;
             partition.repair.end();
             partition.see_to_damage();
-            partition.note_trouble();
+            partition.note_problem();
             partition.settle();
             partition.write();
             partition.note_held();
@@ -129,7 +129,7 @@ impl Partition {
         let is_busy = self.repair.is_running() || self.role.is_truncating();
         if self.role.has_failed() && !is_busy && !self.log.is_latched() {
             self.repaired();
-            self.note_trouble();
+            self.note_problem();
             self.settle();
         }
     }
@@ -174,7 +174,7 @@ impl Partition {
         self.see_to_damage();
     }
 
-    async fn mend(&self) {
+    async fn repair_damage(&self) {
         match self.repair.remedy() {
             Remedy::Leave | Remedy::Withdraw => return,
             Remedy::Skip if self.awaits_other_copy() => {}
@@ -200,7 +200,7 @@ impl Partition {
             self.memory.release_all();
             self.repaired();
         }
-        self.note_trouble();
+        self.note_problem();
         self.settle();
         self.write();
     }
@@ -220,7 +220,7 @@ impl Partition {
 
     /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
     /// notified once; its next request skips them.
-    pub fn tells_loss(&self, offset: Offset, reader: u64) -> bool {
+    pub fn should_report_loss(&self, offset: Offset, reader: u64) -> bool {
         let Some(lost) = self.log.lost_at(offset) else {
             return false;
         };

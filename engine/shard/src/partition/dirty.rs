@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use slab::Slab;
 
 use super::Partition;
@@ -56,11 +56,11 @@ impl DirtyList {
 
 impl Server {
     async fn run(self) {
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         loop {
             let next = self.0.queue.borrow_mut().pop_front();
             let Some(next) = next else {
-                stint.awaiting(self.0.added.notified()).await;
+                time_slice.awaiting(self.0.added.notified()).await;
                 continue;
             };
             if let Some(partition) = next.upgrade() {
@@ -68,7 +68,7 @@ impl Server {
                 partition.follow_journal();
                 partition.notify_watchers();
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
     }
 }

@@ -25,6 +25,7 @@ mod held_back;
 mod journaling;
 mod linger;
 mod other_copies;
+pub mod problems;
 mod rebuild;
 mod records;
 mod remote;
@@ -36,7 +37,6 @@ mod sequences;
 mod settlement;
 mod stats;
 mod tier_status;
-pub mod troubles;
 mod waiting;
 mod watchers;
 mod writer;
@@ -54,7 +54,7 @@ use millrace_model::{
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Acks, Input};
 use millrace_storage::disk::ShardDisk;
-use millrace_storage::{Appended, Guard, Latch, Log, Trouble};
+use millrace_storage::{Appended, Guard, Latch, Log, LogProblem};
 use millrace_wire::Ack;
 
 use crate::budget::Permit;
@@ -191,7 +191,7 @@ pub struct ProducedBatch<'a> {
     /// Time taken to receive the batch or the request that contains it.
     pub reception: Reception,
     /// Arrival time of the last byte.
-    pub whole: Instant,
+    pub received_at: Instant,
     /// Time at which the batch left the queue.
     pub turn: Instant,
     /// Additional memory, if the topic stores the batch in a larger form than it was sent.
@@ -368,7 +368,7 @@ impl Partition {
             self.lose(acks, Offset::ZERO, why);
         }
         self.leave();
-        self.context.troubles.note(
+        self.context.problems.note(
             self.id,
             None,
             &self.directory().full_files,
@@ -377,12 +377,12 @@ impl Partition {
     }
 
     /// Confirms that this broker is still the leader, using a query that starts after this call.
-    /// `ask` performs the query.
+    /// `query` performs the query.
     pub(crate) async fn confirm<F: Future<Output = bool> + 'static>(
         &self,
-        ask: impl Fn() -> F + 'static,
+        query: impl Fn() -> F + 'static,
     ) -> bool {
-        self.confirmation.answer(ask).await
+        self.confirmation.answer(query).await
     }
 
     /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
@@ -405,7 +405,7 @@ impl Partition {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
-            .spent(&mut trace, Stage::Queue, turn - produced.whole);
+            .spent(&mut trace, Stage::Queue, turn - produced.received_at);
         let result = self.take(sent, produced.acks);
         let appended = millrace_runtime::now();
         self.stats.spent(&mut trace, Stage::Append, appended - turn);
@@ -492,8 +492,8 @@ impl Partition {
     /// Builds an error whose message names the partition and, if it is the cause, the full disk.
     fn refusal(&self, code: ErrorCode, why: impl std::fmt::Display) -> Refusal {
         let name = self.name();
-        let message = match self.log.trouble() {
-            Some(Trouble::Latched(Latch::Full)) if code == ErrorCode::KafkaStorageError => {
+        let message = match self.log.problem() {
+            Some(LogProblem::Latched(Latch::Full)) if code == ErrorCode::KafkaStorageError => {
                 let (broker, space) = (self.context.broker, self.directory().describe_space());
                 format!(
                     "{name}: the disk of broker {broker} is full ({space}); records are refused until there is room"
@@ -556,7 +556,7 @@ impl Partition {
         self.log.apply_settings(settings);
         self.note_tiering();
         self.note_deadline();
-        self.hear(Input::MinInSync(min));
+        self.handle_input(Input::MinInSync(min));
     }
 }
 

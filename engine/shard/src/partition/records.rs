@@ -137,7 +137,7 @@ impl ValidationSampler {
     }
 
     /// Restarts full validation after the client has sent invalid records.
-    pub fn begin_anew(&self) {
+    pub fn restart_validation(&self) {
         self.0.set(0);
     }
 }
@@ -174,7 +174,7 @@ impl Partition {
             Some(Reason::Look) if is_long(&header) => Inspection::TooMuch,
             Some(Reason::Look) => requirements.look(batch, validation, AT_ONCE),
         };
-        self.told(looked, batch)
+        self.validation_result(looked, batch)
     }
 
     /// Like [`Self::look_at_records`], but moves expensive work to a blocking thread. If the batch
@@ -188,8 +188,8 @@ impl Partition {
         validation: ValidationLevel,
         budget: &MemoryBudget,
     ) -> Result<Option<Permit>, BatchRefusal> {
-        if let Some(told) = self.look_at_records(batch, validation) {
-            return told.map(|()| None);
+        if let Some(result) = self.look_at_records(batch, validation) {
+            return result.map(|()| None);
         }
         let requirements = self.requirements();
         let limit = match requirements.max_delay_ms {
@@ -208,8 +208,8 @@ impl Partition {
         let _turn = turns.acquire(1).await;
         let looked = blocking(looking).await;
         let sent = batch.len();
-        if let Some(told) = self.told(looked, batch) {
-            told?;
+        if let Some(result) = self.validation_result(looked, batch) {
+            result?;
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
         if !requirements.must_unpack() {
@@ -243,7 +243,7 @@ impl Partition {
         let mut batch = sent.clone();
         let checked = self.check_records(&mut batch, validation, budget).await;
         let growth = checked.map_err(|refused| {
-            client.begin_anew();
+            client.restart_validation();
             refused.refusal.code
         })?;
         // A client seals its frames for the partition, not for the waiting log.
@@ -282,7 +282,11 @@ impl Partition {
         requirements
     }
 
-    fn told(&self, looked: Inspection, batch: &mut Bytes) -> Option<Result<(), BatchRefusal>> {
+    fn validation_result(
+        &self,
+        looked: Inspection,
+        batch: &mut Bytes,
+    ) -> Option<Result<(), BatchRefusal>> {
         match looked {
             Inspection::Good => Some(Ok(())),
             Inspection::Instead(other) => {
@@ -389,7 +393,7 @@ impl TopicRequirements {
                 }
                 Err(error) => return Inspection::Refused(refusal(&error).into()),
             };
-            let latest = match self.judge(batch.header(), records.survey()) {
+            let latest = match self.validate_records(batch.header(), records.survey()) {
                 Ok(latest) => latest,
                 Err(refusal) => {
                     let (_, records) = records.faults(&self.rules(), MAX_NAMED);
@@ -434,7 +438,7 @@ impl TopicRequirements {
         let Some(batch) = RecordBatch::check(batch).ok().filter(is_eligible) else {
             return Inspection::TooMuch;
         };
-        match self.judge(batch.header(), batch.survey_in_parts()) {
+        match self.validate_records(batch.header(), batch.survey_in_parts()) {
             Ok(latest) => self
                 .redated(&batch, latest)
                 .map_or(Inspection::Good, |it| Inspection::Instead(it.into())),
@@ -443,7 +447,7 @@ impl TopicRequirements {
     }
 
     /// Validates the records and returns their maximum timestamp.
-    fn judge(
+    fn validate_records(
         &self,
         header: &BatchHeader,
         survey: Result<RecordSummary, BatchError>,
@@ -679,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_batch_grows_by_is_paid_and_without_memory_one_at_a_time_goes_on() {
+    fn batch_growth_is_charged_and_proceeds_serially_without_memory() {
         let now = |budget, bytes| block_on(poll_once(growth(budget, bytes)));
         let budget = MemoryBudget::new(100, 10);
         assert!(matches!(now(&budget, 0), Some(None)));
@@ -699,12 +703,14 @@ mod tests {
     fn a_client_is_looked_at_closely_at_first_and_after_an_error() {
         let client = ValidationSampler::default();
         let closely = |count| {
-            let asked = (0..count).map(|_| client.validation(Compression::Zstd));
-            asked.filter(|one| *one == ValidationLevel::Records).count()
+            let validations = (0..count).map(|_| client.validation(Compression::Zstd));
+            validations
+                .filter(|one| *one == ValidationLevel::Records)
+                .count()
         };
         assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
         assert_eq!(closely(10 * ONE_IN), 10);
-        client.begin_anew();
+        client.restart_validation();
         assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
         assert_eq!(
             client.validation(Compression::None),

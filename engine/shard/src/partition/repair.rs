@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_given_up_only_where_nobody_else_has_them_for_sure() {
+    fn records_are_dropped_only_if_no_other_replica_is_known_to_have_them() {
         let of = |in_sync: &[u32], alone| {
             let in_sync = in_sync.iter().copied().map(BrokerId).collect();
             Remedy::of(BrokerId(1), &in_sync, alone)

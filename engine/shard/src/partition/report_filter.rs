@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use millrace_model::Offset;
 use millrace_runtime::collections::HashSet;
-use millrace_storage::Trouble;
+use millrace_storage::LogProblem;
 
 /// Maximum number of remembered loss notifications. A forgotten consumer is notified again.
 const MAX_LOSSES: usize = 4096;
@@ -13,7 +13,7 @@ const MAX_LOSSES: usize = 4096;
 #[derive(Default)]
 pub(super) struct ReportFilter {
     /// The log problem that was last reported to the shard.
-    trouble: RefCell<Option<Trouble>>,
+    problem: RefCell<Option<LogProblem>>,
     /// First offset of the transaction that was last logged as open for too long.
     late_transaction: Cell<Option<Offset>>,
     /// Loss notifications already sent, as the first lost offset and the reader ID.
@@ -22,15 +22,15 @@ pub(super) struct ReportFilter {
 
 impl ReportFilter {
     /// Returns whether the last report to the shard was a log problem.
-    pub(super) fn has_trouble(&self) -> bool {
-        self.trouble.borrow().is_some()
+    pub(super) fn has_problem(&self) -> bool {
+        self.problem.borrow().is_some()
     }
 
     /// Records the log's current problem, if any. Returns whether it differs from the last one.
-    pub(super) fn note_trouble(&self, trouble: Option<&Trouble>) -> bool {
-        let has_changed = self.trouble.borrow().as_ref() != trouble;
+    pub(super) fn note_problem(&self, problem: Option<&LogProblem>) -> bool {
+        let has_changed = self.problem.borrow().as_ref() != problem;
         if has_changed {
-            self.trouble.replace(trouble.cloned());
+            self.problem.replace(problem.cloned());
         }
         has_changed
     }

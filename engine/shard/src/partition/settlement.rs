@@ -7,7 +7,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
 
 use super::Partition;
-use super::troubles::{TroubleChange, TroubleKind};
+use super::problems::{ProblemChange, ProblemKind};
 use super::waiting::Unsettled;
 use crate::budget::Permit;
 use crate::clock;
@@ -33,7 +33,7 @@ impl Partition {
                 self.stored(frame, acks, now);
             }
         }
-        self.note_trouble();
+        self.note_problem();
         if self.log.is_latched() {
             self.memory.release_all();
             for acks in [Acks::All, Acks::Leader] {
@@ -47,26 +47,26 @@ impl Partition {
     }
 
     /// Reports to the shard when a log problem starts or ends.
-    pub(crate) fn note_trouble(&self) {
-        if !self.reports.has_trouble() && !self.log.is_in_trouble() {
+    pub(crate) fn note_problem(&self) {
+        if !self.reports.has_problem() && !self.log.has_problem() {
             return;
         }
         // A write can fail after the partition was closed, and nothing would withdraw that report.
         if self.ended_with().is_some() {
             return;
         }
-        let trouble = self.log.trouble();
-        if !self.reports.note_trouble(trouble.as_ref()) {
+        let problem = self.log.problem();
+        if !self.reports.note_problem(problem.as_ref()) {
             return;
         }
-        let news = self.context.troubles.note(
+        let change = self.context.problems.note(
             self.id,
-            trouble.as_ref(),
+            problem.as_ref(),
             &self.directory().full_files,
             clock::timestamp(),
         );
-        match (news, trouble) {
-            (TroubleChange::Begins(TroubleKind::DiskFull), _) => {
+        match (change, problem) {
+            (ProblemChange::Begins(ProblemKind::DiskFull), _) => {
                 let space = self.directory().describe_space();
                 millrace_log::error!(
                     partition = self.name(),
@@ -76,20 +76,20 @@ impl Partition {
                 // Run retention, which may free space, and check for space afterwards.
                 self.context.wake_for(self.id, clock::timestamp());
             }
-            (TroubleChange::Ends(TroubleKind::DiskFull), _) => {
+            (ProblemChange::Ends(ProblemKind::DiskFull), _) => {
                 let space = self.directory().describe_space();
                 millrace_log::info!(partition = self.name(), %space, "there is room again: records are accepted");
             }
-            (TroubleChange::Begins(_), Some(trouble)) => {
-                millrace_log::error!(partition = self.name(), %trouble, "a log is corrupt or has failed");
+            (ProblemChange::Begins(_), Some(problem)) => {
+                millrace_log::error!(partition = self.name(), trouble = %problem, "a log is corrupt or has failed");
             }
             _ => {}
         }
     }
 
     /// Returns whether the log is damaged, has failed or is out of space.
-    pub(crate) fn is_in_trouble(&self) -> bool {
-        self.context.troubles.has(self.id)
+    pub(crate) fn has_problem(&self) -> bool {
+        self.context.problems.has(self.id)
     }
 
     /// Acknowledges a frame that has reached the required replicas.

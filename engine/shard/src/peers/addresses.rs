@@ -48,7 +48,7 @@ pub(super) struct Addresses {
     /// The advertised ports of the brokers' Kafka listeners.
     kafka_ports: BTreeMap<BrokerId, u16>,
     /// Addresses from another broker or an earlier image, kept until an image contains the broker.
-    told: BTreeMap<BrokerId, BrokerAddress>,
+    learned: BTreeMap<BrokerId, BrokerAddress>,
     /// Configured voter addresses, used before the first image and when all voters have moved.
     voters: BTreeMap<BrokerId, BrokerAddress>,
 }
@@ -63,7 +63,7 @@ impl Addresses {
         Self {
             registered: BTreeMap::new(),
             kafka_ports: BTreeMap::new(),
-            told: BTreeMap::new(),
+            learned: BTreeMap::new(),
             voters: voters
                 .iter()
                 .map(|voter| (voter.broker, place(voter)))
@@ -83,7 +83,7 @@ impl Addresses {
             .filter_map(|broker| Some((broker.id, broker.endpoint(KAFKA_LISTENER)?)));
         self.kafka_ports = listeners.map(|(id, kafka)| (id, kafka.port)).collect();
         // An image supersedes the addresses that peers reported before it.
-        self.told
+        self.learned
             .retain(|broker, _| !self.registered.contains_key(broker));
         let mut gone = before;
         gone.retain(|broker, _| !self.registered.contains_key(broker));
@@ -109,7 +109,7 @@ impl Addresses {
         // A voter that has moved but could not register again is at its configured address. That
         // entry has no shard count, so an identical registered address is preferred.
         let mut places: Vec<&BrokerAddress> = Vec::new();
-        for known in [&self.told, &self.registered, &self.voters] {
+        for known in [&self.learned, &self.registered, &self.voters] {
             let place = known.get(&broker);
             let is_same = |place: &BrokerAddress, other: &BrokerAddress| {
                 (&place.host, place.port) == (&other.host, other.port)
@@ -133,9 +133,9 @@ impl Addresses {
     }
 
     fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, BrokerAddress)>) {
-        self.told.extend(places);
-        while self.told.len() > MAX_PEER_ADDRESSES {
-            self.told.pop_last();
+        self.learned.extend(places);
+        while self.learned.len() > MAX_PEER_ADDRESSES {
+            self.learned.pop_last();
         }
     }
 }
@@ -173,7 +173,7 @@ mod tests {
     /// Returns an image in which broker 1 has registered with two shards.
     fn image(host: &str, port: u16) -> Cluster {
         let mut image = Cluster::default();
-        let found = Command::Found {
+        let found = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: 1,
         };
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_are_known_before_anybody_has_registered() {
+    fn voters_are_known_before_any_registration() {
         let addresses = Addresses::new(&voters());
         let place = addresses.of(TWO, 0).unwrap();
         assert_eq!((place.host.as_str(), place.port), ("voter", 9002));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_says_of_itself_goes_before_the_configuration() {
+    fn a_registered_address_overrides_the_configuration() {
         let mut addresses = Addresses::new(&voters());
         assert!(addresses.learn(&image("moved", 7)).is_empty());
         let place = addresses.of(ONE, 0).unwrap();
@@ -234,28 +234,28 @@ mod tests {
     }
 
     #[test]
-    fn what_others_say_counts_until_an_image_comes() {
-        let told = |port| PeerAddress {
+    fn learned_addresses_apply_until_an_image_arrives() {
+        let address = |port| PeerAddress {
             broker: ONE,
             host: "told".into(),
             port,
             shards: 3,
         };
         let mut addresses = Addresses::new(&voters());
-        addresses.meet(&[told(5)]);
+        addresses.meet(&[address(5)]);
         let ports = |addresses: &Addresses| {
             [0, 1, 2].map(|nth| addresses.of(ONE, nth).map(|place| place.port))
         };
         assert_eq!(ports(&addresses), [Some(5), Some(9001), Some(5)]);
         assert!(addresses.of(ONE, 0).unwrap().first_id(ShardId(2)).is_some());
-        addresses.meet(&[told(6)]);
+        addresses.meet(&[address(6)]);
         assert_eq!(ports(&addresses), [Some(6), Some(9001), Some(6)]);
         addresses.learn(&image("moved", 7));
         assert_eq!(ports(&addresses), [Some(7), Some(9001), Some(7)]);
     }
 
     #[test]
-    fn who_has_left_is_named_once_and_can_still_be_reached() {
+    fn a_departed_broker_is_reported_once_and_stays_reachable() {
         let mut addresses = Addresses::new(&[]);
         addresses.learn(&image("a", 1));
         assert_eq!(addresses.learn(&Cluster::default()), [ONE]);

@@ -19,7 +19,7 @@ use millrace_wire::{QuorumOpen, Request, Response, StreamKind, encode, reset_err
 
 use super::liveness::Liveness;
 use super::peer_queue::PeerQueue;
-use super::requests::strange;
+use super::requests::unexpected_response;
 use super::{PeerConnection, Peers};
 
 /// The shard on which every broker runs its controller.
@@ -46,15 +46,15 @@ pub struct ControllerPeers {
 }
 
 impl ControllerPeers {
-    /// Creates the transport. `doubt` is called when a broker is suspected to have exited, and
-    /// again when the suspicion is cleared.
+    /// Creates the transport. `set_suspected` is called when a broker is suspected to have exited,
+    /// and again when the suspicion is cleared.
     #[must_use]
-    pub fn new(peers: Peers, doubt: impl Fn(BrokerId, bool) + 'static) -> Self {
+    pub fn new(peers: Peers, set_suspected: impl Fn(BrokerId, bool) + 'static) -> Self {
         Self {
             peers,
             outboxes: RefCell::default(),
             claim: Rc::default(),
-            liveness: Liveness::new(doubt),
+            liveness: Liveness::new(set_suspected),
         }
     }
 }
@@ -87,7 +87,7 @@ impl PeerTransport for ControllerPeers {
             let message = format!("broker {to} did not answer in time");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
-        or(self.ask(to, request), late).await
+        or(self.send_request(to, request), late).await
     }
 
     async fn is_gone(&self, broker: BrokerId) -> bool {
@@ -100,11 +100,11 @@ impl PeerTransport for ControllerPeers {
 }
 
 impl ControllerPeers {
-    async fn ask(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
+    async fn send_request(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
         let request = Request::Peer(request.into());
-        match self.peers.ask(to, CONTROLLERS_SHARD, &request).await? {
+        match self.peers.call(to, CONTROLLERS_SHARD, &request).await? {
             Response::Peer(answer) => Ok(answer.into()),
-            other => Err(strange(to, &format!("it answered {other:?}"))),
+            other => Err(unexpected_response(to, &format!("it answered {other:?}"))),
         }
     }
 }

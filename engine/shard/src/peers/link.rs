@@ -28,7 +28,7 @@ const LONGEST_PAUSE_FOR_A_PERSON: Duration = Duration::from_secs(5);
 
 /// A connection that breaks within this time counts as a failed attempt: with TLS 1.3, the client
 /// learns that its certificate is rejected only after its handshake has completed.
-const SHORT_LIFE: Duration = Duration::from_secs(1);
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(1);
 
 /// Interval between idle checks. A connection is closed if it was unused between two checks.
 const IDLE_CHECK: Duration = Duration::from_secs(30);
@@ -221,7 +221,7 @@ impl Link {
         let address = live.connection.remote_address();
         millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost the connection to a peer");
         let fault = PeerFault::of(reason);
-        let was_short = millrace_runtime::elapsed(live.since) < SHORT_LIFE;
+        let was_short = millrace_runtime::elapsed(live.since) < MIN_CONNECTION_AGE;
         if fault.is_none() && (!was_short || *reason == ConnectionError::LocallyClosed) {
             state.failures = 0;
             return;

@@ -32,7 +32,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// The idle connections, one per watched broker.
 pub(super) struct Liveness {
     watches: RefCell<HashMap<BrokerId, Watch>>,
-    doubt: Box<dyn Fn(BrokerId, bool)>,
+    set_suspected: Box<dyn Fn(BrokerId, bool)>,
 }
 
 enum Watch {
@@ -42,10 +42,10 @@ enum Watch {
 }
 
 impl Liveness {
-    pub(super) fn new(doubt: impl Fn(BrokerId, bool) + 'static) -> Self {
+    pub(super) fn new(set_suspected: impl Fn(BrokerId, bool) + 'static) -> Self {
         Self {
             watches: RefCell::default(),
-            doubt: Box::new(doubt),
+            set_suspected: Box::new(set_suspected),
         }
     }
 
@@ -63,7 +63,7 @@ impl Liveness {
         if let Some(Watch::Connected(stream)) = &watch
             && ends(stream).await
         {
-            (self.doubt)(broker, true);
+            (self.set_suspected)(broker, true);
             watch = Some(Watch::paused());
         }
         // An exited broker remains suspected until the metadata reflects it.
@@ -71,7 +71,7 @@ impl Liveness {
             return true;
         }
         if !matches!(watch, Some(Watch::Connected(_))) {
-            (self.doubt)(broker, false);
+            (self.set_suspected)(broker, false);
         }
         if let Some(watch) = watch {
             self.watches.borrow_mut().insert(broker, watch);

@@ -59,7 +59,7 @@ use resolver::Resolver;
 
 pub use controllers::ControllerPeers;
 pub use link::PeerConnection;
-pub use requests::strange;
+pub use requests::unexpected_response;
 
 /// Loads this broker's TLS identity within its cluster, or derives it from the cluster ID if the
 /// cluster has no certificates. Returns `None` for a standalone broker.

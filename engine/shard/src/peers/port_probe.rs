@@ -11,7 +11,7 @@ use millrace_runtime::sleep;
 /// Pauses before each check for an error. The first suits the same host, and the second covers many
 /// round trips in a data center. A later error is missed, and the broker's exit is then detected by
 /// timeout.
-const LOOKS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(9)];
+const CHECK_DELAYS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(9)];
 
 /// Not a valid QUIC packet: it is too short, and the fixed bit of the first byte is not set.
 const PROBE: [u8; 1] = [0];
@@ -32,13 +32,14 @@ async fn is_refused(address: SocketAddr) -> bool {
     #[cfg(feature = "simulated")]
     if millrace_runtime::simulated::is_here() {
         use millrace_runtime::simulated::network::{self, Transport};
-        let told = network::is_refused(address, Transport::Quic, LOOKS.into_iter().sum());
-        return told.await.unwrap_or(false);
+        let is_refused =
+            network::is_refused(address, Transport::Quic, CHECK_DELAYS.into_iter().sum());
+        return is_refused.await.unwrap_or(false);
     }
     let Ok(socket) = port_probe(address) else {
         return false;
     };
-    for pause in LOOKS {
+    for pause in CHECK_DELAYS {
         sleep(pause).await;
         if let Ok(Some(report)) = socket.take_error() {
             return report.kind() == ErrorKind::ConnectionRefused;
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_refused_when_nobody_has_it() {
+    fn a_closed_port_is_refused() {
         for any in ["127.0.0.1:0", "[::1]:0"] {
             let socket = UdpSocket::bind(any).unwrap();
             let address = socket.local_addr().unwrap();

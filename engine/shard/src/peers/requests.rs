@@ -20,7 +20,7 @@ impl Peers {
     /// # Errors
     /// The broker's error, `BROKER_NOT_AVAILABLE` if the request was not sent, or
     /// `REQUEST_TIMED_OUT` if its outcome is unknown.
-    pub async fn ask(
+    pub async fn call(
         &self,
         to: BrokerId,
         shard: ShardId,
@@ -47,7 +47,9 @@ impl Peers {
                 Err(Refusal::new(ErrorCode::from_i16(error.code), error.message))
             }
             Ok(response) => Ok(response),
-            Err(ResponseError::Malformed(error)) => Err(strange(to, &error.to_string())),
+            Err(ResponseError::Malformed(error)) => {
+                Err(unexpected_response(to, &error.to_string()))
+            }
             Err(ResponseError::Stream(ReadError::Reset(code))) => {
                 let message = format!("broker {to} ended the request");
                 Err(Refusal::new(reset_error(code.into_inner()), message))
@@ -61,7 +63,7 @@ fn not_reached(error: &PeerError) -> Refusal {
     Refusal::new(ErrorCode::BrokerNotAvailable, error.to_string())
 }
 
-pub fn strange(broker: BrokerId, what: &str) -> Refusal {
+pub fn unexpected_response(broker: BrokerId, what: &str) -> Refusal {
     let message = format!("broker {broker} violated the protocol: {what}");
     Refusal::new(ErrorCode::UnknownServerError, message)
 }

@@ -67,14 +67,14 @@ impl Access {
 
     /// Returns whether clients must authenticate on the default Kafka port, the native port and
     /// the HTTP port. If not, no named listener requires authentication either.
-    pub fn asks_for_logins(&self) -> bool {
+    pub fn requires_logins(&self) -> bool {
         self.enforcement.get().requires_logins
     }
 
     /// Returns whether clients of a Kafka listener must authenticate, by SASL or by certificate.
     pub fn requires_login_on(&self, listener: &KafkaListener) -> bool {
         match listener.protocol {
-            ListenerProtocol::Adaptive => self.asks_for_logins(),
+            ListenerProtocol::Adaptive => self.requires_logins(),
             _ => !listener.admits_anonymous() || self.setup.get().mode == Mode::Required,
         }
     }
@@ -98,7 +98,7 @@ impl Access {
     /// Returns the rules for a native or HTTP client that has not logged in and is not exempt. If
     /// logins are required, they allow nothing, whatever the ACLs grant to `User:*`.
     pub fn rules_without_login(&self) -> Option<Arc<Rules>> {
-        if !self.asks_for_logins() {
+        if !self.requires_logins() {
             return self.rules();
         }
         let empty = || Arc::new(Rules::new(&Cluster::default(), Policy::default()));

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 use futures_lite::ready;
 use millrace_model::LogId;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
 
 use super::Shard;
@@ -144,7 +144,7 @@ enum Pass {
 
 /// Runs one compaction pass over a log.
 async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
-    let (metrics, begun) = (&shard.metrics, millrace_runtime::now());
+    let (metrics, started_at) = (&shard.metrics, millrace_runtime::now());
     let compacting = partition.log().compact(clock::timestamp(), memory);
     let result = gently(compacting).await;
     for service in shard.services.iter() {
@@ -177,18 +177,18 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
         segments = %format_args!("{} to {}", done.segments_before, done.segments_after),
         bytes = %format_args!("{} to {}", done.bytes_before, done.bytes_after),
         records_removed = done.records_removed,
-        took_ms = millrace_runtime::elapsed(begun).as_millis(),
+        took_ms = millrace_runtime::elapsed(started_at).as_millis(),
         "compacted a log"
     );
     Pass::Done
 }
 
 /// Drives a future that yields often but is always ready again, and yields to the executor after
-/// each stint.
+/// each time slice.
 async fn gently<T>(work: impl Future<Output = T>) -> T {
-    let (mut work, mut stint) = (pin!(work), Stint::default());
+    let (mut work, mut time_slice) = (pin!(work), TimeSlice::default());
     poll_fn(|cx| {
-        ready!(stint.poll_go_on(cx));
+        ready!(time_slice.poll_go_on(cx));
         work.as_mut().poll(cx)
     })
     .await

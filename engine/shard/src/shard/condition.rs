@@ -43,9 +43,9 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
         let (mut longest, mut error) = (Duration::ZERO, None);
         shard.controller.probed(DiskProbe::Began).await;
         for _ in 0..writes {
-            let begun = millrace_runtime::now();
+            let started_at = millrace_runtime::now();
             error = write(disk, &path, &mut file).await.err();
-            longest = longest.max(millrace_runtime::elapsed(begun));
+            longest = longest.max(millrace_runtime::elapsed(started_at));
         }
         shard.controller.probed(DiskProbe::Ended(longest)).await;
         let is_full = error.as_ref().is_some_and(DiskError::is_full);

@@ -12,12 +12,12 @@ use crate::notice::{Notice, Notified};
 /// A queue with the next deadline of each log.
 #[derive(Default)]
 pub(super) struct Deadlines {
-    looks: RefCell<Looks>,
+    checks: RefCell<Checks>,
     nearer: Notice,
 }
 
 #[derive(Default)]
-struct Looks {
+struct Checks {
     by_time: BTreeSet<(Timestamp, LogId)>,
     by_log: HashMap<LogId, ScheduledCheck>,
 }
@@ -30,7 +30,7 @@ struct ScheduledCheck {
     at: Timestamp,
 }
 
-impl Looks {
+impl Checks {
     fn set(&mut self, log: LogId, look: ScheduledCheck) {
         if let Some(before) = self.by_log.insert(log, look) {
             self.by_time.remove(&(before.at, log));
@@ -47,15 +47,15 @@ impl Deadlines {
     /// Records a log's deadline. It is ignored if the log has an earlier one; the log reports its
     /// next deadline when that is handled.
     pub(super) fn note(&self, log: LogId, deadline: Timestamp) {
-        let mut looks = self.looks.borrow_mut();
-        let known = looks.by_log.get(&log);
+        let mut checks = self.checks.borrow_mut();
+        let known = checks.by_log.get(&log);
         if known.is_some_and(|known| known.deadline <= deadline) {
             return;
         }
-        let is_nearer = looks.nearest().is_none_or(|nearest| deadline < nearest);
+        let is_nearer = checks.nearest().is_none_or(|nearest| deadline < nearest);
         let at = deadline;
-        looks.set(log, ScheduledCheck { deadline, at });
-        drop(looks);
+        checks.set(log, ScheduledCheck { deadline, at });
+        drop(checks);
         if is_nearer {
             self.nearer.notify();
         }
@@ -63,9 +63,9 @@ impl Deadlines {
 
     /// Removes all deadlines.
     pub(super) fn clear(&self) {
-        let mut looks = self.looks.borrow_mut();
-        looks.by_time.clear();
-        looks.by_log.clear();
+        let mut checks = self.checks.borrow_mut();
+        checks.by_time.clear();
+        checks.by_log.clear();
     }
 
     /// Resolves when a new deadline precedes all others.
@@ -75,17 +75,17 @@ impl Deadlines {
 
     /// Returns when the next log is due.
     pub(super) fn nearest(&self) -> Option<Timestamp> {
-        self.looks.borrow().nearest()
+        self.checks.borrow().nearest()
     }
 
     /// Takes the logs that are due at `now`. Each must be returned with [`Deadlines::looked_at`];
     /// until then, its known deadline causes no wake-up.
     pub(super) fn take_due(&self, now: Timestamp) -> Vec<LogId> {
-        let mut looks = self.looks.borrow_mut();
+        let mut checks = self.checks.borrow_mut();
         let mut due = Vec::new();
-        while let Some((at, log)) = looks.by_time.pop_first() {
+        while let Some((at, log)) = checks.by_time.pop_first() {
             if at > now {
-                looks.by_time.insert((at, log));
+                checks.by_time.insert((at, log));
                 break;
             }
             due.push(log);
@@ -96,12 +96,12 @@ impl Deadlines {
     /// Records a log's next deadline, if any, after it was checked. It is not checked again before
     /// `not_before`.
     pub(super) fn looked_at(&self, log: LogId, deadline: Option<Timestamp>, not_before: Timestamp) {
-        let mut looks = self.looks.borrow_mut();
+        let mut checks = self.checks.borrow_mut();
         if let Some(deadline) = deadline {
             let at = deadline.max(not_before);
-            looks.set(log, ScheduledCheck { deadline, at });
-        } else if let Some(before) = looks.by_log.remove(&log) {
-            looks.by_time.remove(&(before.at, log));
+            checks.set(log, ScheduledCheck { deadline, at });
+        } else if let Some(before) = checks.by_log.remove(&log) {
+            checks.by_time.remove(&(before.at, log));
         }
     }
 }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_tried_in_vain_rests_whoever_says_again_that_it_is_due() {
+    fn a_log_backs_off_after_a_failed_attempt_even_if_it_is_due_again() {
         let deadlines = Deadlines::default();
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.take_due(Timestamp(50)), [log(1)]);

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_controller::RecordedReplicas;
 use millrace_model::LogId;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::cluster::TIERED_STORAGE;
 use millrace_runtime::collections::HashSet;
 
@@ -134,7 +134,7 @@ impl Shard {
 }
 
 async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<RemovalQueue>) {
-    let (storage, mut stint) = (directory.storage(), Stint::default());
+    let (storage, mut time_slice) = (directory.storage(), TimeSlice::default());
     loop {
         let mut logs = queue.waiting.take();
         if logs.is_empty() {
@@ -148,10 +148,10 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
             logs = found.into_iter().filter(|it| wanted.contains(it)).collect();
         }
         for log in logs {
-            if stint.awaiting(storage.may_have_log(log)).await {
+            if time_slice.awaiting(storage.may_have_log(log)).await {
                 remove_if_obsolete(&shard, &directory, log).await;
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
     }
 }

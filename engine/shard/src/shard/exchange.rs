@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use millrace_model::{ShardCount, ShardId};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_runtime::{across, wake_together};
 
 use super::Shard;
@@ -93,11 +93,11 @@ impl Exchange {
 
     /// Runs work for one time slice. If any is left, the task is woken again.
     fn run_backlog(&self, shard: &Rc<Shard>, cx: &mut Context<'_>) {
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         let next = || self.backlog.borrow_mut().pop_front();
         while let Some(work) = next() {
             work(shard);
-            if !self.backlog.borrow().is_empty() && stint.poll_go_on(cx).is_pending() {
+            if !self.backlog.borrow().is_empty() && time_slice.poll_go_on(cx).is_pending() {
                 return;
             }
         }

@@ -216,9 +216,9 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
             holds.await;
             continue;
         }
-        let begun = millrace_runtime::now();
-        counted.take_if(|(at, _): &mut (Instant, f64)| begun - *at >= COUNT_AGAIN);
-        let (_, filled) = *counted.get_or_insert_with(|| (begun, shard.filled(&directory)));
+        let started_at = millrace_runtime::now();
+        counted.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= COUNT_AGAIN);
+        let (_, filled) = *counted.get_or_insert_with(|| (started_at, shard.filled(&directory)));
         journaling.fill(filled >= 1.0);
         if journaling.has_queued_joins() && journaling.has_slack(filled) {
             // Producers wait for the joins, so they get the device first.
@@ -230,7 +230,7 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
         let group = (group.ceil() as usize).clamp(1, GROUP);
         destage_next(&journaling, group, filled).await;
         let wait = pause * u32::try_from(group).expect("a group is small");
-        sleep(wait.saturating_sub(millrace_runtime::elapsed(begun))).await;
+        sleep(wait.saturating_sub(millrace_runtime::elapsed(started_at))).await;
     }
 }
 
@@ -311,7 +311,7 @@ impl Shard {
                 .storage()
                 .open_log(log, Rc::default(), LeaderEpoch(0), clock::timestamp());
         let is_done = match Box::pin(opening).await {
-            Ok((opened, _)) => opened.has_damage() || opened.vouch().await.is_ok(),
+            Ok((opened, _)) => opened.has_damage() || opened.confirm_last_write().await.is_ok(),
             Err(_) => false,
         };
         self.partitions.left(log);
@@ -343,16 +343,16 @@ impl Shard {
         if !directory.is_online() {
             return directory.storage().leave_journal();
         }
-        let begun = millrace_runtime::now();
+        let started_at = millrace_runtime::now();
         for log in directory.storage().journal_logs() {
-            if millrace_runtime::elapsed(begun) > self.config().shutdown_timeout.0 {
+            if millrace_runtime::elapsed(started_at) > self.config().shutdown_timeout.0 {
                 // Just after a crash, many logs may still be unopened. The next start reads what is
                 // left.
                 break;
             }
             if let Ok(partition) = self.replica(log).await {
                 // A failure latches the log and is logged there.
-                let _ = partition.log().vouch().await;
+                let _ = partition.log().confirm_last_write().await;
             }
         }
         match directory.storage().close_journal(clock::timestamp()).await {

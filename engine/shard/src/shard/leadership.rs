@@ -52,9 +52,9 @@ impl Shard {
         if partition.is_alone() {
             return partition.is_leader();
         }
-        let (shard, asked) = (Rc::downgrade(self), Rc::downgrade(partition));
+        let (shard, weak_partition) = (Rc::downgrade(self), Rc::downgrade(partition));
         partition
-            .confirm(move || confirm(Weak::clone(&shard), Weak::clone(&asked)))
+            .confirm(move || confirm(Weak::clone(&shard), Weak::clone(&weak_partition)))
             .await
     }
 
@@ -74,11 +74,11 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
         let (Some(epoch), Some(rivals)) = (partition.leads_in(), partition.rivals()) else {
             return false;
         };
-        let rivals = to_ask(&shard.metadata.cluster(), rivals);
+        let rivals = replicas_to_query(&shard.metadata.cluster(), rivals);
         if rivals.is_empty() {
             return true;
         }
-        match ask_all(&shard, partition.id(), epoch, rivals).await {
+        match query_replicas(&shard, partition.id(), epoch, rivals).await {
             LeadershipCheck::Leads => return partition.leads_in() == Some(epoch),
             LeadershipCheck::Replaced => return false,
             LeadershipCheck::Unknown => sleep(PAUSE).await,
@@ -89,7 +89,7 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
 
 /// Returns the replicas that must confirm. They are asked even before transactions are enabled,
 /// because a replaced leader may have missed that change too.
-fn to_ask(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+fn replicas_to_query(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     if cluster.feature_level() < TRANSACTIONS {
         // Earlier releases do not support the request. Without transactions, a stale response is
         // also better than none while a replica is down.
@@ -100,24 +100,24 @@ fn to_ask(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerI
     rivals
 }
 
-async fn ask_all(
+async fn query_replicas(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: LeaderEpoch,
     rivals: BTreeSet<BrokerId>,
 ) -> LeadershipCheck {
     let (is_replaced, is_unknown) = (Cell::new(false), Cell::new(false));
-    let asked = rivals.into_iter().map(|rival| {
+    let calls = rivals.into_iter().map(|rival| {
         let (is_replaced, is_unknown) = (&is_replaced, &is_unknown);
         async move {
-            match ask(shard, log, rival).await {
+            match query_leader_epoch(shard, log, rival).await {
                 Some(latest) if latest > epoch => is_replaced.set(true),
                 Some(_) => {}
                 None => is_unknown.set(true),
             }
         }
     });
-    Together::new(asked).await;
+    Together::new(calls).await;
     match (is_replaced.get(), is_unknown.get()) {
         (true, _) => LeadershipCheck::Replaced,
         (false, true) => LeadershipCheck::Unknown,
@@ -126,19 +126,28 @@ async fn ask_all(
 }
 
 /// Asks a broker for the latest leader epoch that it knows.
-async fn ask(shard: &Rc<Shard>, log: LogId, broker: BrokerId) -> Option<LeaderEpoch> {
+async fn query_leader_epoch(
+    shard: &Rc<Shard>,
+    log: LogId,
+    broker: BrokerId,
+) -> Option<LeaderEpoch> {
     let shards = {
         let cluster = shard.metadata.cluster();
         ShardCount::new(cluster.broker(broker)?.shards)?
     };
     let request = TransactionRequest::LeaderEpoch { log };
     let to = log.shard(shards);
-    let asked = async { shard.ask_about_transaction(broker, to, request).await.ok() };
+    let pending = async {
+        shard
+            .send_transaction_request(broker, to, request)
+            .await
+            .ok()
+    };
     let late = async {
         sleep(ANSWER_WAIT).await;
         None
     };
-    match or(asked, late).await? {
+    match or(pending, late).await? {
         TransactionResponse::LeaderEpoch(epoch) => Some(epoch),
         _ => None,
     }

@@ -249,7 +249,7 @@ impl Shard {
     }
 
     /// Resolves when all shards have drained and this one must stop.
-    pub async fn told_to_stop(&self) {
+    pub async fn stop_requested(&self) {
         self.shutdown.stopping().await;
     }
 
@@ -257,24 +257,27 @@ impl Shard {
     pub async fn publish(self: &Rc<Self>, published: Published) {
         self.apply(&published);
         let published = Arc::new(published);
-        let tell = async |other: ShardId| {
-            let asked = self.ask(other, |reply| Message::Image(Arc::clone(&published), reply));
-            if let Err(refusal) = asked.await {
+        let notify = async |other: ShardId| {
+            let pending =
+                self.round_trip(other, |reply| Message::Image(Arc::clone(&published), reply));
+            if let Err(refusal) = pending.await {
                 millrace_log::error!(shard = %other, %refusal, "cannot send a metadata change to a shard");
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id());
-        Together::new(others.map(&tell)).await;
+        Together::new(others.map(&notify)).await;
     }
 
     /// Notifies all shards that a broker is suspected to be down, or no longer is.
-    pub fn doubt(self: &Rc<Self>, broker: BrokerId, is_doubted: bool) {
+    pub fn set_suspected(self: &Rc<Self>, broker: BrokerId, is_suspected: bool) {
         for shard in self.all_shards() {
-            let telling = Rc::clone(self);
+            let task_shard = Rc::clone(self);
             self.spawn(async move {
-                let tell = async move |shard: Rc<Shard>| shard.presence().doubt(broker, is_doubted);
+                let notify = async move |shard: Rc<Shard>| {
+                    shard.presence().set_suspected(broker, is_suspected)
+                };
                 // Ignore errors: a shard that has ended serves no clients.
-                let _ = telling.on(shard, tell).await;
+                let _ = task_shard.on(shard, notify).await;
             });
         }
     }
@@ -293,7 +296,7 @@ impl Shard {
         for partition in self.partitions.all_open() {
             let log = partition.log();
             log.stop_compaction().await;
-            if let Err(error) = log.vouch().await {
+            if let Err(error) = log.confirm_last_write().await {
                 millrace_log::error!(partition = partition.name(), %error, "a log was not closed cleanly");
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }

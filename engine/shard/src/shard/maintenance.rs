@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_model::{LogId, ShardId, Timestamp, TopicSettings};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 
@@ -81,8 +81,8 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
     let mut next_round = millrace_runtime::now() + shard.config().log_retention_check.0;
     loop {
         let nearer = or(shard.maintenance.deadlines.nearer(), shard.config.changed());
-        let nearer = or(nearer, shard.maintenance.rounds.asked());
-        let asked = shard.maintenance.rounds.begin();
+        let nearer = or(nearer, shard.maintenance.rounds.requested());
+        let requested = shard.maintenance.rounds.begin();
         let now = millrace_runtime::now();
         let interval = shard.config().log_retention_check.0;
         // The interval may have been shortened.
@@ -91,23 +91,23 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         if is_round {
             next_round = now + interval;
         }
-        let is_round = is_round || asked.is_some() || shard.has_filled_up();
+        let is_round = is_round || requested.is_some() || shard.has_filled_up();
         let logs = if is_round {
             shard.partitions.all_open()
         } else {
             take_due(&shard)
         };
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         for partition in logs {
             let doing = Work::Retention.on(partition.id());
             let looking = named(
                 doing,
                 look_after_unless_stalled(&shard, &partition, is_round),
             );
-            stint.awaiting(looking).await;
-            stint.go_on().await;
+            time_slice.awaiting(looking).await;
+            time_slice.go_on().await;
         }
-        shard.maintenance.rounds.end(asked);
+        shard.maintenance.rounds.end(requested);
         match wait(&shard, next_round) {
             Some(wait) => or(sleep(wait), nearer).await,
             None => {
@@ -321,10 +321,10 @@ async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
 
 /// Sleeps for `log.retention.check.interval.ms`, following changes to that setting.
 async fn pass_interval(shard: &Shard) {
-    let begun = millrace_runtime::now();
+    let started_at = millrace_runtime::now();
     loop {
         let changed = shard.config.changed();
-        let end = begun + shard.config().log_retention_check.0;
+        let end = started_at + shard.config().log_retention_check.0;
         let left = end.saturating_duration_since(millrace_runtime::now());
         if left.is_zero() {
             return;
@@ -361,7 +361,7 @@ pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
         .min();
     // Keep a log with a fault open, because closing it would discard the fault's record.
     if !shard.maintenance.to_compact.consider(&partition)
-        && !partition.is_in_trouble()
+        && !partition.has_problem()
         && !has_uploads
         && partition.log().unconfirmed_eviction().is_none()
     {
@@ -375,14 +375,14 @@ impl Shard {
     /// Returns whether a log has hit a full disk since the last call.
     fn has_filled_up(&self) -> bool {
         let host = self.replicas.get();
-        host.is_some_and(|host| host.troubles.has_filled_up())
+        host.is_some_and(|host| host.problems.has_filled_up())
     }
 }
 
 /// Disconnects slow clients when other tasks need their memory. Never returns.
 pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
     loop {
-        shard.stalls().something_begun().await;
+        shard.stalls().transfer_started().await;
         sleep(stall::SWEEP_INTERVAL).await;
         let awaits_memory = || shard.services.iter().any(|service| service.awaits_memory());
         shard.budgets.sweep_stalled(awaits_memory);

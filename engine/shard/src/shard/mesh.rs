@@ -128,7 +128,7 @@ impl Mesh {
     }
 
     /// Sends a message to a shard and waits for the reply.
-    pub async fn ask<T>(
+    pub async fn round_trip<T>(
         &self,
         to: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
@@ -138,7 +138,8 @@ impl Mesh {
         across(answer).await.map_err(|_| ShardEnded(to))
     }
 
-    /// Separate from [`Self::ask`], so that it is compiled once rather than for each reply type.
+    /// Separate from [`Self::round_trip`], so that it is compiled once rather than for each reply
+    /// type.
     async fn send(&self, to: ShardId, message: Message) -> Result<(), ShardEnded> {
         self.metrics.count(Counter::MeshMessages);
         let inbox = &self.inboxes[usize::from(to.0)];
@@ -148,7 +149,7 @@ impl Mesh {
 }
 
 /// Sends a message from a non-shard thread and blocks until the reply arrives.
-pub fn ask_blocking<T>(
+pub fn round_trip_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,
 ) -> Option<T> {

@@ -468,7 +468,7 @@ mod tests {
         };
         let assignments = (0..partitions).map(|_| vec![BROKER]).collect();
         let commands = [
-            Command::Found {
+            Command::CreateCluster {
                 cluster,
                 level: FEATURE_LEVELS.most,
             },
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_has_for_all_brokers_stands_between_configuration_and_topic() {
+    fn cluster_defaults_rank_between_configuration_and_topic() {
         let topics = topics(1);
         assert_eq!(topics.settings(log(0)).unwrap().min_insync_replicas, 1);
         let mut next = topics.cluster().clone();

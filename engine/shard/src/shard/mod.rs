@@ -176,7 +176,7 @@ impl Shard {
     }
 
     /// Returns when this shard started.
-    pub fn begun(&self) -> Instant {
+    pub fn started_at(&self) -> Instant {
         self.info.started()
     }
 
@@ -200,9 +200,9 @@ impl Shard {
 
     /// Waits until the known leaders are likely to be current. Returns at once on a standalone
     /// broker.
-    pub async fn doubts_resolved(&self) {
+    pub async fn suspicions_resolved(&self) {
         if self.peers.is_some() {
-            self.presence().doubts_resolved().await;
+            self.presence().suspicions_resolved().await;
         }
     }
 
@@ -310,13 +310,13 @@ impl Shard {
     }
 
     /// Sends a message to a shard, possibly this one, and waits for the reply.
-    pub async fn ask<T>(
+    pub async fn round_trip<T>(
         &self,
         shard: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, Refusal> {
         self.send_outboxes();
-        let answer = self.mesh.ask(shard, message).await;
+        let answer = self.mesh.round_trip(shard, message).await;
         answer.map_err(|ended| {
             let code = ErrorCode::NotLeaderOrFollower;
             Refusal::new(code, format!("{ended}; try again later"))
@@ -343,7 +343,7 @@ impl Shard {
                 shard.spawn(async move { reply.send(work.await) });
             }))
         };
-        self.ask(shard, begin).await
+        self.round_trip(shard, begin).await
     }
 
     /// Runs `work` on all shards concurrently, so that the latency does not grow with their number.

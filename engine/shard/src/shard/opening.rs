@@ -222,7 +222,7 @@ impl Shard {
             self.open_replicas(None);
             self.announce_all_companions();
         } else if brokers_changed {
-            self.standings_changed();
+            self.broker_statuses_changed();
         }
         self.announce_changed_companions(&published.changes);
     }
@@ -364,7 +364,7 @@ async fn recover(
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
-            tell(&name, &report);
+            notify(&name, &report);
             if log.has_damage() && is_alone() {
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
@@ -380,7 +380,7 @@ async fn recover(
             drop(turn);
             shard.continue_from_store(&partition, head).await?;
             shard.assign(&partition);
-            partition.note_trouble();
+            partition.note_problem();
             partition.note_held();
             Ok(partition)
         }
@@ -418,7 +418,7 @@ fn refuse(name: &str, error: &OpenError) -> Refusal {
     Refusal::new(ErrorCode::KafkaStorageError, message)
 }
 
-fn tell(name: &str, report: &RecoveryReport) {
+fn notify(name: &str, report: &RecoveryReport) {
     if let Some(offset) = report.damaged_at {
         millrace_log::error!(partition = name, %offset, "a log is damaged starting at this offset");
     }

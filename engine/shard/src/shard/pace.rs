@@ -39,7 +39,7 @@ pub struct Pace<'a> {
     turns: &'a MemoryBudget,
     metrics: &'a ShardMetrics,
     items: usize,
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
 }
 
 impl Shard {
@@ -55,7 +55,7 @@ impl<'a> Pace<'a> {
             turns,
             metrics,
             items: 0,
-            begun: None,
+            started_at: None,
         }
     }
 
@@ -73,7 +73,7 @@ impl<'a> Pace<'a> {
         let turn = self.turns.acquire(1).await;
         yield_to_all().await;
         drop(turn);
-        (self.items, self.begun) = (0, None);
+        (self.items, self.started_at) = (0, None);
     }
 
     /// Calls `visit` with each item.
@@ -118,8 +118,8 @@ impl<'a> Pace<'a> {
         if self.items / CLOCK_ITEMS == before / CLOCK_ITEMS {
             return false;
         }
-        let begun = *self.begun.get_or_insert_with(millrace_runtime::now);
-        self.items >= SLICE_ITEMS || millrace_runtime::is_over(begun, SLICE_TIME)
+        let started_at = *self.started_at.get_or_insert_with(millrace_runtime::now);
+        self.items >= SLICE_ITEMS || millrace_runtime::is_over(started_at, SLICE_TIME)
     }
 }
 
@@ -208,9 +208,9 @@ mod tests {
             let thread = || std::thread::current().id();
             assert_eq!(beside(BESIDE_ITEMS - 1, thread).await, thread());
             let on_shard = thread();
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let elsewhere = beside(BESIDE_ITEMS, thread).await != on_shard;
-            assert!(elsewhere || begun.elapsed() >= THREAD_WAIT);
+            assert!(elsewhere || started_at.elapsed() >= THREAD_WAIT);
         });
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! A client whose broker dies immediately requests metadata from another one. If the response is
 //! unchanged, it may not ask again for a second. So the response waits briefly while a broker is
-//! *doubted*: its process appears to have ended, and the cluster is about to record that. A fenced
-//! broker also stays *listed* for a while, because some clients (librdkafka) discard the data
-//! queued for a broker that disappears from the list instead of sending it to the next leader, and
-//! the broker usually returns.
+//! *suspected*: its process appears to have ended, and the cluster is about to record that. A
+//! fenced broker also stays *listed* for a while, because some clients (librdkafka) discard the
+//! data queued for a broker that disappears from the list instead of sending it to the next leader,
+//! and the broker usually returns.
 //!
 //! Both affect only how quickly clients recover.
 
@@ -25,28 +25,28 @@ use crate::notice::Notice;
 const GRACE: Duration = Duration::from_millis(2);
 
 /// Maximum time to wait for the cluster to record a failure: a quorum election and a commit.
-const DOUBT: Duration = Duration::from_millis(500);
+const SUSPICION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a fenced broker stays listed, so that its clients can move elsewhere.
-const FAREWELL: Duration = Duration::from_secs(10);
+const FENCED_LISTING_TIME: Duration = Duration::from_secs(10);
 
-/// The doubted and recently fenced brokers.
+/// The suspected and recently fenced brokers.
 #[derive(Debug, Default)]
 pub struct Presence {
-    doubted_until: RefCell<BTreeMap<BrokerId, Instant>>,
+    suspected_until: RefCell<BTreeMap<BrokerId, Instant>>,
     fenced_since: RefCell<BTreeMap<BrokerId, Instant>>,
     changed: Notice,
 }
 
 impl Presence {
     /// Marks a broker as suspected to be down, or clears that mark.
-    pub(super) fn doubt(&self, broker: BrokerId, is_doubted: bool) {
-        let mut doubted = self.doubted_until.borrow_mut();
-        match is_doubted {
-            true => drop(doubted.insert(broker, millrace_runtime::now() + DOUBT)),
-            false => drop(doubted.remove(&broker)),
+    pub(super) fn set_suspected(&self, broker: BrokerId, is_suspected: bool) {
+        let mut suspected = self.suspected_until.borrow_mut();
+        match is_suspected {
+            true => drop(suspected.insert(broker, millrace_runtime::now() + SUSPICION_TIMEOUT)),
+            false => drop(suspected.remove(&broker)),
         }
-        drop(doubted);
+        drop(suspected);
         self.changed.notify();
     }
 
@@ -58,7 +58,7 @@ impl Presence {
                 continue;
             };
             any = true;
-            self.doubted_until.borrow_mut().remove(broker);
+            self.suspected_until.borrow_mut().remove(broker);
             let mut fenced = self.fenced_since.borrow_mut();
             if serves(after, *broker) || after.broker(*broker).is_none() {
                 fenced.remove(broker);
@@ -71,29 +71,29 @@ impl Presence {
         }
     }
 
-    /// Waits until no broker is doubted. A doubt lasts at most half a second.
-    pub async fn doubts_resolved(&self) {
+    /// Waits until no broker is suspected. A suspicion lasts at most half a second.
+    pub async fn suspicions_resolved(&self) {
         sleep(GRACE).await;
         loop {
             let now = millrace_runtime::now();
-            let Some(until) = self.last_doubt(now) else {
+            let Some(until) = self.last_suspicion(now) else {
                 return;
             };
             or(self.changed.notified(), sleep(until - now)).await;
         }
     }
 
-    /// Returns when the last doubt expires, if there is one.
-    fn last_doubt(&self, now: Instant) -> Option<Instant> {
-        let mut doubted = self.doubted_until.borrow_mut();
-        doubted.retain(|_, until| *until > now);
-        doubted.values().max().copied()
+    /// Returns when the last suspicion expires, if there is one.
+    fn last_suspicion(&self, now: Instant) -> Option<Instant> {
+        let mut suspected = self.suspected_until.borrow_mut();
+        suspected.retain(|_, until| *until > now);
+        suspected.values().max().copied()
     }
 
     /// Returns whether a broker was fenced recently enough to still be listed.
     pub fn has_just_gone(&self, broker: BrokerId) -> bool {
         let since = self.fenced_since.borrow().get(&broker).copied();
-        since.is_some_and(|since| millrace_runtime::elapsed(since) < FAREWELL)
+        since.is_some_and(|since| millrace_runtime::elapsed(since) < FENCED_LISTING_TIME)
     }
 }
 
@@ -117,28 +117,28 @@ mod tests {
     const ONE: BrokerId = BrokerId(1);
 
     #[test]
-    fn an_answer_waits_while_a_broker_is_doubted() {
+    fn a_response_waits_while_a_broker_is_suspected() {
         let waits = async {
-            let (presence, is_told) = (Presence::default(), Cell::new(false));
-            presence.doubts_resolved().await;
-            presence.doubt(ONE, true);
+            let (presence, is_reported) = (Presence::default(), Cell::new(false));
+            presence.suspicions_resolved().await;
+            presence.set_suspected(ONE, true);
             let waits = async {
-                presence.doubts_resolved().await;
+                presence.suspicions_resolved().await;
                 assert!(
-                    is_told.get(),
+                    is_reported.get(),
                     "it waited until the broker was there after all"
                 );
             };
-            let tells = async {
+            let task = async {
                 sleep(GRACE * 5).await;
-                is_told.set(true);
-                presence.doubt(ONE, false);
+                is_reported.set(true);
+                presence.set_suspected(ONE, false);
             };
-            zip(waits, tells).await;
-            presence.doubt(ONE, true);
-            presence.doubts_resolved().await;
+            zip(waits, task).await;
+            presence.set_suspected(ONE, true);
+            presence.suspicions_resolved().await;
             assert!(
-                presence.doubted_until.borrow().is_empty(),
+                presence.suspected_until.borrow().is_empty(),
                 "every doubt expires"
             );
         };
@@ -146,12 +146,12 @@ mod tests {
     }
 
     /// A cluster that applies commands and reports the changes as a shard would see them.
-    struct Told {
+    struct TestCluster {
         cluster: Cluster,
         presence: Presence,
     }
 
-    impl Told {
+    impl TestCluster {
         fn apply(&mut self, command: &Command) {
             let before = self.cluster.clone();
             let index = Index(before.applied().0 + 1);
@@ -162,12 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn who_was_fenced_is_listed_for_a_while_and_who_is_struck_off_is_not() {
+    fn fenced_brokers_stay_listed_briefly_and_unregistered_ones_do_not() {
         let (cluster, presence) = (Cluster::default(), Presence::default());
-        let mut told = Told { cluster, presence };
+        let mut fixture = TestCluster { cluster, presence };
         let cluster = ClusterId([1; 16]);
-        told.apply(&Command::Found { cluster, level: 1 });
-        told.apply(&Command::Register(Registration {
+        fixture.apply(&Command::CreateCluster { cluster, level: 1 });
+        fixture.apply(&Command::Register(Registration {
             cluster,
             id: ONE,
             incarnation: IncarnationId([9; 16]),
@@ -177,19 +177,22 @@ mod tests {
             shards: 1,
             features: FEATURE_LEVELS,
         }));
-        assert!(!told.presence.has_just_gone(ONE), "it was never there");
-        let epoch = told.cluster.broker(ONE).unwrap().epoch;
+        assert!(!fixture.presence.has_just_gone(ONE), "it was never there");
+        let epoch = fixture.cluster.broker(ONE).unwrap().epoch;
         let (unfence, fence) = (
             Command::Unfence { broker: ONE, epoch },
             Command::Fence { broker: ONE, epoch },
         );
-        told.apply(&unfence);
-        told.apply(&fence);
-        assert!(told.presence.has_just_gone(ONE));
-        told.apply(&unfence);
-        assert!(!told.presence.has_just_gone(ONE), "it is back");
-        told.apply(&fence);
-        told.apply(&Command::Unregister { broker: ONE });
-        assert!(!told.presence.has_just_gone(ONE), "it is not expected back");
+        fixture.apply(&unfence);
+        fixture.apply(&fence);
+        assert!(fixture.presence.has_just_gone(ONE));
+        fixture.apply(&unfence);
+        assert!(!fixture.presence.has_just_gone(ONE), "it is back");
+        fixture.apply(&fence);
+        fixture.apply(&Command::Unregister { broker: ONE });
+        assert!(
+            !fixture.presence.has_just_gone(ONE),
+            "it is not expected back"
+        );
     }
 }

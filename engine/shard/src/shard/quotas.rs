@@ -27,7 +27,7 @@ const ANONYMOUS_USER: &str = "ANONYMOUS";
 /// The quota accounts of a broker. The quota determines which clients share an account.
 #[derive(Debug, Default)]
 pub struct Accounts {
-    begun: OnceLock<Instant>,
+    started_at: OnceLock<Instant>,
     open: Mutex<Open>,
     /// When the last delay by each kind of quota ends, or zero if there was none.
     throttled_until_ms: [AtomicU64; Quota::ALL.len()],
@@ -87,8 +87,8 @@ pub struct ShardQuotas {
 impl Accounts {
     /// Returns milliseconds on a clock shared by all shards.
     fn now_ms(&self) -> u64 {
-        let begun = *self.begun.get_or_init(millrace_runtime::now);
-        let passed = millrace_runtime::now().saturating_duration_since(begun);
+        let started_at = *self.started_at.get_or_init(millrace_runtime::now);
+        let passed = millrace_runtime::now().saturating_duration_since(started_at);
         u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
     }
 

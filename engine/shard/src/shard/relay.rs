@@ -16,7 +16,7 @@ use millrace_runtime::sleep;
 use millrace_wire::{Relayed, Request, Response, TransactionRequest, TransactionResponse};
 
 use super::Shard;
-use crate::peers::{Peers, strange};
+use crate::peers::{Peers, unexpected_response};
 use crate::planted::{Planted, is_planted};
 
 /// How long a request waits for a connection before it takes another route.
@@ -32,16 +32,16 @@ impl Shard {
     /// Sends a request to a shard of another broker. The caller must apply a timeout.
     ///
     /// # Errors
-    /// The same as [`Peers::ask`]; also `REQUEST_TIMED_OUT` if the broker is fenced or its disk
+    /// The same as [`Peers::call`]; also `REQUEST_TIMED_OUT` if the broker is fenced or its disk
     /// hangs in the meantime.
-    pub async fn ask_about_transaction(
+    pub async fn send_transaction_request(
         &self,
         broker: BrokerId,
         shard: ShardId,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Refusal> {
         or(
-            self.ask_on_any_route(broker, shard, request),
+            self.call_on_any_route(broker, shard, request),
             self.dropped_out(broker),
         )
         .await
@@ -63,7 +63,7 @@ impl Shard {
         }
     }
 
-    async fn ask_on_any_route(
+    async fn call_on_any_route(
         &self,
         broker: BrokerId,
         shard: ShardId,
@@ -80,7 +80,7 @@ impl Shard {
                     shard,
                     request: request.clone(),
                 }));
-                match peers.ask(relay, relay_shard, &relayed).await {
+                match peers.call(relay, relay_shard, &relayed).await {
                     // An earlier version does not relay.
                     Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {}
                     response => return about_transaction(relay, response?),
@@ -88,17 +88,17 @@ impl Shard {
             }
         }
         let request = Request::Transaction(Box::new(request));
-        about_transaction(broker, peers.ask(broker, shard, &request).await?)
+        about_transaction(broker, peers.call(broker, shard, &request).await?)
     }
 
     /// Forwards another broker's request.
     ///
     /// # Errors
-    /// The same as [`Peers::ask`].
+    /// The same as [`Peers::call`].
     pub async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
         let peers = self.reach(relayed.broker, relayed.shard).await?;
         let request = Request::Transaction(Box::new(relayed.request));
-        peers.ask(relayed.broker, relayed.shard, &request).await
+        peers.call(relayed.broker, relayed.shard, &request).await
     }
 
     /// Returns a reachable third broker if the direct link to `broker` is down.
@@ -157,6 +157,6 @@ async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
 fn about_transaction(from: BrokerId, response: Response) -> Result<TransactionResponse, Refusal> {
     match response {
         Response::Transaction(response) => Ok(*response),
-        other => Err(strange(from, &format!("it answered {other:?}"))),
+        other => Err(unexpected_response(from, &format!("it answered {other:?}"))),
     }
 }

@@ -120,16 +120,16 @@ impl Shard {
         ) else {
             return;
         };
-        let standings = image::standings(&cluster, partition.id(), state);
+        let broker_statuses = image::broker_statuses(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
         self.candidates.assign(self.broker(), partition, state);
         if self.must_recover(partition.id()) {
             // The leadership begins with the change that clears the mark.
             let mut state = state.clone();
             state.leader = None;
-            return partition.assigned(&state, standings, broker_epoch);
+            return partition.assigned(&state, broker_statuses, broker_epoch);
         }
-        partition.assigned(state, standings, broker_epoch);
+        partition.assigned(state, broker_statuses, broker_epoch);
     }
 
     /// Raises `joined` once the broker is active in its cluster.
@@ -142,11 +142,15 @@ impl Shard {
 
     /// Passes changed broker states to the open partitions, because they affect which replicas may
     /// be in sync.
-    pub(super) fn standings_changed(&self) {
+    pub(super) fn broker_statuses_changed(&self) {
         let cluster = self.metadata.cluster();
         for partition in self.partitions.all_open() {
             if let Some(state) = cluster.partition_of(partition.id()) {
-                partition.standings(&image::standings(&cluster, partition.id(), state));
+                partition.set_broker_statuses(&image::broker_statuses(
+                    &cluster,
+                    partition.id(),
+                    state,
+                ));
             }
         }
     }

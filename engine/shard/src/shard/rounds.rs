@@ -18,23 +18,23 @@ const FARTHEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Counts a shard's requested and completed maintenance rounds.
 #[derive(Default)]
 pub(super) struct Rounds {
-    asked: Cell<u64>,
+    requested: Cell<u64>,
     ended: Cell<u64>,
-    is_asked: Notice,
+    is_requested: Notice,
     has_ended: Notice,
 }
 
 impl Rounds {
     /// Resolves when a round is requested.
-    pub(super) fn asked(&self) -> Notified<'_> {
-        self.is_asked.notified()
+    pub(super) fn requested(&self) -> Notified<'_> {
+        self.is_requested.notified()
     }
 
     /// Called when maintenance starts. If a round is pending, returns its number for
     /// [`Rounds::end`].
     pub(super) fn begin(&self) -> Option<u64> {
-        let asked = self.asked.get();
-        (asked > self.ended.get()).then_some(asked)
+        let requested = self.requested.get();
+        (requested > self.ended.get()).then_some(requested)
     }
 
     pub(super) fn end(&self, round: Option<u64>) {
@@ -46,9 +46,9 @@ impl Rounds {
 
     /// Requests a round, and waits until one that started after this call has ended.
     pub(super) async fn pass(&self) {
-        let round = self.asked.get() + 1;
-        self.asked.set(round);
-        self.is_asked.notify();
+        let round = self.requested.get() + 1;
+        self.requested.set(round);
+        self.is_requested.notify();
         loop {
             let ended = self.has_ended.notified();
             if self.ended.get() >= round {
@@ -86,9 +86,9 @@ impl Switchboard {
         for inbox in &all {
             let (to, answer) = reply();
             let work = Message::Work(Box::new(move |shard: &Rc<Shard>| {
-                let told = Rc::clone(shard);
+                let task_shard = Rc::clone(shard);
                 shard.spawn(async move {
-                    told.clock_turned().await;
+                    task_shard.clock_turned().await;
                     to.send(());
                 });
             }));

@@ -10,7 +10,7 @@ use millrace_net::pauses::PauseCause;
 use super::Shard;
 use super::snapshot::gather_ring;
 use crate::metrics::{Counter, Stage};
-use crate::partition::troubles::TroubleKind;
+use crate::partition::problems::ProblemKind;
 
 /// Maximum partitions in a broker's sample, which then fits a native response even with the longest
 /// topic names.
@@ -28,9 +28,9 @@ impl Shard {
             .filter(|(_, it)| it.count > 0);
         let requests = self.metrics.latencies().requests().into_iter();
         let full = self
-            .troubles()
+            .problems()
             .into_iter()
-            .filter(|it| it.kind == TroubleKind::DiskFull);
+            .filter(|it| it.kind == ProblemKind::DiskFull);
         let mut sample = ShardSample {
             paused_us: pauses
                 .map(|(cause, it)| (cause.name().to_owned(), it.time.as_micros() as u64))

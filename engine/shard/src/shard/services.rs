@@ -95,7 +95,7 @@ pub trait Service: Any {
     }
 
     /// Returns the metrics that clients have pushed.
-    fn told_by_clients(&self) -> Vec<ClientEntry> {
+    fn pushed_client_metrics(&self) -> Vec<ClientEntry> {
         Vec::new()
     }
 }

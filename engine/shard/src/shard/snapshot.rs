@@ -16,7 +16,7 @@ use super::{Shard, recovery};
 use crate::clock;
 use crate::metrics::{Counter, Gauge, SchedulerStats, ShardMetrics, ShardSnapshot, thread_time};
 use crate::partition::BlockingTransaction;
-use crate::partition::troubles::{Trouble, TroubleKind};
+use crate::partition::problems::{ProblemKind, ProblemReport};
 
 /// The size of a journal block.
 const BLOCK_LEN: u64 = 4096;
@@ -53,7 +53,7 @@ impl Shard {
         self.gather_logs().await;
         self.gather_held().await;
         self.gather_services().await;
-        self.gather_troubles();
+        self.gather_problems();
         self.gather_memory();
         self.gather_journal();
         self.metrics
@@ -98,11 +98,11 @@ impl Shard {
         self.metrics.set(Gauge::Partitions, held);
     }
 
-    fn gather_troubles(&self) {
-        let troubles = self.troubles();
-        let of = |kind| troubles.iter().filter(move |trouble| trouble.kind == kind);
-        let damaged = of(TroubleKind::Damaged).count() as u64;
-        let full = of(TroubleKind::DiskFull).count() as u64;
+    fn gather_problems(&self) {
+        let problems = self.problems();
+        let of = |kind| problems.iter().filter(move |problem| problem.kind == kind);
+        let damaged = of(ProblemKind::Damaged).count() as u64;
+        let full = of(ProblemKind::DiskFull).count() as u64;
         let offline = self.offline().len() as u64;
         self.metrics.set(Gauge::DamagedPartitions, damaged);
         self.metrics.set(Gauge::FullPartitions, full);
@@ -134,10 +134,10 @@ impl Shard {
     }
 
     /// Returns the faults of this shard's open logs, ordered by log id. Cheap if there are none.
-    pub fn troubles(&self) -> Vec<Trouble> {
+    pub fn problems(&self) -> Vec<ProblemReport> {
         let host = self.replicas.get();
         host.map_or_else(Vec::new, |host| {
-            host.troubles.all(|topic| self.metadata.name(topic))
+            host.problems.all(|topic| self.metadata.name(topic))
         })
     }
 
@@ -155,8 +155,8 @@ impl Shard {
     }
 
     /// Returns a description of an open log's fault, if it has one.
-    pub fn trouble_of(&self, log: LogId) -> Option<String> {
-        self.replicas.get()?.troubles.of(log)
+    pub fn problem_of(&self, log: LogId) -> Option<String> {
+        self.replicas.get()?.problems.of(log)
     }
 
     /// Returns the partitions whose log failed to open, with the error and the time of the last

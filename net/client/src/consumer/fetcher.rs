@@ -18,7 +18,7 @@ use crate::link::Link;
 use crate::retry::{Retries, RetryOn};
 use crate::runtime::{Either, race};
 use crate::streams::{FrameReceiver, open_consume};
-use crate::transport::SIGN_OF_LIFE;
+use crate::transport::KEEP_ALIVE_INTERVAL;
 use crate::{Client, ClientError};
 
 /// Delay before reopening a stream that the broker rejected or ended. Kafka's `retry.backoff.ms`.
@@ -38,7 +38,7 @@ const CROWDED_ATTEMPTS: u32 = 10;
 
 /// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
 /// sent in the meantime.
-const SILENCE: Duration = SIGN_OF_LIFE.saturating_mul(2);
+const SILENCE: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 
 /// A message from a fetcher to the consumer.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Fetcher {
             let error = match race(opening, self.client.led_elsewhere(self.log, &link)).await {
                 Either::Left(Ok((mut frames, opened))) => {
                     if position.is_none() {
-                        self.tell(Item::Opened(opened));
+                        self.notify(Item::Opened(opened));
                     }
                     let mut at = opened.start;
                     let (source, damage) = (Source::Leader, &mut is_behind_damage);
@@ -253,7 +253,7 @@ impl Fetcher {
                 _bytes: bytes,
                 _turn: turn,
             };
-            self.tell(Item::Frame(BufferedFrame {
+            self.notify(Item::Frame(BufferedFrame {
                 bytes: frame.into_bytes(),
                 is_behind_damage: std::mem::take(is_behind_damage),
                 room,
@@ -311,10 +311,10 @@ impl Fetcher {
     }
 
     fn fail(&self, error: ClientError) {
-        self.tell(Item::Failed(self.client.named(self.log, error)));
+        self.notify(Item::Failed(self.client.named(self.log, error)));
     }
 
-    pub(super) fn tell(&self, item: Item) {
+    pub(super) fn notify(&self, item: Item) {
         // A send fails only if the consumer was dropped, which also ends this task.
         let _ = self.items.send((self.index, item));
     }

@@ -276,7 +276,7 @@ impl Consumer {
             if let Some(record) = self.next_of_current() {
                 return Ok(Some(record));
             }
-            self.tell_failure()?;
+            self.report_failure()?;
             match self.parked.pop_front() {
                 Some((index, fetched)) => self.decode(index, fetched)?,
                 None => match self.items.try_recv() {
@@ -366,7 +366,7 @@ impl Consumer {
         self.partitions.iter().all(|partition| partition.failed)
     }
 
-    fn tell_failure(&mut self) -> Result<(), ClientError> {
+    fn report_failure(&mut self) -> Result<(), ClientError> {
         self.failures.pop_front().map_or(Ok(()), Err)
     }
 
@@ -386,7 +386,7 @@ impl Consumer {
 
     /// Makes the next frame of a selected partition the current frame.
     async fn load(&mut self, until: Until) -> Result<(), ClientError> {
-        self.tell_failure()?;
+        self.report_failure()?;
         let wanted = |partition: &Partition| until == Until::Ever || !partition.is_at_end();
         let at = self
             .parked

@@ -61,7 +61,7 @@ impl Fetcher {
         if position.is_none() {
             let latest = self.client.start_at(self.log, OffsetSpec::Latest).await?;
             opened.high_watermark = opened.high_watermark.max(latest);
-            self.tell(Item::Opened(opened));
+            self.notify(Item::Opened(opened));
         }
         let at = position.insert(opened.start);
         let forwarding = self.forward(&link, &mut frames, at, Source::Nearby, is_behind_damage);

@@ -34,7 +34,7 @@ impl Client {
     /// `GROUP_ID_NOT_FOUND`.
     pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
         let group = group.to_owned();
-        match ask(self, GroupRequest::Describe { group }).await? {
+        match call(self, GroupRequest::Describe { group }).await? {
             GroupResponse::Described(group) => Ok(group),
             other => Err(unexpected(&other)),
         }
@@ -51,7 +51,7 @@ impl Client {
         partitions: Option<Vec<TopicPartitions>>,
     ) -> Result<Vec<GroupOffset>, ClientError> {
         let group = group.to_owned();
-        match ask(self, GroupRequest::FetchOffsets { group, partitions }).await? {
+        match call(self, GroupRequest::FetchOffsets { group, partitions }).await? {
             GroupResponse::Offsets(offsets) => Ok(offsets),
             other => Err(unexpected(&other)),
         }
@@ -83,7 +83,7 @@ impl Client {
     /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND`.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let group = group.to_owned();
-        match ask(self, GroupRequest::Delete { group }).await? {
+        match call(self, GroupRequest::Delete { group }).await? {
             GroupResponse::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -101,7 +101,7 @@ impl Client {
         partitions: Vec<TopicPartitions>,
     ) -> Result<Vec<ErrorCode>, ClientError> {
         let group = group.to_owned();
-        match ask(self, GroupRequest::DeleteOffsets { group, partitions }).await? {
+        match call(self, GroupRequest::DeleteOffsets { group, partitions }).await? {
             GroupResponse::OffsetsDeleted(codes) => Ok(codes_of(&codes)),
             other => Err(unexpected(&other)),
         }
@@ -174,24 +174,24 @@ async fn commit_so(
     request: GroupRequest,
     count: usize,
 ) -> Result<Vec<ErrorCode>, ClientError> {
-    match ask(client, request).await? {
+    match call(client, request).await? {
         GroupResponse::Committed(codes) if codes.len() == count => Ok(codes_of(&codes)),
         other => Err(unexpected(&other)),
     }
 }
 
 /// Sends a group request to its coordinator.
-pub(super) async fn ask(
+pub(super) async fn call(
     client: &Client,
     request: GroupRequest,
 ) -> Result<GroupResponse, ClientError> {
     let group = group_of(&request).to_owned();
     let request = Request::Group(Box::new(request));
-    group_response(ask_coordinator(client, &group, &request).await?)
+    group_response(call_coordinator(client, &group, &request).await?)
 }
 
 /// Sends a request to the group's coordinator, retrying if the coordinator has moved.
-pub(crate) async fn ask_coordinator(
+pub(crate) async fn call_coordinator(
     client: &Client,
     group: &str,
     request: &Request,
@@ -211,7 +211,7 @@ pub(crate) async fn ask_coordinator(
     });
     let once = client.without_retries();
     loop {
-        match ask_once(&once, group, request).await {
+        match call_once(&once, group, request).await {
             Err(error) if retries.allow(&error) => {}
             answered => return answered,
         }
@@ -225,7 +225,7 @@ pub(crate) async fn ask_coordinator(
 const HEARTBEAT_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends a request to the group's cached coordinator.
-async fn ask_once(
+async fn call_once(
     client: &Client,
     group: &str,
     request: &Request,

@@ -145,8 +145,8 @@ async fn patiently(
 
 /// Returns the error of the first offset that was not committed, if any.
 fn all_committed(codes: &[ErrorCode], offsets: &[CommitOffset]) -> Result<(), ClientError> {
-    let mut fates = codes.iter().zip(offsets);
-    match fates.find(|(code, _)| **code != ErrorCode::None) {
+    let mut results = codes.iter().zip(offsets);
+    match results.find(|(code, _)| **code != ErrorCode::None) {
         None => Ok(()),
         Some((&code, offset)) => Err(ClientError::Broker {
             code,

@@ -469,22 +469,26 @@ impl GroupConsumer {
     }
 
     /// Stops partitions, commits their processed offsets and releases them.
-    async fn release(&mut self, partitions: Vec<GroupPartition>, said: Option<Vec<CommitOffset>>) {
+    async fn release(
+        &mut self,
+        partitions: Vec<GroupPartition>,
+        listener_offsets: Option<Vec<CommitOffset>>,
+    ) {
         self.reader.stop(&partitions);
-        let mut offsets = match said {
-            Some(said) => said,
-            None => self.tell_revoked(&partitions),
+        let mut offsets = match listener_offsets {
+            Some(listener_offsets) => listener_offsets,
+            None => self.notify_revoked(&partitions),
         };
         if matches!(self.options.commit, CommitMode::Every(_)) {
-            let is_said = |slot: &Slot| {
-                offsets.iter().any(|said| {
-                    said.topic == *slot.partition.topic
-                        && said.partition == slot.partition.log.partition.0
+            let is_listed = |slot: &Slot| {
+                offsets.iter().any(|listener_offsets| {
+                    listener_offsets.topic == *slot.partition.topic
+                        && listener_offsets.partition == slot.partition.log.partition.0
                 })
             };
             let uncommitted = self.reader.uncommitted();
             let own: Vec<_> = uncommitted
-                .filter(|slot| partitions.contains(&slot.partition) && !is_said(slot))
+                .filter(|slot| partitions.contains(&slot.partition) && !is_listed(slot))
                 .map(processed_of)
                 .collect();
             offsets.extend(own);
@@ -504,7 +508,7 @@ impl GroupConsumer {
     }
 
     /// Notifies the listener and saves the offsets it returns, so that it is called only once.
-    fn tell_revoked(&mut self, partitions: &[GroupPartition]) -> Vec<CommitOffset> {
+    fn notify_revoked(&mut self, partitions: &[GroupPartition]) -> Vec<CommitOffset> {
         let wanted = match self.listener() {
             Some(listener) => to_commit(&listener.revoked(partitions)),
             None => Vec::new(),

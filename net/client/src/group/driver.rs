@@ -12,7 +12,7 @@ use millrace_wire::{GroupAssignment, GroupHeartbeat, GroupRequest, GroupResponse
 use tokio::sync::watch;
 
 use super::GroupPartition;
-use super::admin::ask;
+use super::admin::call;
 use super::membership::{Effect, Input, Membership};
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError};
@@ -208,7 +208,7 @@ impl Driver {
 }
 
 async fn send(client: Client, heartbeat: GroupHeartbeat) -> Result<GroupAssignment, ClientError> {
-    match ask(&client, GroupRequest::Heartbeat(heartbeat)).await? {
+    match call(&client, GroupRequest::Heartbeat(heartbeat)).await? {
         GroupResponse::Heartbeat(assignment) => Ok(assignment),
         other => Err(super::admin::unexpected(&other)),
     }

@@ -108,7 +108,7 @@ pub(super) struct Membership {
     under_way: Option<UnderWay>,
     /// Whether there is a change that the coordinator is waiting for and no heartbeat has carried
     /// yet.
-    news: bool,
+    has_changes: bool,
     failures: u32,
 }
 
@@ -131,7 +131,7 @@ impl Membership {
             target: BTreeMap::new(),
             due: Some(now),
             under_way: None,
-            news: false,
+            has_changes: false,
             failures: 0,
         }
     }
@@ -197,7 +197,7 @@ impl Membership {
             self.phase = Phase::Member;
             effects.push(Effect::Joined);
         }
-        self.due = Some(if std::mem::take(&mut self.news) {
+        self.due = Some(if std::mem::take(&mut self.has_changes) {
             now
         } else {
             next
@@ -240,7 +240,7 @@ impl Membership {
             effects.push(Effect::Release(release));
         }
         if !start.is_empty() {
-            self.news = true;
+            self.has_changes = true;
             effects.push(Effect::Start(start));
         }
     }
@@ -265,8 +265,8 @@ impl Membership {
             return;
         }
         self.reconcile(effects);
-        self.news = true;
-        self.hurry(now);
+        self.has_changes = true;
+        self.expedite(now);
     }
 
     fn refused(&mut self, now: Instant, error: ClientError, effects: &mut Vec<Effect>) {
@@ -302,7 +302,7 @@ impl Membership {
 
     fn lose_all(&mut self, effects: &mut Vec<Effect>) {
         self.epoch = JOIN_EPOCH;
-        self.news = false;
+        self.has_changes = false;
         self.target.clear();
         self.releasing.clear();
         let lost = std::mem::take(&mut self.owned);
@@ -359,7 +359,7 @@ impl Membership {
     }
 
     /// Makes the next heartbeat due now, unless one is in flight or backing off.
-    fn hurry(&mut self, now: Instant) {
+    fn expedite(&mut self, now: Instant) {
         if self.failures == 0 && self.under_way.is_none() {
             self.due = self.due.map(|due| due.min(now));
         }
@@ -378,7 +378,7 @@ impl Membership {
         };
         self.under_way = Some(what);
         self.due = None;
-        self.news = false;
+        self.has_changes = false;
         let mut heartbeat = self.template.clone();
         heartbeat.epoch = epoch;
         if self.phase == Phase::Member {

@@ -53,18 +53,18 @@ fn released(partitions: &[u32]) -> Input {
 }
 
 /// A membership with a clock, whose effects are formatted as strings.
-struct Life {
+struct Fixture {
     membership: Membership,
-    begun: Instant,
+    started_at: Instant,
     now: Instant,
 }
 
-impl Life {
+impl Fixture {
     fn begin(options: &GroupOptions) -> Self {
         let now = Instant::now();
         Self {
             membership: Membership::new(now, options.heartbeat("m".into())),
-            begun: now,
+            started_at: now,
             now,
         }
     }
@@ -79,16 +79,19 @@ impl Life {
     fn wake(&mut self) -> (u128, Vec<String>) {
         self.now = self.membership.wake_at().expect("something is due");
         let effects = self.give(Input::Tick);
-        (self.now.duration_since(self.begun).as_millis(), effects)
+        (
+            self.now.duration_since(self.started_at).as_millis(),
+            effects,
+        )
     }
 
     /// Returns a member that reads these partitions and has reported them to the coordinator.
     fn reading(options: &GroupOptions, partitions: &[u32]) -> Self {
-        let mut life = Self::begin(options);
-        life.give(Input::Tick);
-        life.give(assignment(1, partitions));
-        life.give(as_before(1));
-        life
+        let mut fixture = Self::begin(options);
+        fixture.give(Input::Tick);
+        fixture.give(assignment(1, partitions));
+        fixture.give(as_before(1));
+        fixture
     }
 }
 
@@ -101,7 +104,7 @@ fn words(effect: &Effect) -> String {
         numbers.join(" ")
     };
     match effect {
-        Effect::Heartbeat(heartbeat) => said(heartbeat),
+        Effect::Heartbeat(heartbeat) => format_effects(heartbeat),
         Effect::Start(partitions) => format!("start {}", numbers(partitions)),
         Effect::Release(partitions) => format!("release {}", numbers(partitions)),
         Effect::Lose(partitions) => format!("lose {}", numbers(partitions)),
@@ -111,7 +114,7 @@ fn words(effect: &Effect) -> String {
     }
 }
 
-fn said(heartbeat: &GroupHeartbeat) -> String {
+fn format_effects(heartbeat: &GroupHeartbeat) -> String {
     let owned: Vec<_> = heartbeat
         .owned
         .iter()
@@ -125,63 +128,63 @@ fn options() -> GroupOptions {
 }
 
 #[test]
-fn a_member_joins_tells_what_it_reads_and_comes_again_in_the_interval() {
-    let mut life = Life::begin(&options());
-    assert_eq!(life.give(Input::Tick), ["heartbeat 0 owns []"]);
-    assert_eq!(life.membership.epoch(), None);
+fn a_member_joins_reports_its_partitions_and_heartbeats_at_the_interval() {
+    let mut fixture = Fixture::begin(&options());
+    assert_eq!(fixture.give(Input::Tick), ["heartbeat 0 owns []"]);
+    assert_eq!(fixture.membership.epoch(), None);
     assert_eq!(
-        life.give(assignment(1, &[0, 1])),
+        fixture.give(assignment(1, &[0, 1])),
         ["start 0 1", "joined", "heartbeat 1 owns [0 1]"]
     );
-    assert_eq!(life.membership.epoch(), Some(1));
-    assert!(life.give(as_before(1)).is_empty());
+    assert_eq!(fixture.membership.epoch(), Some(1));
+    assert!(fixture.give(as_before(1)).is_empty());
     let interval = u128::from(INTERVAL_MS);
     assert_eq!(
-        life.wake(),
+        fixture.wake(),
         (interval, vec!["heartbeat 1 owns [0 1]".into()])
     );
     // The same assignment again changes nothing.
-    assert!(life.give(assignment(1, &[0, 1])).is_empty());
-    assert_eq!(life.wake().0, 2 * interval);
+    assert!(fixture.give(assignment(1, &[0, 1])).is_empty());
+    assert_eq!(fixture.wake().0, 2 * interval);
 }
 
 #[test]
 fn a_partition_counts_as_owned_until_it_is_released() {
-    let mut life = Life::reading(&options(), &[0, 1, 2]);
-    life.wake();
-    assert_eq!(life.give(assignment(1, &[0])), ["release 1 2"]);
-    let (_, effects) = life.wake();
+    let mut fixture = Fixture::reading(&options(), &[0, 1, 2]);
+    fixture.wake();
+    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1 2"]);
+    let (_, effects) = fixture.wake();
     assert_eq!(
         effects,
         ["heartbeat 1 owns [0 1 2]"],
         "it is not released yet"
     );
     // The release is not repeated when the coordinator repeats the assignment.
-    assert!(life.give(assignment(1, &[0])).is_empty());
-    assert_eq!(life.give(released(&[1, 2])), ["heartbeat 1 owns [0]"]);
-    assert!(life.give(as_before(2)).is_empty());
-    assert_eq!(life.membership.epoch(), Some(2));
+    assert!(fixture.give(assignment(1, &[0])).is_empty());
+    assert_eq!(fixture.give(released(&[1, 2])), ["heartbeat 1 owns [0]"]);
+    assert!(fixture.give(as_before(2)).is_empty());
+    assert_eq!(fixture.membership.epoch(), Some(2));
 }
 
 #[test]
-fn what_is_released_while_a_heartbeat_is_under_way_is_told_by_the_next_one() {
-    let mut life = Life::reading(&options(), &[0, 1]);
-    life.wake();
-    life.give(assignment(1, &[0]));
-    life.wake();
-    assert!(life.give(released(&[1])).is_empty(), "one at a time");
-    assert_eq!(life.give(as_before(1)), ["heartbeat 1 owns [0]"]);
+fn partitions_released_during_a_heartbeat_are_reported_by_the_next() {
+    let mut fixture = Fixture::reading(&options(), &[0, 1]);
+    fixture.wake();
+    fixture.give(assignment(1, &[0]));
+    fixture.wake();
+    assert!(fixture.give(released(&[1])).is_empty(), "one at a time");
+    assert_eq!(fixture.give(as_before(1)), ["heartbeat 1 owns [0]"]);
 }
 
 #[test]
 fn a_partition_that_comes_back_while_it_is_released_is_started_afterwards() {
-    let mut life = Life::reading(&options(), &[0, 1]);
-    life.wake();
-    assert_eq!(life.give(assignment(1, &[0])), ["release 1"]);
-    life.wake();
-    assert!(life.give(assignment(1, &[0, 1])).is_empty());
+    let mut fixture = Fixture::reading(&options(), &[0, 1]);
+    fixture.wake();
+    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1"]);
+    fixture.wake();
+    assert!(fixture.give(assignment(1, &[0, 1])).is_empty());
     assert_eq!(
-        life.give(released(&[1])),
+        fixture.give(released(&[1])),
         ["start 1", "heartbeat 1 owns [0 1]"]
     );
 }
@@ -189,13 +192,16 @@ fn a_partition_that_comes_back_while_it_is_released_is_started_afterwards() {
 #[test]
 fn a_fenced_member_loses_everything_and_joins_again_with_empty_hands() {
     for code in [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId] {
-        let mut life = Life::reading(&options(), &[0, 1]);
-        life.wake();
-        assert_eq!(life.give(error(code)), ["lose 0 1", "heartbeat 0 owns []"]);
-        assert_eq!(life.membership.epoch(), None);
-        assert!(life.give(released(&[0])).is_empty(), "it is not its own");
+        let mut fixture = Fixture::reading(&options(), &[0, 1]);
+        fixture.wake();
         assert_eq!(
-            life.give(assignment(5, &[1])),
+            fixture.give(error(code)),
+            ["lose 0 1", "heartbeat 0 owns []"]
+        );
+        assert_eq!(fixture.membership.epoch(), None);
+        assert!(fixture.give(released(&[0])).is_empty(), "it is not its own");
+        assert_eq!(
+            fixture.give(assignment(5, &[1])),
             ["start 1", "joined", "heartbeat 5 owns [1]"]
         );
     }
@@ -203,24 +209,25 @@ fn a_fenced_member_loses_everything_and_joins_again_with_empty_hands() {
 
 #[test]
 fn a_fence_that_follows_a_fence_waits() {
-    let mut life = Life::begin(&options());
-    life.give(Input::Tick);
-    assert!(life.give(error(ErrorCode::UnknownMemberId)).is_empty());
-    assert_eq!(life.wake(), (100, vec!["heartbeat 0 owns []".into()]));
-    life.give(error(ErrorCode::UnknownMemberId));
-    assert_eq!(life.wake().0, 300);
+    let mut fixture = Fixture::begin(&options());
+    fixture.give(Input::Tick);
+    assert!(fixture.give(error(ErrorCode::UnknownMemberId)).is_empty());
+    assert_eq!(fixture.wake(), (100, vec!["heartbeat 0 owns []".into()]));
+    fixture.give(error(ErrorCode::UnknownMemberId));
+    assert_eq!(fixture.wake().0, 300);
 }
 
 #[test]
-fn what_a_retry_may_mend_is_tried_again_ever_more_slowly_and_keeps_the_partitions() {
-    let mut life = Life::reading(&options(), &[0]);
-    let (mut last, _) = life.wake();
+fn retriable_errors_back_off_and_keep_the_partitions() {
+    let mut fixture = Fixture::reading(&options(), &[0]);
+    let (mut last, _) = fixture.wake();
     for wait in [100, 200, 400, 800, 1_000, 1_000] {
         assert!(
-            life.give(error(ErrorCode::CoordinatorNotAvailable))
+            fixture
+                .give(error(ErrorCode::CoordinatorNotAvailable))
                 .is_empty()
         );
-        let (at, effects) = life.wake();
+        let (at, effects) = fixture.wake();
         assert_eq!(
             (at - last, effects),
             (wait, vec!["heartbeat 1 owns [0]".into()])
@@ -228,43 +235,43 @@ fn what_a_retry_may_mend_is_tried_again_ever_more_slowly_and_keeps_the_partition
         last = at;
     }
     // A release does not shorten the backoff, and one success resets it.
-    assert!(life.give(assignment(1, &[])) == ["release 0"]);
-    life.wake();
-    life.give(error(ErrorCode::CoordinatorNotAvailable));
-    assert!(life.give(released(&[0])).is_empty());
-    assert_eq!(life.wake().1, ["heartbeat 1 owns []"]);
+    assert!(fixture.give(assignment(1, &[])) == ["release 0"]);
+    fixture.wake();
+    fixture.give(error(ErrorCode::CoordinatorNotAvailable));
+    assert!(fixture.give(released(&[0])).is_empty());
+    assert_eq!(fixture.wake().1, ["heartbeat 1 owns []"]);
 }
 
 #[test]
 fn an_answer_that_is_lost_is_made_up_for() {
-    let mut life = Life::reading(&options(), &[0, 1]);
-    life.wake();
+    let mut fixture = Fixture::reading(&options(), &[0, 1]);
+    fixture.wake();
     // The coordinator has moved the member to epoch 2 with [0], but the response is lost.
     let broken = ClientError::Disconnected {
         broker: "127.0.0.1:1".parse().unwrap(),
         reason: "gone".into(),
     };
-    assert!(life.give(Input::Answered(Err(broken))).is_empty());
-    assert_eq!(life.wake().1, ["heartbeat 1 owns [0 1]"]);
-    assert_eq!(life.give(assignment(1, &[0])), ["release 1"]);
+    assert!(fixture.give(Input::Answered(Err(broken))).is_empty());
+    assert_eq!(fixture.wake().1, ["heartbeat 1 owns [0 1]"]);
+    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1"]);
 }
 
 #[test]
-fn what_no_retry_mends_is_told_and_ends_it() {
-    let mut life = Life::begin(&options());
-    life.give(Input::Tick);
+fn a_fatal_error_is_reported_and_ends_the_membership() {
+    let mut fixture = Fixture::begin(&options());
+    fixture.give(Input::Tick);
     assert_eq!(
-        life.give(error(ErrorCode::UnsupportedAssignor)),
+        fixture.give(error(ErrorCode::UnsupportedAssignor)),
         ["failed UNSUPPORTED_ASSIGNOR"]
     );
-    assert_eq!(life.membership.wake_at(), None);
-    assert!(life.give(Input::Leave).is_empty());
+    assert_eq!(fixture.membership.wake_at(), None);
+    assert!(fixture.give(Input::Leave).is_empty());
 }
 
 #[test]
-fn a_topic_without_a_name_yet_is_asked_for_again_soon() {
-    let mut life = Life::begin(&options());
-    life.give(Input::Tick);
+fn an_unresolved_topic_name_is_requested_again_soon() {
+    let mut fixture = Fixture::begin(&options());
+    fixture.give(Input::Tick);
     let nameless = AssignedPartitions {
         id: TopicId([7; 16]),
         topic: String::new(),
@@ -275,59 +282,59 @@ fn a_topic_without_a_name_yet_is_asked_for_again_soon() {
         heartbeat_interval_ms: INTERVAL_MS,
         partitions: Some(vec![nameless]),
     };
-    assert_eq!(life.give(Input::Answered(Ok(answer))), ["joined"]);
-    assert_eq!(life.wake(), (100, vec!["heartbeat 1 owns []".into()]));
+    assert_eq!(fixture.give(Input::Answered(Ok(answer))), ["joined"]);
+    assert_eq!(fixture.wake(), (100, vec!["heartbeat 1 owns []".into()]));
     assert_eq!(
-        life.give(assignment(1, &[0])),
+        fixture.give(assignment(1, &[0])),
         ["start 0", "heartbeat 1 owns [0]"]
     );
 }
 
 #[test]
-fn leaving_says_goodbye_once_the_answer_under_way_is_there() {
-    let mut life = Life::reading(&options(), &[0]);
-    assert_eq!(life.give(Input::Leave), ["heartbeat -1 owns []"]);
-    assert_eq!(life.give(as_before(-1)), ["left"]);
+fn leaving_waits_for_the_response_in_flight() {
+    let mut fixture = Fixture::reading(&options(), &[0]);
+    assert_eq!(fixture.give(Input::Leave), ["heartbeat -1 owns []"]);
+    assert_eq!(fixture.give(as_before(-1)), ["left"]);
 
-    let mut life = Life::reading(&options(), &[0]);
-    life.wake();
-    assert!(life.give(Input::Leave).is_empty());
-    assert_eq!(life.give(assignment(2, &[0])), ["heartbeat -1 owns []"]);
+    let mut fixture = Fixture::reading(&options(), &[0]);
+    fixture.wake();
+    assert!(fixture.give(Input::Leave).is_empty());
+    assert_eq!(fixture.give(assignment(2, &[0])), ["heartbeat -1 owns []"]);
     // The same holds if no response arrives.
     assert_eq!(
-        life.give(error(ErrorCode::CoordinatorNotAvailable)),
+        fixture.give(error(ErrorCode::CoordinatorNotAvailable)),
         ["left"]
     );
 
-    let mut life = Life::reading(&options().instance("till-1"), &[0]);
-    assert_eq!(life.give(Input::Leave), ["heartbeat -2 owns []"]);
+    let mut fixture = Fixture::reading(&options().instance("till-1"), &[0]);
+    assert_eq!(fixture.give(Input::Leave), ["heartbeat -2 owns []"]);
 }
 
 #[test]
 fn an_application_that_stalls_gives_everything_to_the_others_and_may_come_back() {
-    let mut life = Life::reading(&options(), &[0, 1]);
+    let mut fixture = Fixture::reading(&options(), &[0, 1]);
     assert_eq!(
-        life.give(Input::Stalled),
+        fixture.give(Input::Stalled),
         ["lose 0 1", "heartbeat -1 owns []"]
     );
-    assert!(life.give(as_before(-1)).is_empty());
-    assert_eq!(life.membership.wake_at(), None, "away");
-    life.now += Duration::from_secs(60);
-    assert_eq!(life.give(Input::Resumed), ["heartbeat 0 owns []"]);
+    assert!(fixture.give(as_before(-1)).is_empty());
+    assert_eq!(fixture.membership.wake_at(), None, "away");
+    fixture.now += Duration::from_secs(60);
+    assert_eq!(fixture.give(Input::Resumed), ["heartbeat 0 owns []"]);
     assert_eq!(
-        life.give(assignment(9, &[0])),
+        fixture.give(assignment(9, &[0])),
         ["start 0", "joined", "heartbeat 9 owns [0]"]
     );
 
     // The consumer resumes before the response to its leave arrives.
-    life.give(as_before(9));
-    life.give(Input::Stalled);
-    assert!(life.give(Input::Resumed).is_empty());
-    assert_eq!(life.give(as_before(-1)), ["heartbeat 0 owns []"]);
+    fixture.give(as_before(9));
+    fixture.give(Input::Stalled);
+    assert!(fixture.give(Input::Resumed).is_empty());
+    assert_eq!(fixture.give(as_before(-1)), ["heartbeat 0 owns []"]);
 
     // The consumer never resumes.
-    let mut life = Life::reading(&options(), &[0]);
-    life.give(Input::Stalled);
-    life.give(as_before(-1));
-    assert_eq!(life.give(Input::Leave), ["left"]);
+    let mut fixture = Fixture::reading(&options(), &[0]);
+    fixture.give(Input::Stalled);
+    fixture.give(as_before(-1));
+    assert_eq!(fixture.give(Input::Leave), ["left"]);
 }

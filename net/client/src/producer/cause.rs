@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use millrace_model::{ErrorCode, LogId};
 
 use super::queue::QueueOptions;
-use super::trouble::Reports;
+use super::retried_errors::Reports;
 use crate::{Client, ClientError};
 
 /// Interval for refreshing the explanation, which can change, for example from a full disk to a
 /// failed one. Rejected batches are retried several times a second.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The fallback if the broker gives no explanation.
 const UNKNOWN: &str = "its disk may be full; check the broker's log";
@@ -23,7 +23,7 @@ pub(super) struct StorageErrorReason(Arc<Mutex<CachedReason>>);
 #[derive(Debug, Default)]
 struct CachedReason {
     /// The time of the last query.
-    asked: Option<Instant>,
+    queried_at: Option<Instant>,
     why: Option<Arc<str>>,
 }
 
@@ -32,14 +32,17 @@ impl StorageErrorReason {
     pub(super) fn look(&self, client: &Client, options: &QueueOptions, reports: &Reports) {
         let now = client.shared().runtime.now();
         let mut known = self.known();
-        if known.asked.is_none_or(|asked| now - asked >= ASK_AGAIN) {
-            known.asked = Some(now);
+        if known
+            .queried_at
+            .is_none_or(|requested_at| now - requested_at >= REFRESH_INTERVAL)
+        {
+            known.queried_at = Some(now);
             let (cause, client, log) = (self.clone(), client.clone(), options.log);
             let (name, reports) = (options.name(), reports.clone());
             let runtime = client.shared().runtime.clone();
-            runtime.spawn(async move { cause.ask(&client, log, &name, &reports).await });
+            runtime.spawn(async move { cause.query(&client, log, &name, &reports).await });
         } else if let Some(why) = &known.why {
-            reports.tell(refused(&options.name(), why));
+            reports.report(refused(&options.name(), why));
         }
     }
 
@@ -48,11 +51,11 @@ impl StorageErrorReason {
         self.known().why.clone()
     }
 
-    async fn ask(&self, client: &Client, log: LogId, name: &str, reports: &Reports) {
+    async fn query(&self, client: &Client, log: LogId, name: &str, reports: &Reports) {
         let why = client.reason(log).await;
         let why: Arc<str> = why.map_or_else(|| UNKNOWN.into(), Arc::from);
         self.known().why = Some(Arc::clone(&why));
-        reports.tell(refused(name, &why));
+        reports.report(refused(name, &why));
     }
 
     /// No code can panic while holding this lock.

@@ -131,7 +131,7 @@ impl Inbox {
             return Err(error);
         }
         let delivery = Delivery {
-            fate: batch.completion.fate(),
+            result: batch.completion.batch_result(),
             index: batch.builder.record_count() - 1,
             partition,
             timestamp,
@@ -189,7 +189,7 @@ impl Inbox {
 
     /// Returns a channel that closes once the broker has read all current records. Used without
     /// acknowledgements, where deliveries complete earlier.
-    pub(super) fn ask_receipt(&mut self) -> oneshot::Receiver<()> {
+    pub(super) fn request_receipt(&mut self) -> oneshot::Receiver<()> {
         let (receipt, read) = oneshot::channel();
         self.receipts.push(receipt);
         read
@@ -225,10 +225,10 @@ impl Inbox {
         let completion = Completion::of(self.writer.clone());
         while self
             .undecided
-            .pop_front_if(|fate| fate.is_decided())
+            .pop_front_if(|result| result.is_decided())
             .is_some()
         {}
-        self.undecided.push_back(completion.fate());
+        self.undecided.push_back(completion.batch_result());
         let mut builder = self.spare.take().unwrap_or_default();
         builder.set_in_transaction(self.writer.is_some());
         OpenBatch {

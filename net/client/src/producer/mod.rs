@@ -10,7 +10,7 @@ mod queue;
 #[cfg(test)]
 mod queue_tests;
 mod record;
-mod trouble;
+mod retried_errors;
 mod writer;
 
 use std::sync::{Arc, OnceLock};
@@ -27,8 +27,8 @@ use self::partitioner::Sticky;
 use self::pump::{Mailbox, Pump};
 use self::queue::QueueOptions;
 pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
-use self::trouble::Reports;
-pub use self::trouble::Troubles;
+use self::retried_errors::Reports;
+pub use self::retried_errors::Troubles;
 pub(crate) use self::writer::TransactionState;
 use crate::runtime::{race, wait_at_end};
 use crate::{Client, ClientError};
@@ -226,18 +226,18 @@ impl Producer {
     /// Sends all queued records immediately and waits until each has succeeded or failed; the
     /// deliveries report which. With [`Acks::None`], waits until the broker has read them.
     pub async fn flush(&self) {
-        let (mut fates, mut receipts) = (Vec::new(), Vec::new());
+        let (mut results, mut receipts) = (Vec::new(), Vec::new());
         for mailbox in self.mailboxes.iter().filter_map(OnceLock::get) {
             let mut inbox = mailbox.inbox();
-            fates.append(&mut inbox.flush());
+            results.append(&mut inbox.flush());
             if self.options.acks == Acks::None {
-                receipts.push(inbox.ask_receipt());
+                receipts.push(inbox.request_receipt());
             }
             drop(inbox);
             mailbox.wake();
         }
-        for fate in fates {
-            fate.decided().await;
+        for result in results {
+            result.decided().await;
         }
         for receipt in receipts {
             // The sender signals by being dropped.

@@ -26,7 +26,7 @@ impl Outstanding {
             mailboxes.iter().filter_map(Weak::upgrade).collect()
         };
         for mailbox in &mailboxes {
-            mailbox.farewell();
+            mailbox.on_close();
         }
         for mailbox in mailboxes.iter().filter(|mailbox| mailbox.has_ended()) {
             mailbox.gone().await;

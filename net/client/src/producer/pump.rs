@@ -12,8 +12,8 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::inbox::{Inbox, Receipt};
 use super::partitioner::Sticky;
-use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF, asks_for_numbers};
-use super::trouble::Reports;
+use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF, is_sequence_error};
+use super::retried_errors::Reports;
 use super::writer::TransactionState;
 use crate::client::SILENCE;
 use crate::link::Link;
@@ -51,7 +51,7 @@ impl Mailbox {
 
     /// Called when the client closes. Ends the inbox of a producer without acknowledgements, whose
     /// later records would be lost unnoticed.
-    pub(super) fn farewell(&self) {
+    pub(super) fn on_close(&self) {
         if self.acks == Acks::None {
             self.inbox().end();
             self.wake();
@@ -105,7 +105,7 @@ pub(super) struct Pump {
     /// The part of the current frame that the transport has not accepted yet.
     outgoing: Bytes,
     /// The time of the broker's last response on the current stream.
-    heard: Instant,
+    last_response_at: Instant,
     /// Consecutive rejected attempts to open a stream.
     refusals: u32,
     /// Flushes that wait for the broker to read everything sent so far. No new batches are taken
@@ -151,9 +151,9 @@ impl Pump {
         reports: Reports,
     ) -> Self {
         let queue = Queue::new(options.clone());
-        let heard = client.shared().runtime.now();
+        let last_response_at = client.shared().runtime.now();
         Self {
-            heard,
+            last_response_at,
             client,
             mailbox,
             sticky,
@@ -174,7 +174,7 @@ impl Pump {
             let opening = open_produce(&link, log, self.options.acks, writer.map(|id| &**id));
             match race(opening, self.client.led_elsewhere(log, &link)).await {
                 Either::Left(Ok((mut sender, mut acks, _))) => {
-                    self.heard = self.runtime().now();
+                    self.last_response_at = self.runtime().now();
                     self.refusals = 0;
                     match self.drive(&link, &mut sender, &mut acks).await {
                         Ended::Done => return,
@@ -230,7 +230,7 @@ impl Pump {
             return;
         }
         if error.code() != ErrorCode::NotLeaderOrFollower {
-            self.reports.tell(error.clone());
+            self.reports.report(error.clone());
         }
         tracing::debug!(log = %self.options.log, %error, "cannot open the produce stream");
         // The link backs off after a failed connection, but not after a rejected stream.
@@ -354,7 +354,7 @@ impl Pump {
 
     fn acknowledged(&mut self, ack: &Ack, acks: &mut AckReceiver) -> Result<(), ClientError> {
         let now = self.runtime().now();
-        self.heard = now;
+        self.last_response_at = now;
         self.queue.acknowledged(now, ack)?;
         let mut last = *ack;
         self.report(&last);
@@ -381,15 +381,15 @@ impl Pump {
             let why = self.queue.why();
             return why.look(&self.client, &self.options, &self.reports);
         }
-        let is_told = code.is_retriable()
+        let is_reported = code.is_retriable()
             && code != ErrorCode::NotLeaderOrFollower
-            && !asks_for_numbers(code);
-        if is_told {
+            && !is_sequence_error(code);
+        if is_reported {
             let message = format!(
                 "the broker is currently rejecting records for {}",
                 self.options.name()
             );
-            self.reports.tell(ClientError::Broker { code, message });
+            self.reports.report(ClientError::Broker { code, message });
         }
     }
 
@@ -398,7 +398,7 @@ impl Pump {
     async fn look_for_leader(&mut self, link: &Arc<Link>) -> Result<(), ClientError> {
         let log = self.options.log;
         self.client.check_leader(log).await;
-        self.heard = self.runtime().now();
+        self.last_response_at = self.runtime().now();
         match Arc::ptr_eq(&self.client.link(log), link) {
             true => Ok(()),
             false => Err(link
@@ -415,7 +415,8 @@ impl Pump {
     ) -> Event {
         let timer = look_at.map(|at| self.runtime().sleep_until(at));
         let suspicious = self.queue.is_awaiting() && self.client.has_others();
-        let silent = suspicious.then(|| self.runtime().sleep_until(self.heard + SILENCE));
+        let silent =
+            suspicious.then(|| self.runtime().sleep_until(self.last_response_at + SILENCE));
         let outgoing = Some(&mut self.outgoing).filter(|bytes| !bytes.is_empty());
         let written = or_never(outgoing.map(|bytes| sender.send_some(bytes)));
         let stream = race(acks.next(), written);

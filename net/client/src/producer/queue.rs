@@ -255,7 +255,7 @@ impl Queue {
             // In a transaction, a sequence error is expected after a batch that will be resent, and
             // fatal otherwise.
             code if stamped
-                && asks_for_numbers(code)
+                && is_sequence_error(code)
                 && (self.options.writer.is_none() || !self.refused.is_empty()) =>
             {
                 self.put_aside_for_numbers(now, batch, code)
@@ -267,7 +267,7 @@ impl Queue {
             }
             code if code.is_retriable() => {
                 batch.refusal = Some(code);
-                match code == ErrorCode::CorruptMessage && is_hopeless(&mut batch) {
+                match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
                     true => self.give_up(&batch, self.damaged()),
                     false => self.put_aside(now, batch),
                 }
@@ -338,7 +338,7 @@ impl Queue {
             let Some(mut batch) = self.waiting.pop_front() else {
                 return;
             };
-            if is_damage && is_hopeless(&mut batch) {
+            if is_damage && exceeds_corruption_limit(&mut batch) {
                 self.give_up(&batch, self.damaged());
             } else if error.is_retriable() {
                 self.waiting.push_front(batch);
@@ -435,13 +435,13 @@ impl Queue {
 }
 
 /// Counts a corruption error and returns whether the batch has reached the limit.
-fn is_hopeless(batch: &mut Batch) -> bool {
+fn exceeds_corruption_limit(batch: &mut Batch) -> bool {
     batch.times_damaged += 1;
     batch.times_damaged >= DAMAGED_ATTEMPTS
 }
 
 /// Returns whether `code` rejects the sequence number, which means the batch was not stored.
-pub(super) fn asks_for_numbers(code: ErrorCode) -> bool {
+pub(super) fn is_sequence_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::OutOfOrderSequenceNumber

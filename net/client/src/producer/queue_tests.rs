@@ -45,7 +45,7 @@ fn gathering(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
             .unwrap();
     }
     let completion = Completion::default();
-    let fate = completion.fate();
+    let result = completion.batch_result();
     (
         OpenBatch {
             builder,
@@ -53,14 +53,14 @@ fn gathering(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
             reservation: None,
             since: now,
         },
-        fate,
+        result,
     )
 }
 
-fn result(fate: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
+fn result(outcome: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
     let (partition, timestamp) = (PartitionId(0), Timestamp(1));
     let delivery = Delivery {
-        fate,
+        result: outcome,
         index: 0,
         partition,
         timestamp,
@@ -209,11 +209,11 @@ impl History {
 fn random_faults_neither_lose_nor_double_nor_reorder() {
     for seed in 0..HISTORIES {
         let mut history = History::new(seed);
-        let mut fates = Vec::new();
+        let mut results = Vec::new();
         for value in 0..BATCHES {
-            let (gathering, fate) = gathering(value, history.now);
+            let (gathering, result) = gathering(value, history.now);
             history.queue.accept(gathering);
-            fates.push(fate);
+            results.push(result);
             (0..history.random.u32(0..20)).for_each(|_| history.step(true));
         }
         for _ in 0..100_000 {
@@ -223,16 +223,16 @@ fn random_faults_neither_lose_nor_double_nor_reorder() {
             history.step(false);
             history.now += Duration::from_millis(1);
         }
-        check(seed, &history, fates);
+        check(seed, &history, results);
     }
 }
 
-fn check(seed: u64, history: &History, fates: Vec<BatchResult>) {
+fn check(seed: u64, history: &History, results: Vec<BatchResult>) {
     assert!(history.queue.is_idle(), "seed {seed}: something never ends");
     let stored = &history.broker.stored;
     assert!(stored.is_sorted_by(|a, b| a < b), "seed {seed}: {stored:?}");
-    for (value, fate) in (0..).zip(fates) {
-        match result(fate).unwrap_or_else(|| panic!("seed {seed}: {value} is undecided")) {
+    for (value, outcome) in (0..).zip(results) {
+        match result(outcome).unwrap_or_else(|| panic!("seed {seed}: {value} is undecided")) {
             Ok(_) => assert!(stored.contains(&value), "seed {seed}: {value} is lost"),
             // The outcome is unknown, so the batch may be stored.
             Err(ClientError::TimedOut { .. }) => {}
@@ -248,7 +248,7 @@ fn check(seed: u64, history: &History, fates: Vec<BatchResult>) {
 #[test]
 fn a_refused_batch_waits_before_it_goes_again() {
     let mut history = History::new(0);
-    let (gathering, fate) = gathering(0, history.now);
+    let (gathering, outcome) = gathering(0, history.now);
     history.queue.accept(gathering);
     let start = history.now;
     history.send();
@@ -263,13 +263,13 @@ fn a_refused_batch_waits_before_it_goes_again() {
         history.queue.next(start + RETRY_BACKOFF),
         Next::Send(_)
     ));
-    assert_eq!(result(fate), None);
+    assert_eq!(result(outcome), None);
 }
 
 #[test]
-fn what_another_broker_is_to_have_goes_there_at_once() {
+fn batches_for_another_broker_are_redirected_at_once() {
     let mut history = History::new(0);
-    let (gathering, fate) = gathering(0, history.now);
+    let (gathering, outcome) = gathering(0, history.now);
     history.queue.accept(gathering);
     let now = history.now;
     history.send();
@@ -279,7 +279,7 @@ fn what_another_broker_is_to_have_goes_there_at_once() {
     let error = ClientError::Protocol("the stream is left".to_owned());
     history.queue.stream_broken(now, &error);
     assert!(matches!(history.queue.next(now), Next::Send(_)));
-    assert_eq!(result(fate), None);
+    assert_eq!(result(outcome), None);
 }
 
 #[test]

@@ -151,7 +151,7 @@ pub(super) struct Stored {
 /// A future for the result of a sent record. Dropping it does not cancel the record.
 #[derive(Debug)]
 pub struct Delivery {
-    pub(super) fate: BatchResult,
+    pub(super) result: BatchResult,
     /// The record's index in its batch.
     pub(super) index: u32,
     pub(super) partition: PartitionId,
@@ -165,7 +165,7 @@ impl Future for Delivery {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        let stored = std::task::ready!(this.fate.poll(&mut this.waker, cx));
+        let stored = std::task::ready!(this.result.poll(&mut this.waker, cx));
         Poll::Ready(stored.map(|stored| {
             RecordMetadata {
                 partition: this.partition,
@@ -239,7 +239,7 @@ impl BatchResult {
 /// The handle that sets a batch's result. Dropping it first fails the batch with `Closed`.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
-    fate: BatchResult,
+    result: BatchResult,
     /// The transaction that cannot commit without this batch.
     writer: Option<Arc<TransactionState>>,
 }
@@ -247,22 +247,23 @@ pub(super) struct Completion {
 impl Completion {
     pub(super) fn of(writer: Option<Arc<TransactionState>>) -> Self {
         Self {
-            fate: BatchResult::default(),
+            result: BatchResult::default(),
             writer,
         }
     }
 
-    pub(super) fn fate(&self) -> BatchResult {
-        self.fate.clone()
+    pub(super) fn batch_result(&self) -> BatchResult {
+        self.result.clone()
     }
 
     /// Sets the result. Only the first call takes effect.
     pub(super) fn complete(&self, result: Result<Stored, ClientError>) {
         // Fail the transaction before any waiter sees the result.
-        if let (Some(writer), Err(error), false) = (&self.writer, &result, self.fate.is_decided()) {
+        if let (Some(writer), Err(error), false) = (&self.writer, &result, self.result.is_decided())
+        {
             writer.fail(error.clone());
         }
-        self.fate.complete(result);
+        self.result.complete(result);
     }
 }
 

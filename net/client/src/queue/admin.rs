@@ -17,7 +17,7 @@ impl Client {
     /// requests about queues and delays.
     pub async fn describe_queue(&self, group: &str) -> Result<Vec<QueuePartition>, ClientError> {
         let group = group.to_owned();
-        match self.ask_queue(QueueRequest::Describe { group }).await? {
+        match self.call_queue(QueueRequest::Describe { group }).await? {
             QueueResponse::Partitions(partitions) => Ok(partitions),
             other => Err(unexpected(other)),
         }
@@ -29,7 +29,7 @@ impl Client {
     /// See [`ClientError`].
     pub async fn queue_configs(&self, group: &str) -> Result<Vec<TopicConfig>, ClientError> {
         let group = group.to_owned();
-        match self.ask_queue(QueueRequest::Configs { group }).await? {
+        match self.call_queue(QueueRequest::Configs { group }).await? {
             QueueResponse::Configs(configs) => Ok(configs),
             other => Err(unexpected(other)),
         }
@@ -51,7 +51,7 @@ impl Client {
             group: group.to_owned(),
             configs: configs.collect(),
         };
-        self.ask_queue(request).await.map(drop)
+        self.call_queue(request).await.map(drop)
     }
 
     /// Sets the start offsets of a share group in these partitions, and discards their
@@ -70,7 +70,7 @@ impl Client {
             topic: topic.to_owned(),
             partitions,
         };
-        self.ask_queue(request).await.map(drop)
+        self.call_queue(request).await.map(drop)
     }
 
     /// Lists a page of the group's dead letters that have not been sent back. `from` is the previous
@@ -85,7 +85,7 @@ impl Client {
     ) -> Result<DeadLetterPage, ClientError> {
         let group = group.to_owned();
         match self
-            .ask_queue(QueueRequest::DeadLetters { group, from })
+            .call_queue(QueueRequest::DeadLetters { group, from })
             .await?
         {
             QueueResponse::DeadLetters(page) => Ok(page),
@@ -104,7 +104,7 @@ impl Client {
         loop {
             let (group, until) = (group.to_owned(), total.until);
             total = match self
-                .ask_queue(QueueRequest::Redrive {
+                .call_queue(QueueRequest::Redrive {
                     group,
                     skip_unusable,
                     until,
@@ -130,7 +130,7 @@ impl Client {
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
     pub async fn delayed_records(&self, topic: &str) -> Result<DelayedRecords, ClientError> {
         let topic = topic.to_owned();
-        match self.ask_queue(QueueRequest::Delayed { topic }).await? {
+        match self.call_queue(QueueRequest::Delayed { topic }).await? {
             QueueResponse::Delayed(delayed) => Ok(delayed),
             other => Err(unexpected(other)),
         }
@@ -142,7 +142,7 @@ impl Client {
     /// `INVALID_RECORD` if the topic would deliver delayed records immediately.
     pub async fn max_delay_ms(&self, topic: &str) -> Result<u64, ClientError> {
         match self
-            .ask_queue(QueueRequest::MaxDelay {
+            .call_queue(QueueRequest::MaxDelay {
                 topic: topic.to_owned(),
             })
             .await?
@@ -158,7 +158,7 @@ impl Client {
         }
     }
 
-    async fn ask_queue(&self, request: QueueRequest) -> Result<QueueResponse, ClientError> {
+    async fn call_queue(&self, request: QueueRequest) -> Result<QueueResponse, ClientError> {
         queue_response(self.request(&Request::Queue(Box::new(request))).await)
     }
 }

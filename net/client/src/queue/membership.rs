@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::admin::{queue_response, unexpected};
 use super::{Event, Routes};
-use crate::group::ask_coordinator;
+use crate::group::call_coordinator;
 use crate::{Client, ClientError};
 
 /// Minimum time between two attempts; Kafka's `retry.backoff.ms`.
@@ -131,7 +131,7 @@ impl Member {
             topics: self.topics.clone(),
         }));
         self.interval = BACKOFF;
-        let response = ask_coordinator(&self.client, &self.identity.group, &request).await;
+        let response = call_coordinator(&self.client, &self.identity.group, &request).await;
         let response = match queue_response(response) {
             Ok(QueueResponse::Heartbeat(response)) => response,
             Ok(other) => return Err(unexpected(other)),

@@ -6,7 +6,7 @@ use millrace_wire::{
     ProducerIdentity, Request, Response, TransactionInfo, TransactionRequest, TransactionResponse,
 };
 
-use super::asking::{ask, next_producer};
+use super::asking::{call, next_producer};
 use crate::link::Link;
 use crate::{Client, ClientError, control};
 
@@ -33,7 +33,7 @@ impl Client {
     /// `TRANSACTIONAL_ID_NOT_FOUND`.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionInfo, ClientError> {
         let id = id.to_owned();
-        match ask(self, TransactionRequest::Describe { id }).await? {
+        match call(self, TransactionRequest::Describe { id }).await? {
             TransactionResponse::Described(info) => Ok(info),
             other => Err(control::unexpected(Response::Transaction(Box::new(other)))),
         }

@@ -16,7 +16,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends one request, without retries.
-pub(super) async fn ask(
+pub(super) async fn call(
     client: &Client,
     request: TransactionRequest,
 ) -> Result<TransactionResponse, ClientError> {
@@ -37,7 +37,7 @@ pub(super) async fn next_producer(
     let until = runtime.now() + COORDINATOR_TIMEOUT;
     let mut pause = FIRST_PAUSE;
     loop {
-        match ask(client, request.clone()).await {
+        match call(client, request.clone()).await {
             Ok(TransactionResponse::Producer(producer)) => return Ok(producer),
             Ok(other) => {
                 let response = Response::Transaction(Box::new(other));

@@ -29,13 +29,13 @@ pub(super) struct Ending {
 impl Ending {
     /// Spawns a task that asks the coordinator to end the transaction.
     pub(super) fn begin(client: &Client, writer: &TransactionState, commits: bool) -> Self {
-        let (tell, ended) = watch::channel(None);
+        let (sender, ended) = watch::channel(None);
         let (id, producer) = (Arc::clone(writer.id()), writer.producer());
         let runtime = client.shared().runtime.clone();
         let client = client.clone();
         runtime.spawn(async move {
             let ended = end(&client, &id, producer, commits).await;
-            tell.send_replace(Some(ended));
+            sender.send_replace(Some(ended));
         });
         Self { commits, ended }
     }

@@ -90,7 +90,7 @@ fn a_refusal_names_its_cause() {
         ("ca", &["rsa1024"], "RSA key of 1024 bits"),
         ("ca", &["v1"; 11], "more than 10"),
     ] {
-        assert_says(verify_files(trusted, chain), &[cause]);
+        assert_error_contains(verify_files(trusted, chain), &[cause]);
     }
 }
 
@@ -101,8 +101,8 @@ fn the_validity_period_applies_to_version_1_and_to_directly_trusted_certificates
         ("v1", "NotValidYet", "Expired"),
     ] {
         let at = |now| verify_at(seconds(now), &certificate(trusted), &[certificate("v1")]);
-        assert_says(at(0), &[early]);
-        assert_says(at(100_000_000_000), &[late]);
+        assert_error_contains(at(0), &[early]);
+        assert_error_contains(at(100_000_000_000), &[late]);
     }
 }
 
@@ -165,7 +165,7 @@ fn key_usages_must_allow_client_authentication() {
         for trusted in [&root, &client] {
             match is_accepted {
                 true => assert_eq!(verify(trusted, &[&client]), Ok(()), "case {number}"),
-                false => assert_says(verify(trusted, &[&client]), &["key usage"]),
+                false => assert_error_contains(verify(trusted, &[&client]), &["key usage"]),
             }
         }
     }
@@ -182,8 +182,8 @@ fn only_a_ca_can_sign() {
     for change in changes {
         let issuer = issue("issuer", Some(&root), change);
         let client = issue("client", Some(&issuer), |_| {});
-        assert_says(verify(&root, &[&client, &issuer]), &["not a CA"]);
-        assert_says(verify(&issuer, &[&client]), &["not a CA"]);
+        assert_error_contains(verify(&root, &[&client, &issuer]), &["not a CA"]);
+        assert_error_contains(verify(&issuer, &[&client]), &["not a CA"]);
     }
 }
 
@@ -194,7 +194,7 @@ fn intermediates_must_be_valid_and_within_the_path_length() {
         (params.is_ca, params.not_after) = (CA, date_time_ymd(2002, 1, 1));
     });
     let client = issue("client", Some(&expired), |_| {});
-    assert_says(verify(&root, &[&client, &expired]), &["expired"]);
+    assert_error_contains(verify(&root, &[&client, &expired]), &["expired"]);
 
     let last = issue("last", Some(&root), |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -203,7 +203,7 @@ fn intermediates_must_be_valid_and_within_the_path_length() {
     assert_eq!(verify(&root, &[&client, &last]), Ok(()));
     let beyond = authority("beyond", Some(&last));
     let client = issue("client", Some(&beyond), |_| {});
-    assert_says(verify(&root, &[&client, &beyond, &last]), &["PathLen"]);
+    assert_error_contains(verify(&root, &[&client, &beyond, &last]), &["PathLen"]);
 }
 
 #[test]

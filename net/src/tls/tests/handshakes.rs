@@ -124,7 +124,7 @@ fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
     Ok(())
 }
 
-fn asking(client_auth: ClientAuth) -> TlsOptions {
+fn with_client_auth(client_auth: ClientAuth) -> TlsOptions {
     TlsOptions {
         trust: Some(trust_store("trust.jks", None)),
         client_auth,
@@ -151,7 +151,7 @@ fn every_kind_of_key_serves_on_both_sides() {
                 password: Some(Password::new(STORE_PASSWORD)),
             }),
             key: Some(source.clone()),
-            ..asking(ClientAuth::Required)
+            ..with_client_auth(ClientAuth::Required)
         };
         let (listener, key) = (load(&options).unwrap(), key_of(&source));
         for version in [&TLS12, &TLS13] {
@@ -162,7 +162,7 @@ fn every_kind_of_key_serves_on_both_sides() {
 }
 
 #[test]
-fn client_auth_decides_who_needs_a_certificate() {
+fn client_auth_decides_whether_a_certificate_is_required() {
     let trusted = key_of(&pem_files("v1"));
     let untrusted = key_of(&store("p256.jks", Some(STORE_PASSWORD), None));
     let stolen = CertifiedKey::new(trusted.cert.clone(), Arc::clone(&untrusted.key));
@@ -173,7 +173,7 @@ fn client_auth_decides_who_needs_a_certificate() {
         (ClientAuth::Requested, [Some(false), Some(true), None, None]),
         (ClientAuth::Required, [None, Some(true), None, None]),
     ] {
-        let listener = load(&asking(client_auth)).unwrap();
+        let listener = load(&with_client_auth(client_auth)).unwrap();
         for version in [&TLS12, &TLS13] {
             let outcomes = keys.clone().map(|key| {
                 let server = handshake(&listener, version, key).ok()?;
@@ -185,15 +185,15 @@ fn client_auth_decides_who_needs_a_certificate() {
 }
 
 #[test]
-fn asking_for_certificates_needs_a_trust_store() {
+fn requesting_certificates_needs_a_trust_store() {
     for client_auth in [ClientAuth::Requested, ClientAuth::Required] {
         let options = TlsOptions {
             client_auth,
             ..TlsOptions::default()
         };
         let parts = ["ssl.client.auth", "ssl.truststore.location"];
-        assert_says(options.check(), &parts);
-        assert_says(load(&options), &parts);
+        assert_error_contains(options.check(), &parts);
+        assert_error_contains(load(&options), &parts);
     }
 }
 
@@ -239,7 +239,7 @@ fn only_the_listed_suites_are_served() {
 #[test]
 fn suites_that_no_client_could_use_are_refused() {
     let misspelled = with_suites(&["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA256"]);
-    assert_says(misspelled.check(), &["`TLS_AES_256_GCM_SHA256` is not"]);
+    assert_error_contains(misspelled.check(), &["`TLS_AES_256_GCM_SHA256` is not"]);
     let of_another_version = TlsOptions {
         versions: vec![TlsVersion::V1_2],
         ..with_suites(&["TLS_AES_128_GCM_SHA256"])
@@ -249,7 +249,7 @@ fn suites_that_no_client_could_use_are_refused() {
         with_suites(&["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]),
         of_another_version,
     ] {
-        assert_says(load(&options), &["ssl.cipher.suites: no listed suite"]);
+        assert_error_contains(load(&options), &["ssl.cipher.suites: no listed suite"]);
     }
 }
 
@@ -259,7 +259,7 @@ fn a_listener_follows_the_brokers_certificate_unless_it_has_its_own() {
     let own = of("broker");
     let separate = TlsOptions {
         key: Some(pem_files("p521")),
-        ..asking(ClientAuth::Required)
+        ..with_client_auth(ClientAuth::Required)
     };
     let following = TcpIdentity::load(&TlsOptions::default(), &own).unwrap();
     let separate = TcpIdentity::load(&separate, &own).unwrap();

@@ -51,7 +51,7 @@ fn trust_store(name: &str, password: Option<&str>) -> TrustSource {
 }
 
 #[track_caller]
-fn assert_says<T: std::fmt::Debug>(result: Result<T, impl ToString>, parts: &[&str]) {
+fn assert_error_contains<T: std::fmt::Debug>(result: Result<T, impl ToString>, parts: &[&str]) {
     let message = result.map_err(|error| error.to_string()).unwrap_err();
     for part in parts {
         assert!(message.contains(part), "`{part}` is not in: {message}");

@@ -59,20 +59,20 @@ fn keys_that_keytool_generates_are_read() {
 fn a_wrong_or_missing_password_names_its_setting() {
     for name in ["openssl.p12", "keytool-legacy.p12", "keytool.jks"] {
         let found = chain(&store(name, Some("wrong"), None));
-        assert_says(found, &[name, "(ssl.keystore.password) is wrong"]);
+        assert_error_contains(found, &[name, "(ssl.keystore.password) is wrong"]);
         let found = chain(&store(name, Some(STORE_PASSWORD), Some("wrong")));
-        assert_says(found, &[name, "(ssl.key.password) is wrong"]);
+        assert_error_contains(found, &[name, "(ssl.key.password) is wrong"]);
         let found = trusted(&trust_store(name, Some("wrong")));
-        assert_says(found, &[name, "(ssl.truststore.password) is wrong"]);
+        assert_error_contains(found, &[name, "(ssl.truststore.password) is wrong"]);
     }
     let found = chain(&store("keytool.p12", None, None));
-    assert_says(found, &["set ssl.keystore.password"]);
+    assert_error_contains(found, &["set ssl.keystore.password"]);
     let found = trusted(&trust_store("trust.p12", None));
-    assert_says(found, &["set ssl.truststore.password"]);
+    assert_error_contains(found, &["set ssl.truststore.password"]);
 }
 
 #[test]
-fn what_is_not_supported_names_the_cause_and_a_command() {
+fn unsupported_input_names_the_cause_and_a_command() {
     for (name, parts) in [
         ("keytool.jceks", ["JCEKS", "keytool -importkeystore"]),
         ("two-keys.jks", ["2 private keys", "second"]),
@@ -80,15 +80,15 @@ fn what_is_not_supported_names_the_cause_and_a_command() {
         ("trust.jks", ["no private key", "trust store"]),
         ("generate", ["not a JKS store", "PEM"]),
     ] {
-        assert_says(chain(&store(name, Some(STORE_PASSWORD), None)), &parts);
+        assert_error_contains(chain(&store(name, Some(STORE_PASSWORD), None)), &parts);
     }
-    assert_says(chain(&pem_files("rsa1024")), &["RSA key of 1024 bits"]);
+    assert_error_contains(chain(&pem_files("rsa1024")), &["RSA key of 1024 bits"]);
     for (key, cause) in [("legacy", "Proc-Type"), ("scrypt", "scrypt, which")] {
         let found = chain(&encrypted(key, Some(KEY_PASSWORD)));
-        assert_says(found, &[cause, "openssl pkcs8 -topk8"]);
+        assert_error_contains(found, &[cause, "openssl pkcs8 -topk8"]);
     }
     let as_pem = KeySource::pem_files(&material("keytool.jks"), &material("broker.key"));
-    assert_says(chain(&as_pem), &["ssl.keystore.location"]);
+    assert_error_contains(chain(&as_pem), &["ssl.keystore.location"]);
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn encrypted_keys_are_read_with_their_password_only() {
     ] {
         let found = chain(&encrypted(key, Some(KEY_PASSWORD)));
         assert_eq!(found.unwrap(), [certificate("v1")], "{key}");
-        assert_says(chain(&encrypted(key, Some("wrong"))), &[key, "is wrong"]);
-        assert_says(chain(&encrypted(key, None)), &["set ssl.key.password"]);
+        assert_error_contains(chain(&encrypted(key, Some("wrong"))), &[key, "is wrong"]);
+        assert_error_contains(chain(&encrypted(key, None)), &["set ssl.key.password"]);
     }
 }
 
@@ -157,7 +157,7 @@ fn one_pem_file_is_a_store_if_the_certificate_precedes_its_chain() {
     let expected = ["v1", "ca"].map(certificate);
     assert_eq!(load(["v1.key", "v1.pem", "ca.pem"]).unwrap(), expected);
     assert_eq!(load(["v1.pem", "ca.pem", "v1.key"]).unwrap(), expected);
-    assert_says(load(["v1.key", "ca.pem", "v1.pem"]), &["must precede"]);
+    assert_error_contains(load(["v1.key", "ca.pem", "v1.pem"]), &["must precede"]);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn a_truncated_file_is_an_error_at_every_length() {
             "v1.pem" => "no END line",
             _ => "truncated",
         };
-        assert_says(trusted(&source), &[cause]);
+        assert_error_contains(trusted(&source), &[cause]);
     }
 }
 

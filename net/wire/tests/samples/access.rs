@@ -41,7 +41,7 @@ fn passwords() -> Vec<StoredPassword> {
 
 pub(super) fn requests() -> Vec<(&'static str, Request)> {
     let name = || "alice".to_owned();
-    let asks = [
+    let requests = [
         ("access.list_users", AccessAsk::ListUsers),
         (
             "access.create_user",
@@ -78,10 +78,10 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
             },
         ),
     ];
-    let asks = asks.map(|(name, ask)| (name, Request::Access(Box::new(ask))));
+    let requests = requests.map(|(name, request)| (name, Request::Access(Box::new(request))));
     let login = LoginMessage(b"p=tls-exporter,,n=alice,r=abc".to_vec());
     let login = ("login", Request::Login(Box::new(login)));
-    asks.into_iter().chain([login]).collect()
+    requests.into_iter().chain([login]).collect()
 }
 
 pub(super) fn responses() -> Vec<(&'static str, Response)> {
@@ -97,18 +97,19 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         in_the_way: vec![rule()],
         missing: vec![rule()],
     };
-    let told = [
+    let responses = [
         ("access.done", AccessTold::Done),
         ("access.users", AccessTold::Users(vec![user])),
         ("access.rules", AccessTold::Rules(vec![rule()])),
         ("access.removed", AccessTold::Removed(vec![vec![rule()]])),
         ("access.explained", AccessTold::Explained(explained)),
     ];
-    let told = told.map(|(name, told)| (name, Response::Access(Box::new(told))));
+    let responses =
+        responses.map(|(name, responses)| (name, Response::Access(Box::new(responses))));
     let login = LoginAnswer {
         mechanism: 2,
         message: b"r=abcdef,s=AAAA,i=8192".to_vec(),
     };
     let login = ("login", Response::Login(Box::new(login)));
-    told.into_iter().chain([login]).collect()
+    responses.into_iter().chain([login]).collect()
 }

@@ -12,7 +12,7 @@ use super::log;
 pub(crate) fn requests() -> Vec<(&'static str, Request)> {
     let broker = BrokerId(2);
     let replicas = Some(vec![BrokerId(2), BrokerId(3)]);
-    let asks = [
+    let requests = [
         ("cluster.describe", ClusterAsk::Describe),
         (
             "cluster.cordon",
@@ -45,7 +45,9 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("cluster.remove_voter", ClusterAsk::RemoveVoter { broker }),
         ("cluster.compare", ClusterAsk::Compare),
     ];
-    asks.map(|(name, ask)| (name, Request::Cluster(ask))).into()
+    requests
+        .map(|(name, request)| (name, Request::Cluster(request)))
+        .into()
 }
 
 pub(crate) fn responses() -> Vec<(&'static str, Response)> {
@@ -59,7 +61,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         has_leader: true,
     };
     let copies = [Some(copy), None].map(|state| MetadataCopy { broker, state });
-    let told = [
+    let responses = [
         ("cluster.done", ClusterTold::Done),
         ("cluster.compared", ClusterTold::Compared(copies.into())),
         (
@@ -125,6 +127,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
             }),
         ),
     ];
-    told.map(|(name, told)| (name, Response::Cluster(Box::new(told))))
+    responses
+        .map(|(name, responses)| (name, Response::Cluster(Box::new(responses))))
         .into()
 }

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, LeaderEpoch, Offset, ShardId};
 use millrace_wire::{
-    FOUNDING_LEN, FollowerRecord, FollowerSaid, LeaderRecord, LeaderSaid, QuorumOpen, Record,
+    FOUNDING_LEN, FollowerBody, FollowerRecord, LeaderBody, LeaderRecord, QuorumOpen, Record,
     ReplicaMark, ReplicaOpen, ReplicaOpened, ReplicaPosition, ReplicaRoute, StreamKind,
     Subscription, encode,
 };
@@ -79,60 +79,60 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
         log_start: Offset(0x12),
         end: Offset(0x13),
     };
-    let follower = |said| {
+    let follower = |body| {
         bytes(&FollowerRecord {
             log: log(),
             session: 9,
             epoch: LeaderEpoch(5),
-            said,
+            body,
         })
     };
-    let leader = |said| {
+    let leader = |body| {
         bytes(&LeaderRecord {
             log: log(),
             session: 9,
-            said,
+            body,
         })
     };
-    let diverging = LeaderSaid::Diverging {
+    let diverging = LeaderBody::Diverging {
         epoch: LeaderEpoch(4),
         end: Offset(0x14),
     };
     vec![
         (
             "follower.subscribe",
-            follower(FollowerSaid::Subscribe(position())),
+            follower(FollowerBody::Subscribe(position())),
         ),
         (
             "follower.progress",
-            follower(FollowerSaid::Progress(Offset(0x21))),
+            follower(FollowerBody::Progress(Offset(0x21))),
         ),
-        ("follower.unsubscribe", follower(FollowerSaid::Unsubscribe)),
+        ("follower.unsubscribe", follower(FollowerBody::Unsubscribe)),
         (
             "leader.frames",
-            leader(LeaderSaid::Frames { len: 64, mark }),
+            leader(LeaderBody::Frames { len: 64, mark }),
         ),
-        ("leader.watermark", leader(LeaderSaid::Watermark(mark))),
+        ("leader.watermark", leader(LeaderBody::Watermark(mark))),
         ("leader.diverging", leader(diverging)),
         (
             "leader.out_of_range",
-            leader(LeaderSaid::OutOfRange(Offset(0x15))),
+            leader(LeaderBody::OutOfRange(Offset(0x15))),
         ),
         (
             "leader.refused",
-            leader(LeaderSaid::refused(ErrorCode::FencedLeaderEpoch)),
+            leader(LeaderBody::refused(ErrorCode::FencedLeaderEpoch)),
         ),
         (
             "leader.snapshot",
-            leader(LeaderSaid::Snapshot {
+            leader(LeaderBody::Snapshot {
                 len: 4,
                 offset: Offset(0x16),
             }),
         ),
-        ("leader.tier", leader(LeaderSaid::Tier { len: 72 })),
+        ("leader.tier", leader(LeaderBody::Tier { len: 72 })),
         (
             "leader.tiered_start",
-            leader(LeaderSaid::TieredStart { len: 96 }),
+            leader(LeaderBody::TieredStart { len: 96 }),
         ),
     ]
 }

@@ -277,8 +277,8 @@ impl AclFilter {
             .is_none_or(|resource| resource == acl.resource);
         is_resource
             && self.matches_name(acl)
-            && is_said(self.principal.as_deref(), &acl.principal)
-            && is_said(self.host.as_deref(), &acl.host)
+            && matches_optional(self.principal.as_deref(), &acl.principal)
+            && matches_optional(self.host.as_deref(), &acl.host)
             && self
                 .operation
                 .is_none_or(|operation| operation == acl.operation)
@@ -322,8 +322,8 @@ impl AclFilter {
     }
 }
 
-fn is_said(said: Option<&str>, found: &str) -> bool {
-    said.is_none_or(|said| said == found)
+fn matches_optional(stated: Option<&str>, found: &str) -> bool {
+    stated.is_none_or(|stated| stated == found)
 }
 
 #[cfg(test)]

@@ -122,10 +122,10 @@ impl Cluster {
                 format!("a cluster may have at most {MAX_ACLS} ACLs"),
             );
         }
-        let told = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
+        let to_owned = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
         let answer = match remove.is_empty() {
             true => CommandResult::Done,
-            false => CommandResult::AclsRemoved(found.iter().map(told).collect()),
+            false => CommandResult::AclsRemoved(found.iter().map(to_owned).collect()),
         };
         if next == **present {
             let changes = Vec::new();

@@ -16,11 +16,11 @@ use crate::partition::{
 const LOSSY_LINK_MS: i64 = 15_000;
 
 impl Leader {
-    pub(super) fn stand(&mut self, standings: BTreeMap<BrokerId, BrokerStatus>) {
+    pub(super) fn stand(&mut self, broker_statuses: BTreeMap<BrokerId, BrokerStatus>) {
         for (replica, member) in &mut self.members {
-            member.standing = standings.get(replica).copied().or(member.standing);
+            member.status = broker_statuses.get(replica).copied().or(member.status);
         }
-        self.standings = standings;
+        self.broker_statuses = broker_statuses;
     }
 
     /// Applies a newer partition state of this leader epoch. Replicas may have been added or
@@ -36,8 +36,8 @@ impl Leader {
             let replicas = &assignment.replicas;
             self.members.retain(|replica, _| replicas.contains(replica));
             for replica in replicas.iter().filter(|replica| **replica != self.broker) {
-                let standing = self.standings.get(replica).copied();
-                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms / 10);
+                let status = self.broker_statuses.get(replica).copied();
+                let fresh = || Member::new(status, now, self.settings.disconnect_timeout_ms / 10);
                 self.members.entry(*replica).or_insert_with(fresh);
             }
             self.commit(assignment.in_sync_state(), effects);

@@ -44,7 +44,7 @@ impl std::fmt::Debug for BatchFilter {
 }
 
 impl BatchFilter {
-    /// Filters a batch. `judge` pushes one flag per record, in order: `true` retains the record.
+    /// Filters a batch. `select` pushes one flag per record, in order: `true` retains the record.
     /// It is called for each part of a batch that exceeds [`FILTER_LIMIT`].
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl BatchFilter {
     pub fn filter(
         &mut self,
         batch: RecordBatch<'_>,
-        mut judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        mut select: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
         self.kept.clear();
         self.stays.clear();
@@ -60,11 +60,11 @@ impl BatchFilter {
         self.kept_as = Compression::None;
         let mut records = match batch.records(&mut self.scratch, FILTER_LIMIT) {
             Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
-                return self.filter_parts(batch, judge);
+                return self.filter_parts(batch, select);
             }
             records => records?,
         };
-        judge(records.clone(), &mut self.stays)?;
+        select(records.clone(), &mut self.stays)?;
         let count = batch.header().record_count;
         assert!(
             self.stays.len() == count as usize,
@@ -129,10 +129,10 @@ impl BatchFilter {
     fn filter_parts(
         &mut self,
         batch: RecordBatch<'_>,
-        mut judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        mut evaluate: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
         self.scratch = Decompressor::new();
-        batch.visit_parts(&mut |records| judge(records, &mut self.stays))?;
+        batch.visit_parts(&mut |records| evaluate(records, &mut self.stays))?;
         self.kept_count = self.stays.iter().map(|it| u32::from(*it)).sum();
         let (kept, removed) = (
             self.kept_count,

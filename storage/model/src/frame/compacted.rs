@@ -16,16 +16,16 @@ pub struct FrameFilter {
 }
 
 impl FrameFilter {
-    /// Filters a frame. `judge` pushes one flag per record, in order: `true` retains the record.
+    /// Filters a frame. `select` pushes one flag per record, in order: `true` retains the record.
     ///
     /// # Errors
     /// Same as [`BatchFilter::filter`].
     pub fn filter(
         &mut self,
         frame: &Frame<'_>,
-        judge: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        select: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
-        self.batches.filter(frame.batch(), judge)
+        self.batches.filter(frame.batch(), select)
     }
 
     /// Appends the retained records of `frame` to `out` as a new frame. `frame` must be the most

@@ -140,29 +140,29 @@ mod tests {
 
     #[test]
     fn other_names_of_the_same_thing_are_translated() {
-        let said = |name, value| unknown(name, value);
+        let error_for = |name, value| unknown(name, value);
         assert_eq!(
-            said("log.retention.hours", "168"),
+            error_for("log.retention.hours", "168"),
             "the topic setting is retention.ms=604800000"
         );
         assert_eq!(
-            said("retention.hours", " 1 "),
+            error_for("retention.hours", " 1 "),
             "the topic setting is retention.ms=3600000"
         );
         assert_eq!(
-            said("log.retention.ms", "7 days"),
+            error_for("log.retention.ms", "7 days"),
             "the topic setting is retention.ms=604800000"
         );
         assert_eq!(
-            said("retention.days", "99999999999999999"),
+            error_for("retention.days", "99999999999999999"),
             "the topic setting is retention.ms"
         );
         assert_eq!(
-            said("message.max.bytes", "x"),
+            error_for("message.max.bytes", "x"),
             "the topic setting is max.message.bytes"
         );
         assert_eq!(
-            said("Retention.MS", "5"),
+            error_for("Retention.MS", "5"),
             "there is no such setting; it is spelled retention.ms"
         );
     }

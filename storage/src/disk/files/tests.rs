@@ -83,7 +83,7 @@ fn durable_files_are_direct_and_synchronous() {
 }
 
 #[test]
-fn a_probe_leaves_nothing_and_says_what_is_wrong() {
+fn a_probe_leaves_no_files_and_reports_errors() {
     run(async |dir| {
         probe(dir).await.unwrap();
         assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
@@ -139,7 +139,7 @@ fn opening_and_removing_one_path_at_once_does_no_harm() {
 }
 
 #[test]
-fn a_full_device_is_told_from_other_errors() {
+fn a_full_device_is_distinguished_from_other_errors() {
     run(async |dir| {
         let disk = FileDisk::buffered();
         let mode = OpenMode::Write(Durability::OnSync);

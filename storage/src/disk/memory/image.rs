@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_readable_of_a_failed_write_is_there_and_can_be_synced() {
+    fn the_readable_part_of_a_failed_write_remains_and_can_be_synced() {
         let mut image = Image::default();
         write(&mut image, 0, 1, true);
         let mut index = 0;

@@ -30,7 +30,7 @@ async fn workload(disk: MemoryDisk, confirmed: Rc<RefCell<u8>>) {
 }
 
 #[test]
-fn what_was_confirmed_survives_a_crash_at_every_point() {
+fn confirmed_writes_survive_a_crash_at_every_point() {
     let points = {
         let disk = MemoryDisk::new(1);
         run(1, workload(disk.clone(), Rc::default()));
@@ -171,7 +171,7 @@ fn overlapping_writes_are_refused() {
 }
 
 #[test]
-fn what_a_killed_process_wrote_is_readable_and_no_more_durable_than_before() {
+fn writes_of_a_killed_process_are_readable_but_no_more_durable() {
     let lost = (0..20).any(|seed| {
         let disk = MemoryDisk::new(seed);
         let writer = disk.clone();

@@ -21,7 +21,8 @@ use std::rc::Rc;
 const MIN_SEGMENT_LEN: u64 = 128 << 10;
 
 impl<D: Disk> Log<D> {
-    /// Prepares a [vouched](Log::vouch) log for a quick recovery. It accepts no appends afterwards.
+    /// Prepares a [confirmed](Log::confirm_last_write) log for a quick recovery. It accepts no
+    /// appends afterwards.
     ///
     /// # Errors
     /// [`DiskError`]; the next recovery then scans the active segment.
@@ -74,7 +75,7 @@ impl<D: Disk> Log<D> {
 impl<D: Disk> Recovery<'_, D> {
     /// Takes the active segment and the state at its end from the checkpoint, if that applies.
     pub(super) async fn resume_checkpoint(&mut self) -> Result<Option<ReplayState>, DiskError> {
-        let is_changing = self.mending.is_some() || self.start.truncate_to.is_some();
+        let is_changing = self.repair_plan.is_some() || self.start.truncate_to.is_some();
         let active = self.segments.iter().position(|it| !it.is_sealed());
         let Some(n) = active.filter(|n| n + 1 == self.segments.len()) else {
             return Ok(None);

@@ -214,8 +214,8 @@ impl<D: Disk> Log<D> {
         shared.storage.switch(Rc::clone(target), Rc::ptr_eq);
         shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
         let mut state = shared.state.borrow_mut();
-        let (life, in_log) = (state.life, state.appender.in_log());
-        state.mark = target.journal().map(|it| it.opened(id, life, in_log));
+        let (generation, in_log) = (state.generation, state.appender.in_log());
+        state.mark = target.journal().map(|it| it.opened(id, generation, in_log));
         state.space = Space::of_file(copy.last_len());
     }
 }

@@ -23,9 +23,9 @@ impl<D: Disk> State<D> {
         let len = sent.frame_len();
         self.admit(len)?;
         if self.is_roll_due(len) {
-            let judged = self.judge(len, sent, terms);
+            let result = self.validate(len, sent, terms);
             self.appender.unstage();
-            if let Some(known) = judged? {
+            if let Some(known) = result? {
                 return Ok(known);
             }
             self.close_segment();
@@ -41,7 +41,7 @@ impl<D: Disk> State<D> {
     /// Checks whether the log can currently accept a frame of this length.
     pub(in crate::log) fn admit(&self, len: usize) -> Result<(), AppendError> {
         match &self.latch {
-            Some(Latch::Full) if self.told >= self.probe_at => {}
+            Some(Latch::Full) if self.last_now >= self.probe_at => {}
             Some(latch) => return Err(latch.clone().into()),
             None => {}
         }
@@ -65,7 +65,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.
-    fn judge(
+    fn validate(
         &mut self,
         len: usize,
         sent: ProducerInput<'_>,
@@ -228,7 +228,7 @@ impl<D: Disk> State<D> {
             .expect("a missing entry was just pushed");
         if let Some(at) = placed.write_at {
             segment.add_write(at);
-            self.buffered_since = self.told;
+            self.buffered_since = self.last_now;
         }
         segment.add_frame(placed.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
@@ -237,7 +237,7 @@ impl<D: Disk> State<D> {
         }
         self.producer_share.set(self.producers.len());
         self.in_use_since = Some(self.clock);
-        self.unsynced_since.get_or_insert(self.told);
+        self.unsynced_since.get_or_insert(self.last_now);
         if self.caches_little() {
             self.appender.expose();
         }

@@ -56,7 +56,7 @@ impl Writer {
         if log_start > self.draft.log_start {
             match log_start < self.draft.tiered_end {
                 true => self.remove_below(log_start),
-                false => self.begin_anew(log_start),
+                false => self.restart_at(log_start),
             }
         }
         while let Some(page) = self.draft.entries.first().copied().filter(Entry::is_page)
@@ -77,7 +77,7 @@ impl Writer {
 
     /// Moves all objects to the trash. The next object starts at `log_start`, or at the draft's log
     /// start offset if that is higher.
-    pub fn begin_anew(&mut self, log_start: Offset) {
+    pub fn restart_at(&mut self, log_start: Offset) {
         let draft = self.edit();
         draft
             .trash

@@ -66,9 +66,9 @@ impl Leader {
             Err(error) => return error,
         };
         loop {
-            let patience = self.rng.usize(1..40);
+            let max_steps = self.rng.usize(1..40);
             let cancel = async {
-                for _ in 0..patience {
+                for _ in 0..max_steps {
                     yield_now().await;
                 }
                 Ok(())

@@ -163,7 +163,7 @@ fn retention_selects_whole_objects_inside_pages() {
 #[test]
 fn trash_stays_for_its_grace_period() {
     let (bucket, mut writer) = filled(120);
-    writer.begin_anew(Offset(100));
+    writer.restart_at(Offset(100));
     block_on(writer.commit(&bucket, NOW)).unwrap();
     let next = leader(&bucket, 2);
     assert_eq!(
@@ -203,7 +203,7 @@ fn a_damaged_page_stops_the_sweep_but_not_expiry() {
 #[test]
 fn only_a_later_generation_takes_a_partition_over() {
     let (bucket, mut old) = filled(4);
-    let stranger = Owner {
+    let foreign = Owner {
         founding: [9; 16],
         generation: 1,
     };
@@ -211,14 +211,14 @@ fn only_a_later_generation_takes_a_partition_over() {
         refusal(
             &bucket,
             Claim {
-                owner: stranger,
+                owner: foreign,
                 ..claim(9)
             }
         ),
         TierError::ForeignOwner(owner(1))
     );
     block_on(take_over(&bucket, authority(2))).unwrap();
-    old.begin_anew(Offset(4));
+    old.restart_at(Offset(4));
     assert_eq!(
         block_on(old.commit(&bucket, NOW)),
         Err(TierError::Superseded)

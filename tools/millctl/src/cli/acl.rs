@@ -183,31 +183,31 @@ async fn explain(
     }
 
     let what = format!("{} {}", spelled(operation), resource);
-    let ask = AccessAsk::Explain {
+    let request = AccessAsk::Explain {
         principal: principal(user),
         address,
         operation: operation.number(),
         resource: resource.kind.number(),
         name: resource.name,
     };
-    let explained = client.explain_access(ask).await;
+    let explained = client.explain_access(request).await;
     let explained = explained.map_err(|error| failure(&error))?;
-    let told = Explanation {
+    let explanation = Explanation {
         allowed: explained.is_allowed,
         rules_hold: explained.rules_hold,
         reason: reason(&explained),
         commands: commands(&explained),
     };
-    output.result(&told, |told| {
-        let may = if told.allowed { "may" } else { "may not" };
-        let mut text = format!("{user} {may} {what}: {}\n", told.reason);
-        for command in &told.commands {
+    output.result(&explanation, |explanation| {
+        let may = if explanation.allowed { "may" } else { "may not" };
+        let mut text = format!("{user} {may} {what}: {}\n", explanation.reason);
+        for command in &explanation.commands {
             text += &format!("to change this, run: {command}\n");
         }
         if explained.decided_by == DecidedBy::NoRuleAllows {
             text += "allow.everyone.if.no.acl.found does not apply, because the resource or `*` has ACLs\n";
         }
-        if !told.rules_hold {
+        if !explanation.rules_hold {
             text += "ACLs are not enforced on this broker; see docs/security.md\n";
         }
         text

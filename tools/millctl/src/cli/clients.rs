@@ -26,8 +26,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let format = if output.is_json() { "json" } else { "text" };
     let path = format!("/clients?format={format}&limit={}", clients.limit);
-    let told = client.observe(path).await;
-    let mut text = told.map_err(|error| failure(&error))?;
+    let body = client.observe(path).await;
+    let mut text = body.map_err(|error| failure(&error))?;
     if !text.ends_with('\n') {
         text.push('\n');
     }

@@ -120,7 +120,7 @@ impl BrokerOptions {
         let pins = self.pins();
         let client = Client::connect_to(&self.broker, options).await;
         let client = client.map_err(|error| self.not_connected(&error))?;
-        pins.tell_changes();
+        pins.report_changes();
         Ok(client)
     }
 
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn who_named_an_address_that_does_not_answer_is_told() {
+    fn an_unresponsive_address_is_reported() {
         let error = |port| ClientError::Connect {
             broker: SocketAddr::from(([127, 0, 0, 1], port)),
             reason: "no process listens at this port".into(),
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn who_names_the_port_of_another_protocol_is_told() {
+    fn a_port_of_another_protocol_is_reported() {
         let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let broker = other.local_addr().expect("it is bound");
         let options = options(&["--broker", "x"]);
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn another_millctl_is_told_the_same() {
+    fn another_millctl_gets_the_same_options() {
         let fingerprint = "0f".repeat(32);
         let options = options(&["--timeout", "2m", "--fingerprint", &fingerprint]);
         let arguments = ["--timeout", "120", "--fingerprint", &fingerprint];

@@ -38,8 +38,8 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), Failure> {
     let format = if output.is_json() { "json" } else { "text" };
-    let told = client.observe(connections.path(format)).await;
-    let mut text = told.map_err(|error| failure(&error))?;
+    let body = client.observe(connections.path(format)).await;
+    let mut text = body.map_err(|error| failure(&error))?;
     if !text.ends_with('\n') {
         text.push('\n');
     }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_has_what_was_asked_for() {
+    fn the_path_has_the_requested_parameters() {
         let mut connections = Connections {
             shard: None,
             limit: 5,

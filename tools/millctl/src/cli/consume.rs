@@ -414,7 +414,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_tells_null_from_empty_and_keeps_every_byte() {
+    fn json_distinguishes_null_from_empty_and_keeps_every_byte() {
         let text = |value| json(&JsonValue::of(value));
         assert_eq!(text(None), r#"{"value":null}"#);
         assert_eq!(text(Some(b"")), r#"{"value":""}"#);
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ready_is_not_waited_for() {
+    fn unready_items_are_not_awaited() {
         assert_eq!(poll_once(async { 1 }), Some(1));
         assert_eq!(poll_once(std::future::pending::<u8>()), None);
     }

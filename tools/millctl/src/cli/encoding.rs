@@ -380,7 +380,7 @@ mod tests {
     ];
 
     #[test]
-    fn what_is_marked_is_read_so() {
+    fn a_byte_order_mark_selects_the_encoding() {
         for text in TEXTS {
             let marked = format!("\u{feff}{text}");
             let plain = (text.as_bytes().to_vec(), None);
@@ -402,11 +402,15 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_without_a_mark_is_told_and_not_guessed() {
+    fn utf_16_without_a_mark_is_reported_not_guessed() {
         for text in TEXTS {
             for order in [Order::Little, Order::Big] {
-                let told = (Vec::new(), Some(EncodingError::Unmarked(order)));
-                assert_eq!(read(&utf16(text, order), Encoding::Auto), told, "{text}");
+                let expected = (Vec::new(), Some(EncodingError::Unmarked(order)));
+                assert_eq!(
+                    read(&utf16(text, order), Encoding::Auto),
+                    expected,
+                    "{text}"
+                );
             }
         }
     }
@@ -446,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_comes_after_the_text_before_it() {
+    fn a_decoding_error_follows_the_preceding_text() {
         let half = Some(EncodingError::Half);
         assert_eq!(
             read(b"\xff\xfea\0\n\0b", Encoding::Auto),

@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_has_what_was_asked_for() {
+    fn the_path_has_the_requested_parameters() {
         let hist = Hist {
             stage: Some("device".to_owned()),
             shard: Some(1),

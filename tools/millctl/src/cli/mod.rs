@@ -240,7 +240,7 @@ async fn run_online(
     let pins = broker.pins();
     let outcome = run_command(&client, command, output).await;
     client.close().await;
-    pins.tell_changes();
+    pins.report_changes();
     outcome
 }
 
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_the_whole_command_stand_anywhere() {
+    fn global_options_are_accepted_anywhere() {
         let parsed = Millctl::try_parse_from([
             "millctl",
             "topic",
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_a_command_may_stand_before_it() {
+    fn options_of_a_command_may_precede_it() {
         let read = |line: &str| {
             let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             parse(&arguments)
@@ -337,7 +337,7 @@ mod tests {
     /// A subcommand argument with the same name as a global option shadows it, which shows only
     /// during parsing.
     #[test]
-    fn commands_about_a_broker_stand_beside_the_option_of_that_name() {
+    fn broker_commands_coexist_with_the_broker_option() {
         for command in [
             "decommission 4 --no-wait",
             "recommission 4",
@@ -380,11 +380,11 @@ mod tests {
             alter_topic, create_topic, delete_group, delete_topic, describe_topic, produce,
             reset_group,
         };
-        let strange = [
+        let unusual = [
             "orders", "a b", "it's", "$HOME", "`date`", "a\"b", "--json", "-x", "-a b", "\u{202e}",
             "a;b|c", "*",
         ];
-        for name in strange {
+        for name in unusual {
             let value = |value: &str| Some(value.to_owned());
             let set = ("cleanup.policy".to_owned(), name.to_owned());
             let changes = [("a.b".to_owned(), value(name)), ("c".to_owned(), None)];
@@ -423,14 +423,17 @@ mod tests {
                 let arguments = [vec!["millctl".into()], words(&line)].concat();
                 let read = parse(&arguments);
                 let read = read.unwrap_or_else(|error| panic!("{command}: {error}"));
-                let told = format!("{read:?}");
-                assert!(told.contains(&format!("{name:?}")), "{command}: {told}");
+                let description = format!("{read:?}");
+                assert!(
+                    description.contains(&format!("{name:?}")),
+                    "{command}: {description}"
+                );
             }
         }
     }
 
     #[test]
-    fn what_contradicts_itself_is_a_usage_error() {
+    fn conflicting_options_are_a_usage_error() {
         let lines = [
             "millctl",
             "millctl topic create",

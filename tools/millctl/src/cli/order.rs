@@ -40,7 +40,7 @@ mod tests {
     use crate::cli::Millctl;
 
     #[test]
-    fn options_stand_behind_the_whole_command() {
+    fn options_are_moved_after_the_full_command() {
         let ordered = |line: &str| {
             let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             let ordered = options_last(&Millctl::command(), &arguments)?;

@@ -19,8 +19,8 @@ pub(super) async fn hint(client: &Client, is_empty: bool) {
         }
         return;
     }
-    let asked = client.observe(FOR_ALL_SEERS).await;
-    if let Err(ClientError::Broker { code, .. } | ClientError::Refused { code, .. }) = asked
+    let response = client.observe(FOR_ALL_SEERS).await;
+    if let Err(ClientError::Broker { code, .. } | ClientError::Refused { code, .. }) = response
         && is_about_rights(code)
     {
         note(

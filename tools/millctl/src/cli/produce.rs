@@ -37,7 +37,7 @@ use super::topic;
 const MAX_DELIVERIES: usize = 256 << 10;
 
 /// Time that errors must persist before a warning is printed: several times a leader election.
-const TROUBLE_WARNING_DELAY: Duration = Duration::from_secs(3);
+const RETRY_WARNING_DELAY: Duration = Duration::from_secs(3);
 
 /// An error after this long without errors starts a new episode.
 const EPISODE_GAP: Duration = Duration::from_secs(5);
@@ -150,13 +150,13 @@ pub(super) async fn run(
         .map_err(|error| failure(&error))?;
     let started = Instant::now();
     let mut sending = RecordSender::new(&produce, producer);
-    let telling = tokio::spawn(tell_troubles(
+    let task = tokio::spawn(warn_about_retries(
         sending.producer.troubles(),
         sending.progress.clone(),
         produce.delivery_timeout,
     ));
     let outcome = sending.send_all(topic.max_message_bytes as usize).await;
-    telling.abort();
+    task.abort();
     sending.progress.finish_and_clear();
     if let Some(warning) = sending.text.blank_warning() {
         note(&format!("warning: {warning}"));
@@ -371,14 +371,18 @@ async fn next_delivered(deliveries: &mut VecDeque<InFlightRecord>) -> Delivered 
 /// Warns about errors that are being retried, because records fail only after the delivery timeout.
 /// A storage error is reported immediately. Other errors are reported after a delay because most,
 /// such as a leader change, resolve quickly.
-async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: Duration) {
+async fn warn_about_retries(
+    mut retried_errors: Troubles,
+    progress: ProgressBar,
+    timeout: Duration,
+) {
     let mut episode = ErrorBurst::default();
     loop {
-        let trouble = troubles.next().await;
-        if !episode.is_to_tell(trouble.code(), Instant::now()) {
+        let error = retried_errors.next().await;
+        if !episode.should_report(error.code(), Instant::now()) {
             continue;
         }
-        let line = format!("warning: {trouble}. Trying again for up to {timeout:?}");
+        let line = format!("warning: {error}. Trying again for up to {timeout:?}");
         progress.suspend(|| note(&line));
     }
 }
@@ -388,19 +392,19 @@ async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: D
 struct ErrorBurst {
     since: Option<Instant>,
     last: Option<Instant>,
-    told: Option<ErrorCode>,
+    reported: Option<ErrorCode>,
 }
 
 impl ErrorBurst {
-    fn is_to_tell(&mut self, code: ErrorCode, now: Instant) -> bool {
+    fn should_report(&mut self, code: ErrorCode, now: Instant) -> bool {
         if self.last.is_none_or(|last| now - last > EPISODE_GAP) {
             *self = Self::default();
         }
         self.last = Some(now);
-        let lasts = now - *self.since.get_or_insert(now) >= TROUBLE_WARNING_DELAY;
-        let is_new = self.told != Some(code);
+        let lasts = now - *self.since.get_or_insert(now) >= RETRY_WARNING_DELAY;
+        let is_new = self.reported != Some(code);
         if is_new && (lasts || code == ErrorCode::KafkaStorageError) {
-            self.told = Some(code);
+            self.reported = Some(code);
             return true;
         }
         false
@@ -474,7 +478,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acks_and_headers_are_written_as_kafkas_tools_write_them() {
+    fn acks_and_headers_are_written_as_kafka_tools_write_them() {
         assert_eq!(parse_acks("0"), Ok(Acks::None));
         assert_eq!(parse_acks("1"), Ok(Acks::Leader));
         assert_eq!(parse_acks("all"), Ok(Acks::All));
@@ -485,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_says_something_of_little_and_of_much() {
+    fn a_report_covers_small_and_large_amounts() {
         let report = |records, bytes: u64, seconds| {
             let mb_per_second = bytes as f64 / 1e6 / seconds;
             let report = Report {
@@ -505,15 +509,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_disk_and_what_lasts_is_told_once() {
+    fn only_a_full_disk_and_persistent_errors_are_reported_once() {
         let start = Instant::now();
         let mut episode = ErrorBurst::default();
-        let mut told =
-            |code, seconds| episode.is_to_tell(code, start + Duration::from_secs(seconds));
+        let mut should_report =
+            |code, seconds| episode.should_report(code, start + Duration::from_secs(seconds));
         let (away, full) = (ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError);
-        assert!(!told(away, 0) && !told(away, 1) && told(away, 3) && !told(away, 4));
-        assert!(told(full, 5) && !told(full, 6));
-        assert!(!told(away, 20) && told(full, 20));
+        assert!(
+            !should_report(away, 0)
+                && !should_report(away, 1)
+                && should_report(away, 3)
+                && !should_report(away, 4)
+        );
+        assert!(should_report(full, 5) && !should_report(full, 6));
+        assert!(!should_report(away, 20) && should_report(full, 20));
     }
 
     #[test]

@@ -88,9 +88,9 @@ pub(super) async fn run(
     let version = format!("millctl {}\n", env!("CARGO_PKG_VERSION"));
     match broker.connect().await {
         Ok(client) => {
-            let told = of_cluster(&client, broker, &mut parts).await;
+            let result = of_cluster(&client, broker, &mut parts).await;
             client.close().await;
-            let (versions, targets) = told;
+            let (versions, targets) = result;
             parts.add("version.txt", Ok((version + &versions).into_bytes()));
             for target in &targets {
                 of_broker(target, broker, &mut parts).await;
@@ -236,10 +236,10 @@ async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, Stri
     // A partition without a leader must not use up the time of the others.
     let client = client.with_retry_timeout(std::time::Duration::ZERO);
     let mut rest = String::new();
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     for topic in &metadata.topics {
         for partition in 0..topic.partitions() {
-            if begun.elapsed() > SIZES_TIME {
+            if started_at.elapsed() > SIZES_TIME {
                 "The remaining partitions were skipped because of the time limit.\n"
                     .clone_into(&mut rest);
                 break;

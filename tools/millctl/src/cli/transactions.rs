@@ -223,7 +223,7 @@ async fn run_hanging(
         if held.is_empty() {
             return "no open transaction is blocking consumers".to_owned();
         }
-        said(held, now_ms())
+        format_held_back(held, now_ms())
     })
 }
 
@@ -233,20 +233,20 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
     let found = found.map_err(|error| failure(&error))?;
     let mut entries = Vec::new();
     for broker in found.brokers.iter().filter(|broker| broker.serves) {
-        let telling = client.observe_at(broker.id, "/held-back?format=json&limit=10000");
+        let pending = client.observe_at(broker.id, "/held-back?format=json&limit=10000");
         let late = |_| {
             Err(ClientError::TimedOut {
                 what: "the request",
                 after: ANSWER_TIMEOUT,
             })
         };
-        let told = tokio::time::timeout(ANSWER_TIMEOUT, telling).await;
-        let told = told.unwrap_or_else(late).map_err(|error| {
+        let response = tokio::time::timeout(ANSWER_TIMEOUT, pending).await;
+        let response = response.unwrap_or_else(late).map_err(|error| {
             let Failure { exit, message } = failure(&error);
             let message = format!("broker {} returned an error: {message}", broker.id);
             Failure::new(exit, message)
         })?;
-        let document: HeldBackDocument = serde_json::from_str(&told).map_err(|error| {
+        let document: HeldBackDocument = serde_json::from_str(&response).map_err(|error| {
             let message = format!("cannot parse the response of broker {}: {error}", broker.id);
             Failure::new(Exit::Other, message)
         })?;
@@ -267,7 +267,7 @@ fn holder(listed: &[TransactionInfo], entry: &HeldBackEntry) -> Option<String> {
     Some(found.id.clone())
 }
 
-fn said(held: &[BlockedPartition], now: i64) -> String {
+fn format_held_back(held: &[BlockedPartition], now: i64) -> String {
     let heading = [
         "TOPIC",
         "PARTITION",
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_no_coordinator_knows_is_told_with_its_way_out() {
+    fn a_transaction_unknown_to_coordinators_is_reported_with_a_remedy() {
         let entry = |partition| HeldBackEntry {
             topic: "t".into(),
             partition,
@@ -390,13 +390,13 @@ mod tests {
         });
         assert_eq!(held[0].transactional_id.as_deref(), Some("id"));
         assert_eq!(held[1].transactional_id, None);
-        let said = said(&held, 65_000);
-        assert!(said.contains("1m05s"), "{said}");
-        assert_eq!(said.matches("--start-offset 5").count(), 1, "{said}");
+        let message = format_held_back(&held, 65_000);
+        assert!(message.contains("1m05s"), "{message}");
+        assert_eq!(message.matches("--start-offset 5").count(), 1, "{message}");
     }
 
     #[test]
-    fn what_has_ended_is_not_open() {
+    fn an_ended_transaction_is_not_open() {
         let mut info = info("id", 7, 0);
         assert_eq!(TransactionRow::of(info.clone()).started_ms, Some(1_000));
         info.state = "CompleteCommit".into();

@@ -105,7 +105,7 @@ impl Pins {
 
     /// Reports brokers whose certificates changed since the snapshot. These are the user's own
     /// local brokers, because the client rejects any other change.
-    pub(super) fn tell_changes(&self) {
+    pub(super) fn report_changes(&self) {
         for now in read(self.file.as_ref()) {
             let is_changed = |before: &KnownBroker| {
                 before.broker == now.broker && before.fingerprint != now.fingerprint

@@ -17,7 +17,7 @@ use millrace_security::Secret;
 use millrace_security::credentials::{
     DEFAULT_ITERATIONS, RESET_FILE, SALT_LEN, for_every_mechanism,
 };
-use millrace_security::native::told_passwords;
+use millrace_security::native::passwords_to_wire;
 use serde::Serialize;
 
 use super::connect::failure;
@@ -106,7 +106,7 @@ pub(super) async fn run(
             let is_first = client.users().await.is_ok_and(|users| users.is_empty());
             let created = client.create_user(&name, new.stored()?, admin).await;
             new.hand_out(created, output)?;
-            tell_consequences(client, &name, is_first).await;
+            print_consequences(client, &name, is_first).await;
             Ok(())
         }
         UserCommand::List => list(client, output).await,
@@ -121,8 +121,8 @@ pub(super) async fn run(
 }
 
 /// Prints a note if the new user makes logins required, or if logins are not enforced.
-async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
-    let ask = AccessAsk::Explain {
+async fn print_consequences(client: &Client, name: &str, is_first: bool) {
+    let request = AccessAsk::Explain {
         principal: format!("User:{name}"),
         address: None,
         operation: Operation::Describe.number(),
@@ -130,7 +130,7 @@ async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
         name: Acl::CLUSTER.to_owned(),
     };
     // The note is optional; the user has been created even if this request fails.
-    match client.explain_access(ask).await {
+    match client.explain_access(request).await {
         Ok(explained) if !explained.rules_hold => {
             note("ACLs are not enforced on this broker, so every admitted client has full access");
         }
@@ -316,7 +316,7 @@ impl<'a> NewPassword<'a> {
         let rounds =
             NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
         let changes = for_every_mechanism(&self.password, [one, other], rounds);
-        Ok(told_passwords(changes))
+        Ok(passwords_to_wire(changes))
     }
 
     /// Returns the `name:password` line.
@@ -335,7 +335,7 @@ impl<'a> NewPassword<'a> {
         }
 
         let line = self.line();
-        let is_told = self.is_drawn && self.file.is_none();
+        let is_printed = self.is_drawn && self.file.is_none();
         if let Some((path, mut file)) = self.file {
             if let Err(error) = done {
                 // Remove the empty file.
@@ -351,12 +351,12 @@ impl<'a> NewPassword<'a> {
             done.map_err(|error| failure(&error))?;
         }
         let password = str::from_utf8(self.password.expose()).ok();
-        let told = PasswordReport {
+        let report = PasswordReport {
             user: self.name,
-            password: password.filter(|_| is_told),
+            password: password.filter(|_| is_printed),
         };
-        output.result(&told, |told| {
-            told.password.map_or_else(String::new, str::to_owned)
+        output.result(&report, |report| {
+            report.password.map_or_else(String::new, str::to_owned)
         })
     }
 }

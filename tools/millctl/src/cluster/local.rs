@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_making_is_begun_again() {
+    fn an_interrupted_setup_is_restarted() {
         let dir = tempfile::tempdir().unwrap();
         let one = NonZeroU32::new(1);
         let made = LocalCluster::open_or_make(dir.path(), one, &[], Ports::Free).unwrap();

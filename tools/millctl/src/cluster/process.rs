@@ -146,7 +146,7 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The signal cannot be sent.
-    pub fn ask_to_stop(&mut self) -> io::Result<()> {
+    pub fn request_stop(&mut self) -> io::Result<()> {
         match self.ended()? {
             Some(_) => Ok(()),
             None => terminate(self.child.id()),
@@ -223,8 +223,8 @@ pub async fn gone(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
 /// # Errors
 /// The signal cannot be sent.
 pub fn terminate(pid: u32) -> io::Result<()> {
-    let asked = Command::new("kill").arg(pid.to_string()).status()?;
-    match asked.success() {
+    let kill_status = Command::new("kill").arg(pid.to_string()).status()?;
+    match kill_status.success() {
         true => Ok(()),
         false => Err(io::Error::other(format!(
             "process {pid} cannot be signalled"

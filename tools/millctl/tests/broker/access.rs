@@ -73,10 +73,10 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     broker.fails(3, &produce, b"x\n");
     // A list contains only what the user may see, and notes this.
     let listed = broker.run(&[&["topic", "list"], &as_alice[..]].concat(), b"");
-    let told = text(listed.stderr);
+    let stderr = text(listed.stderr);
     assert!(
-        listed.status.success() && told.contains("none that this user may see"),
-        "{told}"
+        listed.status.success() && stderr.contains("none that this user may see"),
+        "{stderr}"
     );
     let users = as_admin(&["user", "list"]);
     assert!(users.contains("SCRAM-SHA-256, SCRAM-SHA-512"), "{users}");

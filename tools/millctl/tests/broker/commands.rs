@@ -137,8 +137,8 @@ fn text_is_sent_as_it_is_meant() {
     );
     let legacy = broker.run(&["produce", "t"], b"a\nGr\xf6\xdfe\n");
     assert!(legacy.status.success());
-    let said = text(legacy.stderr);
-    assert!(said.contains("line 2 is not valid UTF-8"), "{said}");
+    let stderr = text(legacy.stderr);
+    assert!(stderr.contains("line 2 is not valid UTF-8"), "{stderr}");
 
     let unmarked = broker.fails(1, &keyed, &utf16[2..]);
     assert!(
@@ -156,7 +156,7 @@ fn text_is_sent_as_it_is_meant() {
 }
 
 #[test]
-fn what_is_not_acknowledged_is_sent_all_the_same() {
+fn records_without_acks_are_still_sent() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     for value in 0..10 {
@@ -177,7 +177,7 @@ fn what_is_not_acknowledged_is_sent_all_the_same() {
 
 /// The commands that a new user runs first.
 #[test]
-fn a_broker_of_ones_own_may_be_set_up_anew() {
+fn a_local_broker_may_be_recreated() {
     let mut broker = TestBroker::start();
     let first = json(&broker.ok(&["topic", "list", "--json"], b""));
     let pinned = json(&broker.ok(&["trust", "list", "--json"], b""));
@@ -185,12 +185,12 @@ fn a_broker_of_ones_own_may_be_set_up_anew() {
     std::fs::remove_dir_all(broker.data_dir()).unwrap();
     broker.start_again();
     let output = broker.run(&["topic", "list", "--json"], b"");
-    let said = text(output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = text(output.stderr);
+    assert!(output.status.success(), "{stderr}");
     assert_eq!(json(&output.stdout), first);
     assert!(
-        said.lines().count() == 1 && said.contains("new certificate"),
-        "{said}"
+        stderr.lines().count() == 1 && stderr.contains("new certificate"),
+        "{stderr}"
     );
     assert!(broker.run(&["topic", "list"], b"").stderr.is_empty());
     let now = json(&broker.ok(&["trust", "list", "--json"], b""));
@@ -207,7 +207,7 @@ fn a_broker_of_ones_own_may_be_set_up_anew() {
 }
 
 #[test]
-fn what_support_asks_for_is_in_one_archive() {
+fn support_data_is_collected_in_one_archive() {
     let mut broker = TestBroker::start();
     broker.ok(&["topic", "create", "orders"], b"");
     broker.ok(&["produce", "orders"], b"a record of a customer\n");
@@ -287,7 +287,7 @@ fn keys_headers_partitions_and_formats() {
 }
 
 #[test]
-fn consuming_starts_and_stops_where_it_is_told() {
+fn consuming_starts_and_stops_at_the_given_positions() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     broker.ok(&["produce", "t"], b"a\nb\nc\n");
@@ -418,7 +418,7 @@ fn a_line_that_is_too_long_is_named_and_those_before_it_are_kept() {
 }
 
 #[test]
-fn nobody_answering_and_another_certificate_are_connection_errors() {
+fn no_response_and_a_changed_certificate_are_connection_errors() {
     let mut broker = TestBroker::start();
     broker.ok(&["topic", "list"], b"");
     let wrong = "00".repeat(32);
@@ -429,13 +429,13 @@ fn nobody_answering_and_another_certificate_are_connection_errors() {
         b"",
     );
     assert_eq!(json(error.as_bytes())["exit_code"], 4);
-    let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let unused = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let several = format!(
         "{},{}",
-        nobody.local_addr().unwrap(),
+        unused.local_addr().unwrap(),
         broker.options().broker
     );
-    drop(nobody);
+    drop(unused);
     broker.ok(&["topic", "list", "--broker", &several], b"");
     broker.fails(2, &["topic", "list", "--broker", ""], b"");
     broker.stop();

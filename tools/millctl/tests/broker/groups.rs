@@ -35,12 +35,12 @@ fn text(bytes: Vec<u8>) -> String {
 
 /// Retries `attempt` until it returns a value.
 fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         if let Some(done) = attempt() {
             return done;
         }
-        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
+        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -265,7 +265,7 @@ impl Following {
 }
 
 #[test]
-fn instances_share_the_partitions_and_nobody_resets_a_group_that_reads() {
+fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
     let broker = TestBroker::start_with(&SETTINGS);
     broker.ok(&["topic", "create", "t", "--partitions", "4"], b"");
     let mut first = Following::start(&broker, &["--commit-interval", "50"]);
@@ -389,16 +389,16 @@ async fn produce(broker: &TestBroker, records: u32) {
 }
 
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
+        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 async fn share(broker: &TestBroker, sizes: &[usize]) {
     let client = Client::connect(broker.options()).await.unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         let group = client.describe_group("g").await.unwrap();
         let partitions = |of: &millrace_wire::TopicPartitions| of.partitions.len();
@@ -412,7 +412,7 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
             return client.close().await;
         }
         assert!(
-            begun.elapsed() < TIMEOUT,
+            started_at.elapsed() < TIMEOUT,
             "{sizes:?} never comes, only {group:?}"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -422,7 +422,7 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
 /// Members leave, crash and join, and the broker is killed. Every record is consumed, and committed
 /// records are not consumed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_record_is_seen_whoever_goes() {
+async fn every_record_is_seen_when_any_member_leaves() {
     let mut broker = tokio::task::block_in_place(|| TestBroker::start_with(&SETTINGS));
     let client = Client::connect(broker.options()).await.unwrap();
     client

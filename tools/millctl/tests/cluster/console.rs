@@ -18,9 +18,9 @@ fn get(cluster: &Cluster, broker: usize, path: &str) -> Value {
     answer
 }
 
-fn change(cluster: &Cluster, broker: usize, asked: &str, body: &Value) -> Value {
-    let (status, answer) = cluster.api(broker, asked, body);
-    assert_eq!(status, 200, "{asked} by broker {broker}: {answer}");
+fn change(cluster: &Cluster, broker: usize, request: &str, body: &Value) -> Value {
+    let (status, answer) = cluster.api(broker, request, body);
+    assert_eq!(status, 200, "{request} by broker {broker}: {answer}");
     answer
 }
 
@@ -38,8 +38,8 @@ fn filled() -> Cluster {
     change(&cluster, 1, "POST topics", &topic);
     for broker in 1..=3 {
         eventually("the topic is known", || {
-            let asked = cluster.api(broker, "GET topics/orders", &Value::Null);
-            (asked.0 == 200).then_some(())
+            let response = cluster.api(broker, "GET topics/orders", &Value::Null);
+            (response.0 == 200).then_some(())
         });
     }
     let partitions = get(&cluster, 1, "topics/orders/partitions");
@@ -105,10 +105,10 @@ fn every_broker_shows_the_whole_cluster() {
             assert_eq!(&group["offsets"][0]["verdict"], verdicts[0], "{group}");
         }
 
-        let told = get(&cluster, broker, "cluster");
-        let versions = all(&told, "brokers", "version");
-        assert!(versions.iter().all(|it| it.is_string()), "{told}");
-        assert_eq!(told["missing"], Value::Null, "{told}");
+        let response = get(&cluster, broker, "cluster");
+        let versions = all(&response, "brokers", "version");
+        assert!(versions.iter().all(|it| it.is_string()), "{response}");
+        assert_eq!(response["missing"], Value::Null, "{response}");
         let cores = get(&cluster, broker, "cores");
         let brokers: BTreeSet<String> = all(&cores, "shards", "broker")
             .iter()
@@ -149,18 +149,18 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
 }
 
 #[test]
-fn a_broker_that_says_nothing_is_named_and_holds_nobody_up() {
+fn a_silent_broker_is_named_and_does_not_block_responses() {
     let cluster = filled();
     cluster.signal(3, "-STOP");
-    let told = eventually("the third broker is missed", || {
-        let told = get(&cluster, 1, "cluster");
-        (told["brokers"][2]["answers"] == false).then_some(told)
+    let response = eventually("the third broker is missed", || {
+        let response = get(&cluster, 1, "cluster");
+        (response["brokers"][2]["answers"] == false).then_some(response)
     });
     assert!(
-        told["troubles"]
+        response["troubles"]
             .to_string()
             .contains("Broker 3 is unavailable"),
-        "{told}"
+        "{response}"
     );
     let records = get(&cluster, 1, "topics/orders/records");
     assert_eq!(all(&records, "records", "value").len(), 4, "{records}");

@@ -69,9 +69,9 @@ impl TestCluster {
 
     /// Returns whether the cluster is healthy, and the output of `cluster health`.
     fn health(&self) -> (bool, String) {
-        let told = self.millctl(&["cluster", "health"]).output().unwrap();
-        let text = String::from_utf8(told.stdout).unwrap();
-        (told.status.success(), text)
+        let output = self.millctl(&["cluster", "health"]).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        (output.status.success(), text)
     }
 
     fn until_health(&self, what: &str, holds: impl Fn(bool, &str) -> bool) {
@@ -111,7 +111,7 @@ impl TestCluster {
     }
 
     /// Starts a broker with another broker's settings and these overrides.
-    fn stranger(&self, like: u32, over: &[(&str, &str)]) -> Stranger {
+    fn extra_broker(&self, like: u32, over: &[(&str, &str)]) -> ExtraBroker {
         let config = self.place().join(format!("broker-{like}/millrace.toml"));
         let log = self.dir.path().join("stranger.log");
         let elsewhere = self.dir.path().join("elsewhere");
@@ -134,16 +134,16 @@ impl TestCluster {
             .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Stranger { child, log }
+        ExtraBroker { child, log }
     }
 
     /// Starts a stopped broker of the cluster.
-    fn start(&self, broker: u32) -> Stranger {
+    fn start(&self, broker: u32) -> ExtraBroker {
         self.start_with(broker, &[])
     }
 
     /// Starts a stopped broker in its own directory, with additional flags.
-    fn start_with(&self, broker: u32, flags: &[&str]) -> Stranger {
+    fn start_with(&self, broker: u32, flags: &[&str]) -> ExtraBroker {
         let place = self.place().join(format!("broker-{broker}"));
         let log = place.join("again.log");
         let child = Command::new(support::broker_bin())
@@ -157,7 +157,7 @@ impl TestCluster {
             .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Stranger { child, log }
+        ExtraBroker { child, log }
     }
 
     fn kill(&self, broker: usize) {
@@ -172,13 +172,13 @@ impl Drop for TestCluster {
 }
 
 /// A separate broker process that stops when the test ends.
-struct Stranger {
+struct ExtraBroker {
     child: Child,
     log: PathBuf,
 }
 
-impl Stranger {
-    fn said(&self) -> String {
+impl ExtraBroker {
+    fn log_output(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
 
@@ -187,15 +187,15 @@ impl Stranger {
         let child = &mut self.child;
         until("it ends", || child.try_wait().unwrap().is_some());
         let status = self.child.wait().unwrap();
-        let said = self.said();
+        let output = self.log_output();
         assert!(
-            !status.success() && said.contains(reason),
-            "{status}: {said}"
+            !status.success() && output.contains(reason),
+            "{status}: {output}"
         );
     }
 }
 
-impl Drop for Stranger {
+impl Drop for ExtraBroker {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -214,8 +214,8 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 fn a_broker_of_another_cluster_does_not_start() {
     let cluster = TestCluster::new();
     let other = "0123456789abcdef0123456789abcdef";
-    let stranger = cluster.stranger(3, &[("--cluster-id", other)]);
-    stranger.ends_with(other);
+    let foreign = cluster.extra_broker(3, &[("--cluster-id", other)]);
+    foreign.ends_with(other);
     cluster.until_healthy();
 }
 
@@ -224,10 +224,10 @@ fn the_data_of_another_broker_is_left_alone() {
     let cluster = TestCluster::new();
     let data = |id: u32| cluster.place().join(format!("broker-{id}/data"));
     let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let used = cluster.stranger(2, &[("--data-dir", &text(&data(2)))]);
+    let used = cluster.extra_broker(2, &[("--data-dir", &text(&data(2)))]);
     used.ends_with("in use by another broker");
     cluster.kill(3);
-    let others = cluster.stranger(2, &[("--data-dir", &text(&data(3)))]);
+    let others = cluster.extra_broker(2, &[("--data-dir", &text(&data(3)))]);
     others.ends_with("belongs to node.id 3, but this broker is configured as 2");
     let up = cluster.local(&["cluster", "up", "--detach", "--json"]);
     assert!(up.unwrap().status.success());
@@ -235,7 +235,7 @@ fn the_data_of_another_broker_is_left_alone() {
 }
 
 #[test]
-fn the_number_of_a_broker_that_lives_is_not_to_be_had() {
+fn the_id_of_a_live_broker_cannot_be_taken() {
     let cluster = TestCluster::new();
     let made = cluster.millctl(&["topic", "create", "orders"]).output();
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
@@ -243,9 +243,9 @@ fn the_number_of_a_broker_that_lives_is_not_to_be_had() {
     // One of them leads the metadata quorum, so the check cannot rely on asking that broker.
     for number in 1..=3 {
         let own = cluster.dir.path().join(format!("thief-{number}"));
-        let thief = cluster.stranger(number, &[("--data-dir", own.to_str().unwrap())]);
+        let thief = cluster.extra_broker(number, &[("--data-dir", own.to_str().unwrap())]);
         let refusal = format!("another process is running as broker {number}");
-        until("it is refused", || thief.said().contains(&refusal));
+        until("it is refused", || thief.log_output().contains(&refusal));
         cluster.until_healthy();
     }
     cluster.produce("orders", "after\n");
@@ -288,7 +288,7 @@ fn corrupt_last_in_sync_replica(
     cluster: &TestCluster,
     options: &str,
     flags: &[&str],
-) -> (Stranger, String) {
+) -> (ExtraBroker, String) {
     for command in [
         &format!("topic create orders --config min.insync.replicas=2 {options}"),
         "cluster reassign orders --partition 0 --replicas 2,3",
@@ -310,7 +310,7 @@ fn corrupt_last_in_sync_replica(
     damage_largest_log(cluster, 2);
     let corrupt = cluster.start_with(2, flags);
     until("it waits", || {
-        corrupt.said().contains("no other in-sync replica")
+        corrupt.log_output().contains("no other in-sync replica")
     });
     (corrupt, line.repeat(7))
 }
@@ -334,7 +334,7 @@ fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
         let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options, flags);
         let _eligible = cluster.start(3);
         until("it is repaired", || {
-            corrupt.said().contains("restored from another copy")
+            corrupt.log_output().contains("restored from another copy")
         });
         cluster.until_healthy();
         cluster.produce("orders", "after\n");
@@ -349,7 +349,7 @@ fn a_batch_that_is_corrupt_on_every_replica_is_the_only_loss() {
     damage_largest_log(&cluster, 3);
     let second = cluster.start(3);
     until("one is repaired", || {
-        (first.said() + &second.said()).contains("copying them from its leader")
+        (first.log_output() + &second.log_output()).contains("copying them from its leader")
     });
     cluster.produce("orders", "after\n");
     let (_, others) = records.split_once('\n').unwrap();

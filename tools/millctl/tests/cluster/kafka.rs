@@ -34,7 +34,7 @@ fn fetch_with(
         rack_id: rack.to_owned(),
         ..wanted
     };
-    let mut fetched = client::fetched(cluster.connect(broker).ask(version, wanted));
+    let mut fetched = client::fetched(cluster.connect(broker).call(version, wanted));
     fetched.responses.remove(0).partitions.remove(0)
 }
 
@@ -144,7 +144,7 @@ fn batches_behind_a_refused_one_wait_for_it_when_the_broker_can_take_them_again(
         };
         let batch = client::stamped(&["x"], stamp);
         let request = client::produce_request(-1, TOPIC, [(0, Some(batch))]);
-        let stored = client::only(kafka.ask(client::PRODUCE, request));
+        let stored = client::only(kafka.call(client::PRODUCE, request));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     let (known, unknown) = (5, 6);
@@ -212,16 +212,16 @@ fn the_load_generator_follows_leaders() {
 }
 
 #[test]
-fn who_is_refused_by_a_follower_is_told_the_leader() {
+fn a_refusal_by_a_follower_names_the_leader() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2, 3]);
     let leader = cluster.partition(2, TOPIC);
-    let told = (leader.leader_id, leader.leader_epoch);
-    assert_eq!(told.0, 1);
+    let reported = (leader.leader_id, leader.leader_epoch);
+    assert_eq!(reported.0, 1);
 
     let produce = |version| {
         let request = client::produce_request(-1, TOPIC, [(0, Some(client::batch(&["a"])))]);
-        let mut response = client::produced(cluster.connect(2).ask(version, request));
+        let mut response = client::produced(cluster.connect(2).call(version, request));
         let refused = response.responses.remove(0).partition_responses.remove(0);
         let code = ErrorCode::from_i16(refused.error_code);
         assert_eq!(code, ErrorCode::NotLeaderOrFollower);
@@ -231,25 +231,25 @@ fn who_is_refused_by_a_follower_is_told_the_leader() {
         (endpoints, (leader.leader_id, leader.leader_epoch))
     };
     let at = vec![(1, cluster.kafka_port(1))];
-    assert_eq!(produce(10), (at, told));
+    assert_eq!(produce(10), (at, reported));
     assert_eq!(produce(9), (vec![], (-1, -1)), "it has no room for them");
 
     // A leader elected since the client's last request reports its own epoch.
     let order = reassign(&cluster, TOPIC, Some(&[2, 1, 3]), false);
     assert_eq!(order, ErrorCode::None);
     elect(&cluster, 0, Some(&[(TOPIC, 0)]));
-    let told = eventually("another leader", || {
+    let reported = eventually("another leader", || {
         let now = cluster.partition(2, TOPIC);
         (now.leader_id == 2).then_some((2, now.leader_epoch))
     });
     let mut request = client::fetch_request(TOPIC, [(0, 0)]);
     request.topics[0].topic_id = cluster.connect(2).topic(TOPIC).topic_id;
-    request.topics[0].partitions[0].current_leader_epoch = told.1 - 1;
-    let response = client::fetched(cluster.connect(2).ask(16, request));
+    request.topics[0].partitions[0].current_leader_epoch = reported.1 - 1;
+    let response = client::fetched(cluster.connect(2).call(16, request));
     let refused = &response.responses[0].partitions[0];
     is(refused, ErrorCode::FencedLeaderEpoch);
     let leader = &refused.current_leader;
-    assert_eq!((leader.leader_id, leader.leader_epoch), told);
+    assert_eq!((leader.leader_id, leader.leader_epoch), reported);
     let endpoints = response.node_endpoints.iter();
     let endpoints: Vec<_> = endpoints.map(|node| (node.node_id, node.port)).collect();
     assert_eq!(endpoints, [(2, cluster.kafka_port(2))]);
@@ -273,20 +273,21 @@ fn reassign(
         }],
         ..Default::default()
     };
-    let Response::AlterPartitionReassignments(told) = cluster.connect(2).ask(1, request) else {
+    let Response::AlterPartitionReassignments(response) = cluster.connect(2).call(1, request)
+    else {
         panic!("another response");
     };
-    assert_eq!(told.error_code, 0);
-    ErrorCode::from_i16(told.responses[0].partitions[0].error_code)
+    assert_eq!(response.error_code, 0);
+    ErrorCode::from_i16(response.responses[0].partitions[0].error_code)
 }
 
 fn reassigning(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
     let all = ListPartitionReassignmentsRequest::default();
-    let Response::ListPartitionReassignments(told) = cluster.connect(1).ask(0, all) else {
+    let Response::ListPartitionReassignments(response) = cluster.connect(1).call(0, all) else {
         panic!("another response");
     };
-    assert_eq!(told.error_code, 0);
-    told.topics
+    assert_eq!(response.error_code, 0);
+    response.topics
 }
 
 /// Requests an election and returns the error codes of the reported partitions.
@@ -300,11 +301,11 @@ fn elect(cluster: &Cluster, kind: i8, topics: Option<&[(&str, i32)]>) -> Vec<Err
         topic_partitions: topics.map(|topics| topics.iter().map(topic).collect()),
         ..Default::default()
     };
-    let Response::ElectLeaders(told) = cluster.connect(3).ask(2, request) else {
+    let Response::ElectLeaders(response) = cluster.connect(3).call(2, request) else {
         panic!("another response");
     };
-    assert_eq!(told.error_code, 0);
-    let results = told.replica_election_results.iter();
+    assert_eq!(response.error_code, 0);
+    let results = response.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);
     results
         .map(|result| ErrorCode::from_i16(result.error_code))
@@ -313,14 +314,14 @@ fn elect(cluster: &Cluster, kind: i8, topics: Option<&[(&str, i32)]>) -> Vec<Err
 
 fn unregister(cluster: &Cluster, broker_id: i32) -> ErrorCode {
     let request = UnregisterBrokerRequest { broker_id };
-    let Response::UnregisterBroker(told) = cluster.connect(1).ask(0, request) else {
+    let Response::UnregisterBroker(response) = cluster.connect(1).call(0, request) else {
         panic!("another response");
     };
-    ErrorCode::from_i16(told.error_code)
+    ErrorCode::from_i16(response.error_code)
 }
 
 #[test]
-fn a_cluster_is_run_by_kafkas_requests() {
+fn a_cluster_is_run_by_kafka_requests() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2, 3]);
 
@@ -420,24 +421,24 @@ fn a_cluster_is_run_by_kafkas_requests() {
 
 /// Checks that every broker reports the leader's view of the quorum.
 fn quorum(cluster: &Cluster) {
-    let ask = |broker, topic: &str| {
+    let send = |broker, topic: &str| {
         let request = DescribeQuorumRequest {
             topics: vec![DescribeQuorumTopic {
                 topic_name: topic.to_owned(),
                 partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
             }],
         };
-        let Response::DescribeQuorum(told) = cluster.connect(broker).ask(2, request) else {
+        let Response::DescribeQuorum(response) = cluster.connect(broker).call(2, request) else {
             panic!("another response");
         };
-        assert_eq!(told.error_code, 0, "{told:?}");
-        told
+        assert_eq!(response.error_code, 0, "{response:?}");
+        response
     };
-    let told: Vec<_> = (1..=3)
-        .map(|broker| ask(broker, "__cluster_metadata"))
+    let response: Vec<_> = (1..=3)
+        .map(|broker| send(broker, "__cluster_metadata"))
         .collect();
-    for told in &told {
-        let partition = &told.topics[0].partitions[0];
+    for response in &response {
+        let partition = &response.topics[0].partitions[0];
         assert_eq!(partition.error_code, 0);
         let voters: Vec<i32> = partition
             .current_voters
@@ -452,20 +453,20 @@ fn quorum(cluster: &Cluster) {
         let leader = leader.unwrap();
         assert!(partition.high_watermark > 0 && leader.log_end_offset >= partition.high_watermark);
         assert!(leader.last_caught_up_timestamp > 0);
-        let first = &told.nodes[0].listeners;
+        let first = &response.nodes[0].listeners;
         assert!(
             first
                 .iter()
                 .any(|listener| i32::from(listener.port) == cluster.kafka_port(1))
         );
     }
-    let leaders = told
+    let leaders = response
         .iter()
-        .map(|told| told.topics[0].partitions[0].leader_id);
+        .map(|response| response.topics[0].partitions[0].leader_id);
     let mut leaders: Vec<i32> = leaders.collect();
     leaders.dedup();
     assert_eq!(leaders.len(), 1, "no election meanwhile: {leaders:?}");
-    let other = ask(1, TOPIC);
+    let other = send(1, TOPIC);
     let code = other.topics[0].partitions[0].error_code;
     assert_eq!(
         ErrorCode::from_i16(code),
@@ -479,15 +480,15 @@ fn features(cluster: &Cluster) {
         client_software_version: "1".to_owned(),
         ..Default::default()
     };
-    let Response::ApiVersions(told) = cluster.connect(1).ask(4, request) else {
+    let Response::ApiVersions(response) = cluster.connect(1).call(4, request) else {
         panic!("another response");
     };
-    let level = told.finalized_features[0].max_version_level;
+    let level = response.finalized_features[0].max_version_level;
     assert_eq!(
-        told.finalized_features[0].name,
-        told.supported_features[0].name
+        response.finalized_features[0].name,
+        response.supported_features[0].name
     );
-    assert!(told.finalized_features_epoch > 0 && level >= 1);
+    assert!(response.finalized_features_epoch > 0 && level >= 1);
     let update = |version, feature: &str, max_version_level| {
         let request = UpdateFeaturesRequest {
             feature_updates: vec![FeatureUpdateKey {
@@ -497,16 +498,16 @@ fn features(cluster: &Cluster) {
             }],
             ..Default::default()
         };
-        let Response::UpdateFeatures(told) = cluster.connect(2).ask(version, request) else {
+        let Response::UpdateFeatures(response) = cluster.connect(2).call(version, request) else {
             panic!("another response");
         };
-        let each = told
+        let each = response
             .results
             .first()
             .map(|result| ErrorCode::from_i16(result.error_code));
-        (ErrorCode::from_i16(told.error_code), each)
+        (ErrorCode::from_i16(response.error_code), each)
     };
-    let own = &told.supported_features[0].name;
+    let own = &response.supported_features[0].name;
     assert_eq!(
         update(1, own, level),
         (ErrorCode::None, Some(ErrorCode::None))

@@ -84,14 +84,14 @@ fn certificates_are_made_added_and_renewed() {
     assert!(error.contains(CLUSTER), "{error}");
     let error = fails(&["certs", "--nodes", "9", "--host", "8=b8"], &dir);
     assert!(error.contains("broker 8"), "{error}");
-    let told = run(&["certs", "--nodes", "4"], &dir);
-    let told = String::from_utf8(told.stdout).unwrap();
+    let output = run(&["certs", "--nodes", "4"], &dir);
+    let output = String::from_utf8(output.stdout).unwrap();
     for setting in [
         "node.id = 4",
         "tls.ca.file",
         "controller.quorum.voters = \"ID@HOST:9644\"",
     ] {
-        assert!(told.contains(setting), "{told}");
+        assert!(output.contains(setting), "{output}");
     }
 }
 
@@ -166,14 +166,14 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
 /// The metadata knows the minimum ISR even if only the broker configuration sets it. The first
 /// listed broker is dead, so the client uses another.
 #[test]
-fn partitions_below_the_brokers_own_minimum_are_told_of() {
+fn partitions_below_the_broker_minimum_are_reported() {
     let cluster = TestCluster::new();
     let up = ok(&["cluster", "up", "--detach", "--json"], cluster.dir());
     let brokers = up.as_array().unwrap().iter();
     let addresses: Vec<&str> = brokers
         .map(|broker| broker["quic"].as_str().unwrap())
         .collect();
-    let ask = |args: &[&str]| -> Value {
+    let run_json = |args: &[&str]| -> Value {
         let mut command = Command::new(env!("CARGO_BIN_EXE_millctl"));
         let known = cluster.dir().join("known_brokers");
         command
@@ -183,18 +183,18 @@ fn partitions_below_the_brokers_own_minimum_are_told_of() {
         serde_json::from_slice(&command.output().unwrap().stdout).unwrap()
     };
     let pairs = ["--partitions", "3", "--replication-factor", "2"];
-    ask(&[&["topic", "create", "pairs"][..], &pairs].concat());
-    let below = || ask(&["cluster", "health"])["partitions"]["under_min_isr"].clone();
+    run_json(&[&["topic", "create", "pairs"][..], &pairs].concat());
+    let below = || run_json(&["cluster", "health"])["partitions"]["under_min_isr"].clone();
     assert_eq!(below(), 0);
     let killed = Command::new("kill")
         .args(["-9", &up[0]["pid"].to_string()])
         .status();
     assert!(killed.unwrap().success());
-    let is_told = (0..300).any(|_| {
+    let is_reported = (0..300).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
         below().as_u64().is_some_and(|below| below > 0)
     });
-    assert!(is_told, "a replica of some pair is gone");
+    assert!(is_reported, "a replica of some pair is gone");
 }
 
 #[test]
@@ -213,16 +213,16 @@ fn a_cluster_in_the_foreground_ends_with_it() {
     let brokers: Value = serde_json::from_str(&line).unwrap();
     let brokers = brokers.as_array().unwrap();
     assert!(brokers.iter().all(|broker| runs(&broker["pid"])));
-    let asked = Command::new("kill")
+    let kill_status = Command::new("kill")
         .args(["-INT", &up.id().to_string()])
         .status();
-    assert!(asked.unwrap().success());
+    assert!(kill_status.unwrap().success());
     assert_eq!(up.wait().unwrap().code(), Some(0));
     assert!(!brokers.iter().any(|broker| runs(&broker["pid"])));
 }
 
 #[test]
-fn what_is_no_cluster_is_not_stopped() {
+fn a_directory_without_a_cluster_is_not_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let output = run(&["cluster", "down"], dir.path());
     assert_eq!(output.status.code(), Some(3));

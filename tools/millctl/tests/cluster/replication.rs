@@ -31,7 +31,7 @@ fn followers_that_read_from_the_device_do_not_block_each_other() {
         ..Default::default()
     };
     let mut kafka = cluster.connect(1);
-    let Response::CreateTopics(created) = kafka.ask(7, request) else {
+    let Response::CreateTopics(created) = kafka.call(7, request) else {
         panic!("another response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
@@ -39,7 +39,7 @@ fn followers_that_read_from_the_device_do_not_block_each_other() {
     eventually("the leader of every partition", || {
         let batches = (0..PARTITIONS).map(|partition| (partition, Some(client::batch(&["a"]))));
         let request = client::produce_request(-1, "wide", batches);
-        let codes = error_codes(kafka.ask(client::PRODUCE, request));
+        let codes = error_codes(kafka.call(client::PRODUCE, request));
         codes.iter().all(|code| *code == 0).then_some(())
     });
 

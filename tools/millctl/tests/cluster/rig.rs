@@ -26,12 +26,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Retries `attempt` until it returns a value.
 pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         if let Some(done) = attempt() {
             return done;
         }
-        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
+        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -215,7 +215,7 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        let Response::CreateTopics(created) = self.connect(1).ask(7, request) else {
+        let Response::CreateTopics(created) = self.connect(1).call(7, request) else {
             panic!("another response");
         };
         assert_eq!(created.topics[0].error_code, 0, "{created:?}");
@@ -237,8 +237,13 @@ impl Cluster {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let mut told = metadata(self.connect(broker).ask(12, request));
-        told.topics.remove(0).partitions.pop().unwrap_or_default()
+        let mut response = metadata(self.connect(broker).call(12, request));
+        response
+            .topics
+            .remove(0)
+            .partitions
+            .pop()
+            .unwrap_or_default()
     }
 
     /// Returns the brokers that a broker knows, optionally including fenced ones.
@@ -248,8 +253,8 @@ impl Cluster {
             include_fenced_brokers: fenced,
             ..Default::default()
         };
-        match self.connect(broker).ask(2, request) {
-            Response::DescribeCluster(told) => told.brokers,
+        match self.connect(broker).call(2, request) {
+            Response::DescribeCluster(response) => response.brokers,
             other => panic!("{other:?}"),
         }
     }
@@ -290,10 +295,10 @@ impl Cluster {
     }
 
     /// Sends a console API request such as `GET topics`, and returns the status and body.
-    pub(crate) fn api(&self, broker: usize, asked: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn api(&self, broker: usize, request: &str, body: &Value) -> (u16, Value) {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let (method, path) = asked.split_once(' ').unwrap();
+        let (method, path) = request.split_once(' ').unwrap();
         let body = if method == "GET" {
             String::new()
         } else {

@@ -20,15 +20,15 @@ fn brokers_known(cluster: &Cluster, broker: usize) -> usize {
     if kafka.log_in("admin", "admin-secret").0 != 0 {
         return 0;
     }
-    match kafka.ask(0, DescribeClusterRequest::default()) {
-        Response::DescribeCluster(told) => told.brokers.len(),
+    match kafka.call(0, DescribeClusterRequest::default()) {
+        Response::DescribeCluster(response) => response.brokers.len(),
         other => panic!("{other:?}"),
     }
 }
 
 /// `MILLRACE_IDLE_SECONDS` sets the idle time. The default slightly exceeds the login timeout.
 #[test]
-fn brokers_that_nobody_uses_are_silent_and_doubt_nobody() {
+fn idle_brokers_are_silent_and_suspect_no_peer() {
     let seconds = std::env::var("MILLRACE_IDLE_SECONDS");
     let seconds = seconds.map_or(IDLE_SECONDS, |seconds| seconds.parse().unwrap());
     let place = tempfile::tempdir().unwrap();
@@ -56,7 +56,7 @@ fn brokers_that_nobody_uses_are_silent_and_doubt_nobody() {
 /// All brokers first trust both CAs, then get certificates from the new one, and then drop the old
 /// one. Brokers restart in between, because only new connections present certificates.
 #[test]
-fn the_authority_is_exchanged_broker_by_broker_and_nobody_is_refused() {
+fn a_rolling_ca_replacement_refuses_no_connection() {
     let mut cluster = Cluster::start();
     let certs = cluster.dir().join("certs");
     let trusted = certs.join("ca.pem");

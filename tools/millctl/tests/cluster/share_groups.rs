@@ -12,17 +12,17 @@ use super::transactions::{GROUP, coordinator, names_at};
 const LEADER: usize = 2;
 const COORDINATOR: usize = 3;
 
-fn ask(cluster: &Cluster, group: &str, request: impl Into<Request>) -> Option<Response> {
+fn call(cluster: &Cluster, group: &str, request: impl Into<Request>) -> Option<Response> {
     Some(
         cluster
             .connect(coordinator(cluster, 1, GROUP, group)?)
-            .ask(1, request),
+            .call(1, request),
     )
 }
 
 fn await_group(cluster: &Cluster, group: &str, holds: impl Fn(&ShareGroupDescribedGroup) -> bool) {
     eventually("the group's change", || {
-        match ask(cluster, group, describe(group))? {
+        match call(cluster, group, describe(group))? {
             Response::ShareGroupDescribe(it) => holds(&it.groups[0]).then_some(()),
             other => panic!("{other:?}"),
         }
@@ -33,7 +33,7 @@ fn await_group(cluster: &Cluster, group: &str, holds: impl Fn(&ShareGroupDescrib
 fn progress(cluster: &Cluster, group: &str) -> (i64, i64) {
     let id = cluster.connect(1).topic("t").topic_id;
     eventually("an assignment", || {
-        match ask(cluster, group, join(group, "t"))? {
+        match call(cluster, group, join(group, "t"))? {
             Response::ShareGroupHeartbeat(it) => it
                 .assignment?
                 .topic_partitions
@@ -44,7 +44,7 @@ fn progress(cluster: &Cluster, group: &str) -> (i64, i64) {
     });
     eventually("the offsets", || {
         let Response::DescribeShareGroupOffsets(it) =
-            cluster.connect(1).ask(1, offsets(group, None))
+            cluster.connect(1).call(1, offsets(group, None))
         else {
             panic!("another response")
         };
@@ -63,7 +63,7 @@ fn no_old_state_comes_back() {
     let groups = names_at(&cluster, COORDINATOR, GROUP, 3);
     for group in &groups {
         eventually("a reset", || {
-            match cluster.connect(1).ask(0, reset(group, "t", 3)) {
+            match cluster.connect(1).call(0, reset(group, "t", 3)) {
                 Response::AlterShareGroupOffsets(it) => (it.error_code == 0).then_some(()),
                 other => panic!("{other:?}"),
             }
@@ -75,7 +75,7 @@ fn no_old_state_comes_back() {
 
     cluster.stop(LEADER);
     let mut waiting = [(); 3].map(|()| cluster.connect(COORDINATOR));
-    let Some(Response::ShareGroupDescribe(before)) = ask(&cluster, rewound, describe(rewound))
+    let Some(Response::ShareGroupDescribe(before)) = call(&cluster, rewound, describe(rewound))
     else {
         panic!("no description")
     };
@@ -92,7 +92,7 @@ fn no_old_state_comes_back() {
         );
         await_group(&cluster, group, |it| it.group_state == "Dead");
     }
-    ask(&cluster, recreated, join(recreated, "t"));
+    call(&cluster, recreated, join(recreated, "t"));
     await_group(&cluster, recreated, |it| {
         it.members
             .iter()
@@ -114,7 +114,7 @@ fn no_old_state_comes_back() {
         timeout_ms: 60_000,
         ..Default::default()
     };
-    cluster.connect(1).ask(5, delete);
+    cluster.connect(1).call(5, delete);
     cluster.create("t", &[1]);
     cluster.connect(1).produce("t", 0, batch(&["e", "f"]));
     assert_eq!(progress(&cluster, deleted), (0, 2));

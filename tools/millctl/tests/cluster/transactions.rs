@@ -15,7 +15,7 @@ const TRANSACTION: i8 = 1;
 /// Asks a broker for the coordinator of a group or transactional id.
 pub(super) fn coordinator(
     cluster: &Cluster,
-    asked: usize,
+    requested: usize,
     key_type: i8,
     key: &str,
 ) -> Option<usize> {
@@ -24,7 +24,7 @@ pub(super) fn coordinator(
         coordinator_keys: vec![key.to_owned()],
         ..Default::default()
     };
-    let Response::FindCoordinator(found) = cluster.connect(asked).ask(4, request) else {
+    let Response::FindCoordinator(found) = cluster.connect(requested).call(4, request) else {
         panic!("another response");
     };
     let found = &found.coordinators[0];
@@ -69,9 +69,9 @@ fn commit(kafka: &mut Kafka, group: &str, topic: &str, committed_offset: i64) ->
         }],
         ..Default::default()
     };
-    match kafka.ask(8, request) {
-        Response::OffsetCommit(told) => {
-            ErrorCode::from_i16(told.topics[0].partitions[0].error_code)
+    match kafka.call(8, request) {
+        Response::OffsetCommit(response) => {
+            ErrorCode::from_i16(response.topics[0].partitions[0].error_code)
         }
         other => panic!("{other:?}"),
     }
@@ -101,7 +101,7 @@ fn numbered(sequence: i32, topic: &str) -> ProduceRequest {
 
 /// A resumed broker handles the requests received during its pause before it learns of the changes.
 #[test]
-fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
+fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     let cluster = Cluster::start();
     cluster.create("t", &[1, 2, 3]);
     let (group, id) = (
@@ -111,9 +111,9 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
     let mut old = cluster.connect(1);
     assert_eq!(commit(&mut old, &group, "t", 1), ErrorCode::None);
     let mut producer = Producer::begin(&mut old, &id, Flow::Tv2);
-    let stored = client::only(old.ask(client::PRODUCE, numbered(0, "t")));
+    let stored = client::only(old.call(client::PRODUCE, numbered(0, "t")));
     assert_eq!(stored.error_code, 0);
-    let (mut asks_offsets, mut asks_state, mut produces) =
+    let (mut offsets_client, mut state_client, mut produces) =
         (cluster.connect(1), cluster.connect(1), cluster.connect(1));
 
     cluster.signal(1, "-STOP");
@@ -123,7 +123,7 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
     });
     for sequence in 1..4 {
         let mut kafka = cluster.connect(new_leader);
-        let stored = client::only(kafka.ask(client::PRODUCE, numbered(sequence, "t")));
+        let stored = client::only(kafka.call(client::PRODUCE, numbered(sequence, "t")));
         assert_eq!(stored.error_code, 0);
     }
     let moved = |key_type, key| {
@@ -140,24 +140,24 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
         (producer.end(&mut kafka, false) == ErrorCode::None).then_some(())
     });
 
-    asks_offsets.send(8, stable_offsets(&group));
+    offsets_client.send(8, stable_offsets(&group));
     let describe = DescribeTransactionsRequest {
         transactional_ids: vec![id],
     };
-    asks_state.send(0, describe);
+    state_client.send(0, describe);
     produces.send(client::PRODUCE, numbered(4, "t"));
     cluster.signal(1, "-CONT");
-    let Response::OffsetFetch(told) = asks_offsets.receive(ApiKey::OffsetFetch, 8).1 else {
+    let Response::OffsetFetch(response) = offsets_client.receive(ApiKey::OffsetFetch, 8).1 else {
         panic!("another response");
     };
-    let code = ErrorCode::from_i16(told.groups[0].error_code);
-    assert_eq!(code, ErrorCode::NotCoordinator, "{told:?}");
-    let described = asks_state.receive(ApiKey::DescribeTransactions, 0).1;
-    let Response::DescribeTransactions(told) = described else {
+    let code = ErrorCode::from_i16(response.groups[0].error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
+    let described = state_client.receive(ApiKey::DescribeTransactions, 0).1;
+    let Response::DescribeTransactions(response) = described else {
         panic!("another response");
     };
-    let code = ErrorCode::from_i16(told.transaction_states[0].error_code);
-    assert_eq!(code, ErrorCode::NotCoordinator, "{told:?}");
+    let code = ErrorCode::from_i16(response.transaction_states[0].error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
     let refused = client::only(produces.receive(ApiKey::Produce, client::PRODUCE).1);
     let code = ErrorCode::from_i16(refused.error_code);
     assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{refused:?}");
@@ -165,7 +165,7 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
 
 /// The first transaction may have started during the pause.
 #[test]
-fn a_replaced_coordinator_that_knows_of_no_transaction_tells_no_old_offset() {
+fn a_replaced_coordinator_without_transactions_returns_no_stale_offset() {
     let cluster = Cluster::start();
     cluster.create("t", &[1, 2, 3]);
     let group = name_at(&cluster, 1, GROUP);
@@ -178,11 +178,11 @@ fn a_replaced_coordinator_that_knows_of_no_transaction_tells_no_old_offset() {
     });
     old.send(8, stable_offsets(&group));
     cluster.signal(1, "-CONT");
-    let Response::OffsetFetch(told) = old.receive(ApiKey::OffsetFetch, 8).1 else {
+    let Response::OffsetFetch(response) = old.receive(ApiKey::OffsetFetch, 8).1 else {
         panic!("another response");
     };
-    let code = ErrorCode::from_i16(told.groups[0].error_code);
-    assert_eq!(code, ErrorCode::NotCoordinator, "{told:?}");
+    let code = ErrorCode::from_i16(response.groups[0].error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
 }
 
 #[test]

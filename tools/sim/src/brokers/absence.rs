@@ -15,13 +15,13 @@ use millrace_model::{
 };
 use millrace_runtime::{sleep, wall};
 
-use super::calm::code_of;
 use super::client::{Client, Link, pause};
+use super::fault_free::code_of;
 use super::faults::Fault;
 use super::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
 use super::history::History;
 use super::machine::{End, Machine};
-use super::passing::{PRODUCE, batch, create};
+use super::transient_topics::{PRODUCE, batch, create};
 use crate::trace::{Violation, ensure};
 
 const TOPIC: &str = "table";
@@ -110,7 +110,7 @@ async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
         }
         loop {
             if let Some((mut link, _)) = client.leader(TOPIC, partition).await
-                && let Some(response) = link.ask(PRODUCE, request.clone()).await
+                && let Some(response) = link.call(PRODUCE, request.clone()).await
                 && code_of(&response) == ErrorCode::None
             {
                 break;
@@ -157,6 +157,6 @@ async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
         wait: Duration::from_millis(100),
     };
     let mut link = Link::connect(broker, "sim").await?;
-    let data = partition_of(link.ask(FETCH, question.request()).await?)?;
+    let data = partition_of(link.call(FETCH, question.request()).await?)?;
     (data.error_code == 0).then(|| data.records.into_bytes())
 }

@@ -8,12 +8,12 @@ use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, Response};
 use millrace_model::{BatchHeader, ErrorCode};
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 
-use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, Link, pause};
+use super::fault_free::{code_of, leader_that_takes};
 use super::fetched::next_batch;
 use super::machine::{End, Machine};
-use super::passing::{PRODUCE, UNANSWERED, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
 
 /// An odd seed gives a machine no journal.
 const SEED: u64 = 1;
@@ -67,7 +67,7 @@ impl BacklogRead {
             brokers: std::iter::once(machine.kafka()).collect(),
             known: Rc::new(Cell::new(1)),
             name: TOPIC.to_owned(),
-            told: Rc::new(MetadataChecker::new(&Rc::default())),
+            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
         };
         machine.start(&world);
         finish(&world, self.produce(client.clone()));
@@ -87,7 +87,7 @@ impl BacklogRead {
         for partition in 0..partitions {
             let request = batch(TOPIC, partition, -1, self.record_len);
             for _ in 0..self.batches {
-                let response = link.ask(PRODUCE, request.clone()).await;
+                let response = link.call(PRODUCE, request.clone()).await;
                 assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
             }
         }
@@ -107,7 +107,8 @@ impl BacklogRead {
                 session_epoch,
                 ..self.request(&positions)
             };
-            let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, UNANSWERED).await
+            let Some(Response::Fetch(response)) =
+                link.call_within(FETCH, request, UNANSWERED).await
             else {
                 panic!("the Fetch has no response");
             };
@@ -142,7 +143,7 @@ impl BacklogRead {
     async fn recover(self, client: &Client, ends: &[u64]) -> Link {
         loop {
             if let Some(mut link) = client.any().await
-                && let Some(Response::Fetch(response)) = link.ask(FETCH, self.request(ends)).await
+                && let Some(Response::Fetch(response)) = link.call(FETCH, self.request(ends)).await
                 && response.responses[0]
                     .partitions
                     .iter()

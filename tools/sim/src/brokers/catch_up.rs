@@ -8,11 +8,11 @@ use std::time::Duration;
 use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 
-use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, Link, pause};
+use super::fault_free::{code_of, leader_that_takes};
 use super::machine::{End, Machine};
-use super::passing::{PRODUCE, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, batch, create};
 
 const BROKERS: u32 = 3;
 const CLIENT: ProcessId = ProcessId(100);
@@ -45,7 +45,7 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
         brokers: machines.iter().map(|it| it.kafka()).collect(),
         known: Rc::new(Cell::new(machines.len())),
         name: "catch-up".to_owned(),
-        told: Rc::new(MetadataChecker::new(&Rc::default())),
+        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
     };
     let mut link = complete(&world, create_topics(client.clone()));
     let at = machines.iter().position(|it| it.kafka() == link.to());
@@ -119,7 +119,7 @@ async fn write_backlog(client: Client) {
 }
 
 async fn produce(mut link: Link, topic: &str, partition: i32, len: usize) -> Link {
-    let response = link.ask(PRODUCE, batch(topic, partition, -1, len)).await;
+    let response = link.call(PRODUCE, batch(topic, partition, -1, len)).await;
     assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
     link
 }

@@ -15,11 +15,11 @@ use millrace_model::BrokerId;
 use millrace_runtime::simulated::network::{Call, Incoming, Outgoing, Transport, connect};
 use millrace_runtime::{random, sleep};
 
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
 
 /// The timeout for connecting, and for a response in addition to the time that the request allows
 /// the broker.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bytes read at a time.
 const READ_LEN: usize = 64 << 10;
@@ -75,7 +75,7 @@ impl Link {
                 to,
             })
         };
-        within(PATIENCE, connecting).await
+        within(RESPONSE_TIMEOUT, connecting).await
     }
 
     /// Returns the broker's address.
@@ -97,7 +97,10 @@ impl Link {
         self.next += 1;
         let frame = encode_request_contiguous(&header, request)
             .expect("the request can be encoded in its version");
-        within(PATIENCE, async { self.send.write(&frame).await.ok() }).await
+        within(RESPONSE_TIMEOUT, async {
+            self.send.write(&frame).await.ok()
+        })
+        .await
     }
 
     /// Receives the next response within `time`.
@@ -133,16 +136,16 @@ impl Link {
     }
 
     /// Sends a request and waits for the response.
-    pub(super) async fn ask(
+    pub(super) async fn call(
         &mut self,
         version: i16,
         request: impl Into<Request>,
     ) -> Option<Response> {
-        self.ask_for(version, request, Duration::ZERO).await
+        self.call_within(version, request, Duration::ZERO).await
     }
 
-    /// Like `ask`, but allows the broker an additional `time`.
-    pub(super) async fn ask_for(
+    /// Like `call`, but allows the broker an additional `time`.
+    pub(super) async fn call_within(
         &mut self,
         version: i16,
         request: impl Into<Request>,
@@ -150,7 +153,7 @@ impl Link {
     ) -> Option<Response> {
         let request = request.into();
         self.send(version, &request).await?;
-        self.receive(request.api(), version, time + PATIENCE)
+        self.receive(request.api(), version, time + RESPONSE_TIMEOUT)
             .await
             .ok()
     }
@@ -185,7 +188,7 @@ pub(super) struct Client {
     /// The number of those brokers that have ever run. Clients do not know about the others.
     pub(super) known: Rc<Cell<usize>>,
     pub(super) name: String,
-    pub(super) told: Rc<MetadataChecker>,
+    pub(super) metadata_checker: Rc<MetadataChecker>,
 }
 
 impl Client {
@@ -220,9 +223,9 @@ impl Client {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        match self.any().await?.ask(METADATA, request).await? {
+        match self.any().await?.call(METADATA, request).await? {
             Response::Metadata(response) => {
-                self.told.metadata(&response);
+                self.metadata_checker.metadata(&response);
                 Some(response)
             }
             other => panic!("expected a Metadata response, got {other:?}"),
@@ -254,7 +257,7 @@ impl Client {
             ..FindCoordinatorRequest::default()
         };
         let mut link = self.any().await?;
-        let Response::FindCoordinator(found) = link.ask(FIND_COORDINATOR, request).await? else {
+        let Response::FindCoordinator(found) = link.call(FIND_COORDINATOR, request).await? else {
             return None;
         };
         if found.error_code != 0 {

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::Outcome;
 
-use super::calm;
 use super::client::{CoordinatorType, pause};
-use super::climate::Climate;
 use super::consumer::Position;
+use super::fault_free;
 use super::faults::Fault;
 use super::fetched::IsolationLevel;
 use super::groups;
@@ -18,10 +17,11 @@ use super::history::{self, CHAOS, Clients, FIRST_NATIVE, History, Reader, is_ide
 use super::native::{NativeConsumer, NativeProducer};
 use super::nemesis::Nemesis;
 use super::operator::Operator;
-use super::passing;
 use super::producer::Producer;
+use super::profile::Profile;
 use super::replicas;
 use super::setting::{ALONE, ClientContext};
+use super::transient_topics;
 use crate::trace::{Violation, ensure};
 
 /// The number of long records in a burst when memory is tight: four times a shard's memory.
@@ -42,9 +42,9 @@ const LOOK: Duration = Duration::from_millis(500);
 const SETUP: Duration = Duration::from_secs(30);
 
 /// Returns the setting for the clients of the unreplicated topic.
-pub(super) fn alone(setting: &ClientContext, climate: Option<Climate>) -> ClientContext {
+pub(super) fn alone(setting: &ClientContext, profile: Option<Profile>) -> ClientContext {
     let mut alone = setting.around(ALONE);
-    if climate.is_some_and(|climate| climate.is_burdened) {
+    if profile.is_some_and(|profile| profile.is_overloaded) {
         // With this padding, most writes need a new block.
         (alone.padding, alone.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
         alone.ledger.deletes(0, u64::MAX);
@@ -55,30 +55,30 @@ pub(super) fn alone(setting: &ClientContext, climate: Option<Climate>) -> Client
 impl History {
     /// Injects faults while operators change the cluster. Returns the tasks that will finish, and
     /// the readers.
-    pub(super) fn trouble_cluster(
+    pub(super) fn inject_cluster_faults(
         &self,
-        climate: Climate,
+        profile: Profile,
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
-        tracing::debug!(?climate, "starting a history");
-        self.prepare(climate, nemesis)?;
+        tracing::debug!(climate = ?profile, "starting a history");
+        self.prepare(profile, nemesis)?;
         let mut working = self.produce(random);
         working.extend(self.produce_natively());
-        working.extend(self.change_cluster(climate));
+        working.extend(self.change_cluster(profile));
         let mut readers = self.consume();
         readers.extend(self.consume_natively());
-        if climate.has_ambushes {
+        if profile.has_ambushes {
             self.set_ambushes(true);
             // Restart a broker so that a replica has to rejoin the ISR.
             nemesis.strike_with(&self.world, Fault::Restart);
         }
         let chaos_ends = self.world.age() + CHAOS;
         while self.world.age() < chaos_ends {
-            let next = Duration::from_millis(random.u64(..climate.fault_every_ms));
+            let next = Duration::from_millis(random.u64(..profile.fault_every_ms));
             self.lie_in_wait(self.world.age() + next, nemesis, random)?;
             nemesis.strike(&self.world);
-            if climate.is_tight && random.u8(..4) == 0 {
+            if profile.is_tight && random.u8(..4) == 0 {
                 self.setting.long_records.set(SURGE);
             }
         }
@@ -99,12 +99,12 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
-        let (world, struck) = (&self.world, &self.setting.struck);
+        let (world, fault_target) = (&self.world, &self.setting.fault_target);
         while world.age() < until {
-            let is_time = || struck.get().is_some() || world.has_fault_point_hit();
+            let is_time = || fault_target.get().is_some() || world.has_fault_point_hit();
             self.pass_until(history::LOOK, is_time)?;
-            nemesis.mend_due(world);
-            if let Some(broker) = struck.take() {
+            nemesis.heal_due(world);
+            if let Some(broker) = fault_target.take() {
                 nemesis.strike_at(world, broker);
             }
             while let Some(fault_point) = world.take_fault_point_hit() {
@@ -115,16 +115,16 @@ impl History {
     }
 
     /// Creates the additional topics and runs the requests that must succeed on a healthy cluster.
-    fn prepare(&self, climate: Climate, nemesis: &mut Nemesis) -> Result<(), Violation> {
+    fn prepare(&self, profile: Profile, nemesis: &mut Nemesis) -> Result<(), Violation> {
         let setting = self.setting.clone();
         let prepared = self.client(async move {
             let client = &setting.client;
-            let settings: &[_] = if climate.is_burdened {
+            let settings: &[_] = if profile.is_overloaded {
                 &KEEPS_LITTLE
             } else {
                 &[]
             };
-            while !passing::create(client, ALONE, 1, 1, settings).await {
+            while !transient_topics::create(client, ALONE, 1, 1, settings).await {
                 pause().await;
             }
             // The first FindCoordinator request creates the offsets topic.
@@ -132,11 +132,11 @@ impl History {
             while client.coordinator(group, "any").await.is_none() {
                 pause().await;
             }
-            if climate.deletes_cached {
-                calm::delete_at_once(setting.clone()).await;
+            if profile.deletes_cached {
+                fault_free::delete_at_once(setting.clone()).await;
             }
-            if climate.is_tight {
-                calm::flood(setting.clone()).await;
+            if profile.is_tight {
+                fault_free::flood(setting.clone()).await;
             }
             loop {
                 let known = client.metadata(setting.topic).await;
@@ -152,9 +152,9 @@ impl History {
         let end = self.world.age() + SETUP;
         let (topic, alone) = self.wait_for(&prepared, end, "the cluster is not prepared")?;
         nemesis.widen(topic, &self.setting.ledger);
-        nemesis.slow_down_disks(climate.slow_disks);
-        if climate.is_burdened {
-            nemesis.burden(&self.world, alone);
+        nemesis.slow_down_disks(profile.slow_disks);
+        if profile.is_overloaded {
+            nemesis.overload_broker(&self.world, alone);
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ impl History {
     /// Returns the ids of all topics.
     pub(super) fn topics(&self, end: Duration) -> Result<BTreeSet<String>, Violation> {
         let client = self.setting.client.clone();
-        let asked = self.client(async move {
+        let pending = self.client(async move {
             loop {
                 match client.metadata_of(None).await {
                     Some(known) => break known.topics,
@@ -186,13 +186,13 @@ impl History {
                 }
             }
         });
-        let topics = self.wait_for(&asked, end, "the topic ids were not reported")?;
+        let topics = self.wait_for(&pending, end, "the topic ids were not reported")?;
         Ok(topics.iter().map(|it| it.topic_id.to_string()).collect())
     }
 
     /// Starts the operator, the group members and the clients of other topics. Returns the tasks
     /// that will finish.
-    fn change_cluster(&self, climate: Climate) -> Vec<Outcome<()>> {
+    fn change_cluster(&self, profile: Profile) -> Vec<Outcome<()>> {
         for protocol in groups::members() {
             self.client(groups::live(self.setting.clone(), protocol));
         }
@@ -202,7 +202,7 @@ impl History {
         };
         let mut working = vec![self.client(operator.run())];
         // Use several producers, so that one is rejected while another continues.
-        let producers = if climate.is_burdened { 6 } else { 1 };
+        let producers = if profile.is_overloaded { 6 } else { 1 };
         for number in 1..=producers {
             let alone = Producer {
                 setting: self.alone.clone(),
@@ -212,8 +212,8 @@ impl History {
             };
             working.push(self.client(alone.run()));
         }
-        if climate.has_passing_topics {
-            working.push(self.client(passing::come_and_go(self.setting.clone())));
+        if profile.has_passing_topics {
+            working.push(self.client(transient_topics::come_and_go(self.setting.clone())));
         }
         working
     }
@@ -262,19 +262,19 @@ impl History {
         end: Duration,
     ) -> Result<(), Violation> {
         loop {
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             let client = self.setting.client.clone();
-            let asked = self.client(async move {
+            let pending = self.client(async move {
                 let _ = client.compare().await;
                 client.describe().await
             });
             self.pass(LOOK)?;
             let Self { setting, .. } = self;
-            let missing = match asked.take().flatten() {
+            let missing = match pending.take().flatten() {
                 _ if self.machines.iter().any(|it| it.is_stopping()) => {
                     Some("a broker has not stopped".to_owned())
                 }
-                Some(cluster) => setting.wishes.missing(&cluster),
+                Some(cluster) => setting.quorum_requests.missing(&cluster),
                 None => Some("no broker describes the cluster".to_owned()),
             };
             let in_groups = || {
@@ -291,10 +291,12 @@ impl History {
             );
             self.restart_failed(nemesis)?;
         }
-        self.setting.groups.check(&self.setting.client.told)?;
+        self.setting
+            .groups
+            .check(&self.setting.client.metadata_checker)?;
         let read = self.client(replicas::read_kept(self.setting.clone()));
         while !read.is_there() {
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             ensure!(
                 self.world.age() < end,
                 "a replica does not serve all committed records"

@@ -46,18 +46,18 @@ impl Committer {
         let ledger = &self.setting.ledger;
         loop {
             let Some(Response::OffsetFetch(found)) =
-                link.ask(OFFSET_FETCH, fetch_request(&self.group)).await
+                link.call(OFFSET_FETCH, fetch_request(&self.group)).await
             else {
                 return false;
             };
-            let told = found
+            let fetched = found
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            if let (0, Some(told)) = (found.error_code, told)
-                && told.error_code == 0
+            if let (0, Some(fetched)) = (found.error_code, fetched)
+                && fetched.error_code == 0
             {
-                ledger.found(&self.group, told.committed_offset);
+                ledger.found(&self.group, fetched.committed_offset);
                 if self.setting.is_quiet.get() {
                     return true;
                 }
@@ -67,7 +67,7 @@ impl Committer {
             }
             ledger.committed(&self.group, *next, false);
             let Some(Response::OffsetCommit(done)) = link
-                .ask(OFFSET_COMMIT, commit_request(&self.group, *next))
+                .call(OFFSET_COMMIT, commit_request(&self.group, *next))
                 .await
             else {
                 return false;

@@ -65,7 +65,7 @@ impl Consumer {
                 max_bytes: MAX_BYTES,
                 wait: WAIT,
             };
-            let Some(response) = link.ask_for(FETCH, question.request(), WAIT).await else {
+            let Some(response) = link.call_within(FETCH, question.request(), WAIT).await else {
                 tracing::debug!(partition = self.partition, "a fetch got no response");
                 return;
             };
@@ -87,14 +87,14 @@ impl Consumer {
                 }
                 return pause().await;
             }
-            let told = u64::try_from(data.high_watermark).unwrap_or(0);
-            if told < before {
+            let reported = u64::try_from(data.high_watermark).unwrap_or(0);
+            if reported < before {
                 self.setting.ledger.note(Err(Violation(format!(
-                    "partition {}: the high watermark falls from {before} to {told} in epoch {leader_epoch}",
+                    "partition {}: the high watermark falls from {before} to {reported} in epoch {leader_epoch}",
                     self.partition
                 ))));
             }
-            before = told;
+            before = reported;
             self.take(data);
         }
     }
@@ -102,8 +102,8 @@ impl Consumer {
     /// Continues at the current log start offset, and checks that only deleted records are skipped.
     async fn skip_deleted(&self, mut link: Link, leader_epoch: i32) {
         let (setting, partition) = (&self.setting, self.partition);
-        let asked = offset_at(&mut link, setting.topic, partition, leader_epoch, EARLIEST);
-        let Some(start) = asked.await else { return };
+        let pending = offset_at(&mut link, setting.topic, partition, leader_epoch, EARLIEST);
+        let Some(start) = pending.await else { return };
         let mut position = self.position.get();
         if start <= position.next {
             let next = position.next;

@@ -9,7 +9,7 @@ use millrace_model::ErrorCode;
 use super::client::{Client, CoordinatorType, Link, pause};
 
 /// The timeout for a response.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Sends requests to the coordinator of one group or transactional id.
 pub(super) struct Coordinator {
@@ -31,14 +31,14 @@ impl Coordinator {
     }
 
     /// Sends a request, retrying until the response has no retriable error.
-    pub(super) async fn ask(
+    pub(super) async fn call(
         &mut self,
         version: i16,
         request: impl Into<Request>,
     ) -> (Response, ErrorCode) {
         let request = request.into();
         loop {
-            let answer = self.try_ask(version, &request).await;
+            let answer = self.try_call(version, &request).await;
             let code = answer.as_ref().map(code_of);
             tracing::trace!(
                 key = self.key,
@@ -56,7 +56,7 @@ impl Coordinator {
     }
 
     /// Sends a request without waiting for the response.
-    pub(super) async fn tell(&mut self, version: i16, request: impl Into<Request>) {
+    pub(super) async fn send_only(&mut self, version: i16, request: impl Into<Request>) {
         if let Some(link) = self.link().await {
             // The result is deliberately ignored.
             let _ = link.send(version, &request.into()).await;
@@ -81,10 +81,10 @@ impl Coordinator {
         self.link.as_mut()
     }
 
-    async fn try_ask(&mut self, version: i16, request: &Request) -> Option<Response> {
+    async fn try_call(&mut self, version: i16, request: &Request) -> Option<Response> {
         let link = self.link().await?;
         link.send(version, request).await?;
-        let answer = link.receive(request.api(), version, PATIENCE).await;
+        let answer = link.receive(request.api(), version, RESPONSE_TIMEOUT).await;
         answer.ok()
     }
 }

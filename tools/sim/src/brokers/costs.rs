@@ -9,11 +9,11 @@ use millrace_runtime::simulated::counts::{self, Counts};
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::sleep;
 
-use super::calm::leader_that_takes;
 use super::client::{Client, Link, pause};
+use super::fault_free::leader_that_takes;
 use super::machine::Machine;
-use super::passing::{PRODUCE, UNANSWERED, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
 
 /// An even seed gives a machine a journal.
 const SEED: u64 = 2;
@@ -72,7 +72,7 @@ impl Scenario {
             brokers: machines.iter().map(|it| it.kafka()).collect(),
             known: Rc::new(Cell::new(machines.len())),
             name: "costs".to_owned(),
-            told: Rc::new(MetadataChecker::new(&Rc::default())),
+            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
         };
         let counted = world.start(CLIENT, ShardId(0), self.run(client));
         world.run_until(Duration::from_secs(120), || counted.is_there());

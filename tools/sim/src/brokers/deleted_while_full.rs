@@ -8,11 +8,11 @@ use futures_lite::future::zip;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{random, sleep};
 
-use super::calm::leader_that_takes;
 use super::client::{Client, pause};
+use super::fault_free::leader_that_takes;
 use super::machine::Machine;
-use super::passing::{PRODUCE, batch, create, delete};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, batch, create, delete};
 
 const BROKERS: u32 = 3;
 const TOPICS: u32 = 40;
@@ -30,7 +30,7 @@ pub fn run(seed: u64) -> Option<usize> {
         brokers: machines.iter().map(|it| it.kafka()).collect(),
         known: Rc::new(Cell::new(machines.len())),
         name: "deleting".to_owned(),
-        told: Rc::new(MetadataChecker::new(&Rc::default())),
+        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
     };
     let disk = machines[0].disk();
     let in_sync = world.start(ProcessId(100), ShardId(0), async move {

@@ -9,11 +9,11 @@ use millrace_kafka::{Request, Response};
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{Class, elapsed, now, random, sleep, spawn};
 
-use super::calm::leader_that_takes;
 use super::client::{Client, Link, pause};
+use super::fault_free::leader_that_takes;
 use super::machine::Machine;
-use super::passing::{PRODUCE, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, batch, create};
 
 const SEED: u64 = 2;
 const CLIENT: ProcessId = ProcessId(100);
@@ -86,7 +86,7 @@ impl KeyedLoad {
             brokers: machines.iter().map(|it| it.kafka()).collect(),
             known: Rc::new(Cell::new(machines.len())),
             name: TOPIC.to_owned(),
-            told: Rc::new(MetadataChecker::new(&Rc::default())),
+            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
         };
         let counted = world.start(
             CLIENT,
@@ -142,7 +142,7 @@ impl KeyedLoad {
             period += PERIOD;
             sleep((period + PERIOD.mul_f64(rng.f64())).saturating_duration_since(now())).await;
             let sent = now();
-            let response = link.ask(PRODUCE, self.request(&mut rng)).await;
+            let response = link.call(PRODUCE, self.request(&mut rng)).await;
             let Some(Response::Produce(response)) = response else {
                 panic!("{response:?}");
             };

@@ -18,11 +18,11 @@ use millrace_runtime::{Class, elapsed, now, sleep, spawn};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
 
-use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, pause};
+use super::fault_free::{code_of, leader_that_takes};
 use super::machine::Machine;
-use super::passing::{PRODUCE, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, batch, create};
 
 const CLIENT: ProcessId = ProcessId(100);
 const TOPIC: &str = "spread";
@@ -203,7 +203,7 @@ fn simulate<T: 'static>(
         brokers: machines.iter().map(|it| it.kafka()).collect(),
         known: Rc::new(Cell::new(machines.len())),
         name: TOPIC.to_owned(),
-        told: Rc::new(MetadataChecker::new(&Rc::default())),
+        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
     };
     let cluster = Cluster {
         client: client.clone(),
@@ -247,7 +247,7 @@ impl Cluster {
                 }
                 if let Some(link) = &mut link
                     && let Some(response) = link
-                        .ask_for(PRODUCE, request.clone(), REQUEST_TIMEOUT)
+                        .call_within(PRODUCE, request.clone(), REQUEST_TIMEOUT)
                         .await
                     && code_of(&response) == ErrorCode::None
                 {

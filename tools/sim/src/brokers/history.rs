@@ -10,28 +10,28 @@ use std::time::Duration;
 use millrace_model::BrokerId;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 
-use super::calm;
 use super::client::{Client, pause};
-use super::climate::{self, Climate};
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
 use super::damage;
+use super::electability::ElectabilityChecker;
+use super::fault_free;
 use super::faults::Faults;
 use super::fetched::IsolationLevel;
-use super::heirs::ElectabilityChecker;
 use super::ledger::Ledger;
 use super::machine::Machine;
+use super::metadata_checker::MetadataChecker;
 use super::nemesis::Nemesis;
-use super::passing;
 use super::producer::Producer;
+use super::profile::{self, Profile};
 use super::queues;
 use super::replicas;
 use super::setting::{ClientContext, TOPIC};
 use super::tiering::{self, RemoteTier};
-use super::told::MetadataChecker;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
+use super::transient_topics;
 use super::watcher::Watcher;
 use crate::Failure;
 use crate::runner::message;
@@ -41,7 +41,7 @@ use crate::trace::{Violation, ensure};
 const SETUP: Duration = Duration::from_secs(30);
 
 /// The fault-free time before the first fault.
-const CALM: Duration = Duration::from_secs(1);
+const FAULT_FREE_TIME: Duration = Duration::from_secs(1);
 
 /// The duration of the fault phase.
 pub(super) const CHAOS: Duration = Duration::from_secs(8);
@@ -181,9 +181,9 @@ pub(super) struct History {
     pub(super) world: World,
     pub(super) machines: Vec<Rc<Machine>>,
     pub(super) setting: ClientContext,
-    /// The climate of a history with an operator.
-    climate: Option<Climate>,
-    heirs: ElectabilityChecker,
+    /// The profile of a history with an operator.
+    profile: Option<Profile>,
+    electability: ElectabilityChecker,
     /// The bucket of a history with tiered storage.
     remote: Option<RemoteTier>,
     /// The number of faults injected into replicas that were about to join the ISR.
@@ -211,12 +211,12 @@ impl History {
             true => 2 + (shards + id as u8) % 3,
             false => shards,
         };
-        let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
+        let profile = (load == Load::Cluster).then(|| Profile::draw(&mut random));
         let of_three = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
         };
-        let (mut settings, padding, long_records) = match climate {
-            Some(climate) => (climate.settings(), climate::LONG, 0),
+        let (mut settings, padding, long_records) = match profile {
+            Some(profile) => (profile.settings(), profile::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
             None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
             None if damages_disk => (of_three("8MiB") + damage::SETTINGS, 0, 0),
@@ -254,19 +254,19 @@ impl History {
                 brokers: machines.iter().map(|machine| machine.kafka()).collect(),
                 known: Rc::new(Cell::new(voters as usize)),
                 name: "sim".to_owned(),
-                told: Rc::new(MetadataChecker::new(&age)),
+                metadata_checker: Rc::new(MetadataChecker::new(&age)),
             },
             topic: TOPIC,
             ledger: Rc::default(),
             transactions: Rc::default(),
             groups: Rc::default(),
-            wishes: Rc::default(),
+            quorum_requests: Rc::default(),
             faults: Rc::default(),
             age,
             partitions: PARTITIONS,
             is_quiet: Rc::default(),
-            struck: Rc::default(),
-            strikes_coordinators: climate.is_some_and(|it| it.strikes_coordinators),
+            fault_target: Rc::default(),
+            strikes_coordinators: profile.is_some_and(|it| it.strikes_coordinators),
             padding,
             final_fetch_wait: Duration::from_millis(if is_tiered { 500 } else { 0 }),
             long_records: Rc::new(Cell::new(long_records)),
@@ -278,7 +278,7 @@ impl History {
                 Load::Transactions | Load::Tiering => 200,
             },
         };
-        setting.wishes.begins(voters as usize);
+        setting.quorum_requests.begins(voters as usize);
         let clients = Rc::new(Cell::new(CLIENTS));
         let nemesis = Nemesis::new(&machines, random.u64(..), &setting.faults, &clients);
         let history = Self {
@@ -287,10 +287,10 @@ impl History {
             world: World::new(random.u64(..)),
             remote: is_tiered.then(|| RemoteTier::attach(&machines, seed)),
             machines,
-            climate,
-            heirs: ElectabilityChecker::default(),
+            profile,
+            electability: ElectabilityChecker::default(),
             ambushed: Cell::default(),
-            alone: cluster::alone(&setting, climate),
+            alone: cluster::alone(&setting, profile),
             setting,
             clients,
         };
@@ -346,9 +346,9 @@ impl History {
                 self.setting.clone(),
             ));
         }
-        let (working, readers) = match self.climate {
-            Some(climate) => self.trouble_cluster(climate, &mut nemesis, random)?,
-            None => self.trouble_three(&mut nemesis, random)?,
+        let (working, readers) = match self.profile {
+            Some(profile) => self.inject_cluster_faults(profile, &mut nemesis, random)?,
+            None => self.inject_three_broker_faults(&mut nemesis, random)?,
         };
         nemesis.end(&self.world);
         if let Some(remote) = &self.remote {
@@ -366,7 +366,7 @@ impl History {
         };
         let end = self.world.age() + heal;
         loop {
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             let at_work = working.iter().filter(|outcome| !outcome.is_there()).count();
             let behind = readers.iter().filter(|reader| reader.is_behind());
             let behind: Vec<_> = behind.collect();
@@ -390,7 +390,7 @@ impl History {
                 self.world.age() < end,
                 "{heal:?} after the last fault there are still records that cannot be read: {readers:?}"
             );
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             self.pass(LOOK)?;
         }
         for reader in readers
@@ -419,7 +419,7 @@ impl History {
                 let topics = self.topics(end)?;
                 self.check_silence()?;
                 for machine in self.machines.iter().filter(|machine| machine.is_up()) {
-                    passing::check_files(machine, &topics)?;
+                    transient_topics::check_files(machine, &topics)?;
                 }
             }
         }
@@ -437,16 +437,16 @@ impl History {
 
     /// Injects faults into a three-broker cluster. Returns the tasks that will finish, and the
     /// consumers.
-    fn trouble_three(
+    fn inject_three_broker_faults(
         &self,
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
         let has_transactions = !matches!(self.load, Load::Records | Load::Damage);
         if self.load == Load::Records {
-            self.client(calm::delete_at_once(self.setting.clone()));
+            self.client(fault_free::delete_at_once(self.setting.clone()));
         }
-        self.pass(CALM)?;
+        self.pass(FAULT_FREE_TIME)?;
         let mut working = self.produce(random);
         let readers = self.consume();
         let (more, look) = match has_transactions {
@@ -462,8 +462,8 @@ impl History {
             let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
             while self.world.age() < next {
                 self.pass(look)?;
-                nemesis.mend_due(&self.world);
-                if let Some(broker) = self.setting.struck.take() {
+                nemesis.heal_due(&self.world);
+                if let Some(broker) = self.setting.fault_target.take() {
                     nemesis.strike_at(&self.world, broker);
                 }
             }
@@ -533,7 +533,7 @@ impl History {
 
     /// Starts groups that commit offsets, and a client that creates and deletes topics.
     fn commit(&self) -> Vec<Outcome<()>> {
-        let passing = self.client(passing::come_and_go(self.setting.clone()));
+        let passing = self.client(transient_topics::come_and_go(self.setting.clone()));
         let groups = ["billing", "shipping"].into_iter();
         let committers = groups.map(|group| {
             let committer = Committer {
@@ -569,7 +569,7 @@ impl History {
         let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
         while !compared.is_there() {
             // A broker may have been in sync just before it stopped.
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             ensure!(
                 self.world.age() < end,
                 "a replica does not serve all committed records"
@@ -582,14 +582,14 @@ impl History {
     /// Restarts the brokers that have a log made read-only by a failed write, as their log messages
     /// advise.
     pub(super) fn restart_failed(&self, nemesis: &mut Nemesis) -> Result<(), Violation> {
-        let ask = |machine: &Rc<Machine>| {
-            let asked = machine.needs_restart(&self.world)?;
-            Some((Rc::clone(machine), asked))
+        let needs_restart = |machine: &Rc<Machine>| {
+            let checks = machine.needs_restart(&self.world)?;
+            Some((Rc::clone(machine), checks))
         };
-        let asked: Vec<_> = self.machines.iter().filter_map(ask).collect();
+        let checks: Vec<_> = self.machines.iter().filter_map(needs_restart).collect();
         self.pass(LOOK)?;
-        for (machine, asked) in asked {
-            if asked.take() == Some(true) {
+        for (machine, checks) in checks {
+            if checks.take() == Some(true) {
                 nemesis.restart(&self.world, &machine);
             }
         }
@@ -603,12 +603,12 @@ impl History {
         end: Duration,
     ) -> Result<(), Violation> {
         loop {
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             let client = self.setting.client.clone();
-            let asked = self.client(async move { client.metadata(TOPIC).await });
+            let pending = self.client(async move { client.metadata(TOPIC).await });
             // The last read may predate the last acknowledgement.
             self.pass(Duration::from_secs(1))?;
-            let known = asked.take().flatten();
+            let known = pending.take().flatten();
             let partitions = known.and_then(|mut known| Some(known.topics.pop()?.partitions));
             let missing = partitions.map(|partitions| {
                 let missing = partitions
@@ -630,10 +630,10 @@ impl History {
     }
 
     fn check(&self) -> Result<(), Violation> {
-        let told = self.setting.client.told.violation();
+        let metadata_violation = self.setting.client.metadata_checker.violation();
         let ledgers = [&self.setting.ledger, &self.alone.ledger];
         let violation = ledgers.into_iter().find_map(|ledger| ledger.violation());
-        told.or(violation).map_or(Ok(()), Err)
+        metadata_violation.or(violation).map_or(Ok(()), Err)
     }
 
     /// Advances virtual time.
@@ -668,7 +668,7 @@ impl History {
             }
         }
         if matches!(self.load, Load::Cluster | Load::Queues) {
-            self.heirs.check(&self.machines, &self.setting)?;
+            self.electability.check(&self.machines, &self.setting)?;
         }
         if let Some(remote) = &self.remote {
             remote.check(&self.machines)?;
@@ -692,7 +692,7 @@ impl History {
             settings.extend(tiering::TOPIC_SETTINGS);
         }
         let created = self.client(async move {
-            while !passing::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
+            while !transient_topics::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
                 pause().await;
             }
         });

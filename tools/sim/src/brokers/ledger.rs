@@ -42,9 +42,9 @@ struct Partition {
     end: u64,
     /// For each leader epoch that was observed before all later ones, the acknowledged end at that
     /// time. That epoch's leader must have those records.
-    begun: BTreeMap<i32, u64>,
+    epoch_starts: BTreeMap<i32, u64>,
     /// The lowest and highest end offsets reported to clients in each leader epoch.
-    told_ends: BTreeMap<i32, (u64, u64)>,
+    reported_ends: BTreeMap<i32, (u64, u64)>,
     /// A client has requested the deletion of the records below this offset.
     deleted_to: u64,
 }
@@ -105,18 +105,18 @@ impl Ledger {
     pub(super) fn sighted(&self, partition: i32, epoch: i32) {
         self.of(partition, |known| {
             if known
-                .begun
+                .epoch_starts
                 .last_key_value()
                 .is_none_or(|(last, _)| *last < epoch)
             {
-                known.begun.insert(epoch, known.end);
+                known.epoch_starts.insert(epoch, known.end);
             }
         });
     }
 
     /// Checks the end offset reported by the leader of this epoch.
     pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
-        let least = self.of(partition, |known| known.begun.get(&epoch).copied());
+        let least = self.of(partition, |known| known.epoch_starts.get(&epoch).copied());
         self.note(match least {
             Some(least) if end < least => Err(Violation(format!(
                 "the leader of partition {partition} in epoch {epoch} reports end offset {end}, \
@@ -143,12 +143,12 @@ impl Ledger {
     /// there.
     pub(super) fn commits_to(&self, partition: i32, epoch: i32, end: u64) {
         self.note(self.of(partition, |known| {
-            let (lowest, highest) = known.told_ends.entry(epoch).or_insert((end, end));
+            let (lowest, highest) = known.reported_ends.entry(epoch).or_insert((end, end));
             (*lowest, *highest) = (end.min(*lowest), end.max(*highest));
             let (lowest, highest) = (*lowest, *highest);
-            let before = known.told_ends.range(..epoch);
+            let before = known.reported_ends.range(..epoch);
             let before = before.map(|(_, (_, highest))| *highest).max();
-            let after = known.told_ends.range(epoch + 1..);
+            let after = known.reported_ends.range(epoch + 1..);
             let after = after.map(|(_, (lowest, _))| *lowest).min();
             ensure!(
                 before.is_none_or(|before| before <= lowest)
@@ -196,12 +196,12 @@ impl Ledger {
     }
 
     /// Records a group's commit request and whether it was acknowledged.
-    pub(super) fn committed(&self, group: &str, asked: i64, is_done: bool) {
+    pub(super) fn committed(&self, group: &str, requested: i64, is_done: bool) {
         let mut commits = self.commits.borrow_mut();
         let (done, highest) = commits.entry(group.to_owned()).or_insert((-1, -1));
-        *highest = asked.max(*highest);
+        *highest = requested.max(*highest);
         if is_done {
-            *done = asked.max(*done);
+            *done = requested.max(*done);
         }
     }
 

@@ -50,7 +50,7 @@ pub(super) struct Machine {
     pub(super) bucket: OnceCell<Rc<dyn Bucket>>,
     /// Each shard's budget for responses, as under a memory limit.
     pub(super) response_memory: Cell<Option<ByteSize>>,
-    lives: Cell<u32>,
+    incarnations: Cell<u32>,
     /// The most recent run that was asked to stop.
     stops_in: Cell<Option<u32>>,
     broker: RefCell<Option<SimulatedBroker>>,
@@ -81,7 +81,7 @@ impl Machine {
             further_disks: RefCell::default(),
             bucket: OnceCell::new(),
             response_memory: Cell::default(),
-            lives: Cell::new(0),
+            incarnations: Cell::new(0),
             stops_in: Cell::new(None),
             broker: RefCell::default(),
             stopped: Rc::default(),
@@ -116,12 +116,12 @@ impl Machine {
 
     /// Whether the running broker was asked to stop.
     pub(super) fn is_stopping(&self) -> bool {
-        self.is_up() && self.stops_in.get() == Some(self.lives.get())
+        self.is_up() && self.stops_in.get() == Some(self.incarnations.get())
     }
 
     /// Whether a broker ever ran here.
     pub(super) fn has_lived(&self) -> bool {
-        self.lives.get() > 0
+        self.incarnations.get() > 0
     }
 
     /// Whether a broker should be running here.
@@ -167,10 +167,10 @@ impl Machine {
 
     /// Returns an incarnation id that is unique across broker runs and histories.
     fn incarnation(&self) -> IncarnationId {
-        let life = (u128::from(self.seed) << 64)
+        let incarnation = (u128::from(self.seed) << 64)
             | (u128::from(self.id.0) << 32)
-            | u128::from(self.lives.get());
-        IncarnationId(life.to_be_bytes())
+            | u128::from(self.incarnations.get());
+        IncarnationId(incarnation.to_be_bytes())
     }
 
     /// Starts the broker unless it is running.
@@ -178,13 +178,13 @@ impl Machine {
         if self.is_up() {
             return;
         }
-        self.lives.set(self.lives.get() + 1);
+        self.incarnations.set(self.incarnations.get() + 1);
         let setup = Setup {
             bucket: self.bucket.get().cloned(),
             config: self.config(),
             identity: identities::of(self.id),
             shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
-            epoch: LeaderEpoch(self.lives.get()),
+            epoch: LeaderEpoch(self.incarnations.get()),
             clean_from: self.clean_from.take(),
             incarnation: self.incarnation(),
             disk: ShardDisk::Memory(self.disk(), self.pace.clone()),
@@ -244,7 +244,7 @@ impl Machine {
     pub(super) fn begin_to_stop(&self, world: &World) {
         if let Some(broker) = &*self.broker.borrow() {
             self.stopped.set(None);
-            self.stops_in.set(Some(self.lives.get()));
+            self.stops_in.set(Some(self.incarnations.get()));
             broker.stop(world, self.process, Rc::clone(&self.stopped));
         }
     }
@@ -260,8 +260,8 @@ impl Machine {
         if !has_ended {
             return false;
         }
-        if let Some(life) = self.stopped.take() {
-            self.clean_from.set(life);
+        if let Some(incarnation) = self.stopped.take() {
+            self.clean_from.set(incarnation);
         }
         self.end(world, End::Kill, random);
         true

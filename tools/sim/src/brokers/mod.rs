@@ -10,7 +10,7 @@
 //! finish within a bounded virtual time.
 //!
 //! A [`cluster`] history adds more brokers, an [`operator`], clients of the [`native`] protocol,
-//! members of [`groups`], bit rot and clock jumps. Each such history has its own [`climate`], and
+//! members of [`groups`], bit rot and clock jumps. Each such history has its own [`profile`], and
 //! some inject faults during ISR changes ([`ambush`]).
 //!
 //! The checker ([`ledger`]) uses only what clients observed and knows nothing of the product. The
@@ -22,11 +22,11 @@
 //! - A leader has everything acknowledged before its epoch, and reports an end offset that includes
 //!   it.
 //! - Consumers and groups see all of a transaction or none of it; see [`transactions`].
-//! - Every electable replica has all committed records; see [`heirs`], the only checker that
+//! - Every electable replica has all committed records; see [`electability`], the only checker that
 //!   inspects brokers.
-//! - A healthy cluster rejects nothing ([`calm`]), and a deleted topic leaves no waiting clients
-//!   and no files ([`passing`]).
-//! - Brokers agree on leaders and metadata; see [`told`].
+//! - A healthy cluster rejects nothing ([`fault_free`]), and a deleted topic leaves no waiting
+//!   clients and no files ([`transient_topics`]).
+//! - Brokers agree on leaders and metadata; see [`metadata_checker`].
 //! - No two members of a group own the same partition, and an undisturbed cluster converges to the
 //!   requested state; see [`quorum`].
 //! - Every request on an intact connection gets a response, and every replica is eventually in sync
@@ -43,10 +43,8 @@
 mod absence;
 mod ambush;
 pub mod backlog_reads;
-mod calm;
 pub mod catch_up;
 mod client;
-mod climate;
 mod cluster;
 mod committer;
 mod consumer;
@@ -56,20 +54,22 @@ pub mod damage;
 pub mod deleted_while_full;
 pub mod device_writes;
 pub mod directories;
+mod electability;
+mod fault_free;
 mod faults;
 mod fetched;
 mod groups;
-mod heirs;
 mod history;
 mod identities;
 mod ledger;
 mod machine;
+mod metadata_checker;
 mod native;
 mod nemesis;
 mod operator;
-mod passing;
 pub mod produce_timeouts;
 mod producer;
+mod profile;
 mod queues;
 mod quorum;
 mod replicas;
@@ -80,10 +80,10 @@ mod silence;
 mod stalls;
 mod steady_transactions;
 pub mod tiering;
-mod told;
 mod total;
 mod transactions;
 mod transactor;
+mod transient_topics;
 mod watcher;
 
 pub use faults::{Fault, Faults};

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::TopicId;
-use millrace_runtime::simulated::network::Weather;
+use millrace_runtime::simulated::network::NetworkConditions;
 use millrace_runtime::simulated::{Overload, ProcessId, World};
 use millrace_storage::disk::memory::Operation;
 
@@ -77,7 +77,7 @@ type Repair = Box<dyn FnOnce(&World)>;
 pub(super) struct Nemesis {
     machines: Vec<Rc<Machine>>,
     random: fastrand::Rng,
-    mends: BTreeMap<(Duration, u32), Repair>,
+    repairs: BTreeMap<(Duration, u32), Repair>,
     stopping: Vec<(Duration, Rc<Machine>)>,
     faults: Rc<RefCell<Faults>>,
     count: u32,
@@ -90,7 +90,7 @@ pub(super) struct Nemesis {
     /// The extra write latency of every disk during the fault phase.
     slow_disks: Duration,
     /// The broker that is overloaded and has a crowded disk during the fault phase.
-    burdened: Option<ProcessId>,
+    overloaded: Option<ProcessId>,
     /// The process id of the most recent client.
     clients: Rc<Cell<u32>>,
 }
@@ -105,7 +105,7 @@ impl Nemesis {
         Self {
             machines: machines.to_vec(),
             random: fastrand::Rng::with_seed(seed),
-            mends: BTreeMap::new(),
+            repairs: BTreeMap::new(),
             stopping: Vec::new(),
             faults: Rc::clone(faults),
             count: 0,
@@ -114,7 +114,7 @@ impl Nemesis {
             ledger: Rc::default(),
             rot: Vec::new(),
             slow_disks: Duration::ZERO,
-            burdened: None,
+            overloaded: None,
             clients: Rc::clone(clients),
         }
     }
@@ -139,11 +139,11 @@ impl Nemesis {
     }
 
     /// Overloads the broker at this address and crowds its disk until the fault phase ends.
-    pub(super) fn burden(&mut self, world: &World, broker: SocketAddr) {
+    pub(super) fn overload_broker(&mut self, world: &World, broker: SocketAddr) {
         let machine = self.machine_at(broker);
         world.overload(machine.process, Some(OVERLOAD));
         machine.disk().set_crowded(true);
-        self.burdened = Some(machine.process);
+        self.overloaded = Some(machine.process);
         self.note(Fault::Overload);
         self.note(Fault::CrowdedDisk);
     }
@@ -157,14 +157,14 @@ impl Nemesis {
         Duration::from_millis(50 + self.random.u64(..longest_ms))
     }
 
-    fn later(&mut self, world: &World, longest_ms: u64, mend: impl FnOnce(&World) + 'static) {
+    fn later(&mut self, world: &World, longest_ms: u64, repair: impl FnOnce(&World) + 'static) {
         let at = world.age() + self.up_to(longest_ms);
-        self.mends.insert((at, self.count), Box::new(mend));
+        self.repairs.insert((at, self.count), Box::new(repair));
     }
 
     /// Heals the faults that are due.
-    pub(super) fn mend_due(&mut self, world: &World) {
-        while let Some(first) = self.mends.first_entry() {
+    pub(super) fn heal_due(&mut self, world: &World) {
+        while let Some(first) = self.repairs.first_entry() {
             if first.key().0 > world.age() {
                 break;
             }
@@ -217,8 +217,8 @@ impl Nemesis {
         if fault == Fault::BitRot && !self.may_rot(&machine) {
             return;
         }
-        let is_burden = matches!(fault, Fault::Overload | Fault::CrowdedDisk);
-        if is_burden && self.burdened == Some(machine.process) {
+        let is_overload = matches!(fault, Fault::Overload | Fault::CrowdedDisk);
+        if is_overload && self.overloaded == Some(machine.process) {
             return;
         }
         self.note(fault);
@@ -280,15 +280,18 @@ impl Nemesis {
                 }
                 ways.iter().for_each(|(from, to)| world.cut(*from, *to));
                 self.later(world, 2_500, move |world| {
-                    ways.iter().for_each(|(from, to)| world.mend(*from, *to));
+                    ways.iter()
+                        .for_each(|(from, to)| world.heal_cut(*from, *to));
                 });
             }
             Fault::Storm => {
-                world.set_weather(Weather {
+                world.set_conditions(NetworkConditions {
                     longest_delay: self.up_to(100),
                     lost: self.random.u32(..150),
                 });
-                self.later(world, 2_000, |world| world.set_weather(Weather::default()));
+                self.later(world, 2_000, |world| {
+                    world.set_conditions(NetworkConditions::default())
+                });
             }
             Fault::SlowDisk => {
                 machine.pace.slow_down(self.up_to(200));
@@ -306,7 +309,8 @@ impl Nemesis {
                 let ways: Vec<_> = ways.collect();
                 ways.iter().for_each(|(from, to)| world.cut(*from, *to));
                 self.later(world, 2_000, move |world| {
-                    ways.iter().for_each(|(from, to)| world.mend(*from, *to));
+                    ways.iter()
+                        .for_each(|(from, to)| world.heal_cut(*from, *to));
                 });
             }
             Fault::FailingDisk => {
@@ -366,8 +370,8 @@ impl Nemesis {
 
     /// Heals all faults.
     pub(super) fn end(&mut self, world: &World) {
-        for mend in std::mem::take(&mut self.mends).into_values() {
-            mend(world);
+        for repair in std::mem::take(&mut self.repairs).into_values() {
+            repair(world);
         }
         world.heal_network();
         for (start_at, _) in &mut self.stopping {

@@ -40,18 +40,18 @@ pub(super) struct Operator {
 
 impl Client {
     /// Sends a cluster request to a random broker.
-    pub(super) async fn ask_cluster(&self, ask: ClusterAsk) -> Option<ClusterTold> {
-        match self.ask_native(&Request::Cluster(ask)).await? {
-            Response::Cluster(told) => Some(*told),
+    pub(super) async fn call_cluster(&self, request: ClusterAsk) -> Option<ClusterTold> {
+        match self.call_native(&Request::Cluster(request)).await? {
+            Response::Cluster(response) => Some(*response),
             other => panic!("expected a cluster description, got {other:?}"),
         }
     }
 
     /// Fetches the cluster description from a random broker.
     pub(super) async fn describe(&self) -> Option<ClusterDescription> {
-        match self.ask_cluster(ClusterAsk::Describe).await? {
+        match self.call_cluster(ClusterAsk::Describe).await? {
             ClusterTold::Described(described) => {
-                self.told.described(&described);
+                self.metadata_checker.described(&described);
                 Some(described)
             }
             other => panic!("expected a cluster description, got {other:?}"),
@@ -60,8 +60,8 @@ impl Client {
 
     /// Asks a broker to compare all copies of the metadata that it knows of.
     pub(super) async fn compare(&self) -> Option<()> {
-        match self.ask_cluster(ClusterAsk::Compare).await? {
-            ClusterTold::Compared(copies) => self.told.compared(&copies),
+        match self.call_cluster(ClusterAsk::Compare).await? {
+            ClusterTold::Compared(copies) => self.metadata_checker.compared(&copies),
             other => panic!("expected metadata copies, got {other:?}"),
         }
         Some(())
@@ -104,9 +104,9 @@ impl Operator {
         self.strike_off(&cluster).await
     }
 
-    async fn ask(&self, ask: ClusterAsk, what: Fault) -> Option<()> {
-        tracing::debug!(?ask, "sent an operator request");
-        self.setting.client.ask_cluster(ask).await?;
+    async fn call(&self, request: ClusterAsk, what: Fault) -> Option<()> {
+        tracing::debug!(ask = ?request, "sent an operator request");
+        self.setting.client.call_cluster(request).await?;
         self.setting.faults.borrow_mut().add(what);
         Some(())
     }
@@ -132,16 +132,16 @@ impl Operator {
         // Occasionally cancel a reassignment instead.
         let is_whole = target.len() == REPLICAS && !random().is_multiple_of(6);
         let replicas = is_whole.then_some(target);
-        let ask = ClusterAsk::Reassign { log, replicas };
-        self.ask(ask, Fault::Reassignment).await
+        let request = ClusterAsk::Reassign { log, replicas };
+        self.call(request, Fault::Reassignment).await
     }
 
     async fn elect(&self) -> Option<()> {
         let topic = self.topic().await?;
         let logs = (0..topic.partitions()).map(|at| log_of(&topic, at.into()));
         let logs = logs.collect();
-        let ask = ClusterAsk::ElectPreferred { logs };
-        self.ask(ask, Fault::MovedLeaders).await
+        let request = ClusterAsk::ElectPreferred { logs };
+        self.call(request, Fault::MovedLeaders).await
     }
 
     async fn toss(&self) -> Option<()> {
@@ -151,7 +151,7 @@ impl Operator {
         let request = Request::DescribeTopic {
             name: name.to_owned(),
         };
-        let Response::Topic(described) = self.setting.client.ask_native(&request).await? else {
+        let Response::Topic(described) = self.setting.client.call_native(&request).await? else {
             return None;
         };
         let held = &described.partitions[log.partition.0 as usize];
@@ -168,15 +168,15 @@ impl Operator {
         let fit = members.filter(|member| member.votes != votes);
         let fit: Vec<_> = fit.map(|member| member.broker).collect();
         let broker = *some_of(&fit)?;
-        self.setting.wishes.asked(broker, votes);
+        self.setting.quorum_requests.record_request(broker, votes);
         match votes {
             true => {
-                let ask = ClusterAsk::AddVoter { broker };
-                self.ask(ask, Fault::AddedVoter).await
+                let request = ClusterAsk::AddVoter { broker };
+                self.call(request, Fault::AddedVoter).await
             }
             false => {
-                let ask = ClusterAsk::RemoveVoter { broker };
-                self.ask(ask, Fault::RemovedVoter).await
+                let request = ClusterAsk::RemoveVoter { broker };
+                self.call(request, Fault::RemovedVoter).await
             }
         }
     }
@@ -190,13 +190,13 @@ impl Operator {
                 .iter()
                 .any(|it| it.broker == broker && it.votes)
             {
-                self.setting.wishes.asked(broker, true);
+                self.setting.quorum_requests.record_request(broker, true);
             }
-            let ask = ClusterAsk::Cordon {
+            let request = ClusterAsk::Cordon {
                 broker,
                 cordoned: false,
             };
-            self.setting.client.ask_cluster(ask).await?;
+            self.setting.client.call_cluster(request).await?;
             self.leaving = None;
             return Some(());
         }
@@ -204,11 +204,11 @@ impl Operator {
         let broker = *some_of(&brokers)?;
         // The request may take effect even without a response.
         self.leaving = Some(broker);
-        let ask = ClusterAsk::Cordon {
+        let request = ClusterAsk::Cordon {
             broker,
             cordoned: true,
         };
-        self.ask(ask, Fault::Decommission).await
+        self.call(request, Fault::Decommission).await
     }
 
     /// Unregisters a stopped broker that has no replicas.
@@ -216,8 +216,8 @@ impl Operator {
         let mut brokers = cluster.brokers.iter();
         let is_gone = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
         let broker = brokers.find(is_gone)?.info.id;
-        let ask = ClusterAsk::Unregister { broker };
-        self.ask(ask, Fault::StruckOff).await
+        let request = ClusterAsk::Unregister { broker };
+        self.call(request, Fault::StruckOff).await
     }
 
     /// Deletes some of the oldest records of a partition.
@@ -243,7 +243,7 @@ impl Operator {
             }],
             timeout_ms: 2_000,
         };
-        let answer = link.ask_for(DELETE_RECORDS, request, CHANGE).await?;
+        let answer = link.call_within(DELETE_RECORDS, request, CHANGE).await?;
         let KafkaResponse::DeleteRecords(deleted) = answer else {
             panic!("expected a DeleteRecords response, got {answer:?}");
         };
@@ -273,8 +273,8 @@ pub(super) async fn toss(
         replicas.swap(0, second);
         let replicas = Some(replicas.clone());
         let reassign = ClusterAsk::Reassign { log, replicas };
-        for ask in [reassign, ClusterAsk::ElectPreferred { logs: vec![log] }] {
-            link.ask(&Request::Cluster(ask)).await?.ok()?;
+        for request in [reassign, ClusterAsk::ElectPreferred { logs: vec![log] }] {
+            link.call(&Request::Cluster(request)).await?.ok()?;
         }
         setting.faults.borrow_mut().add(Fault::MovedLeaders);
     }

@@ -9,11 +9,11 @@ use millrace_model::ErrorCode;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::sleep;
 
-use super::calm::{code_of, leader_that_takes};
 use super::client::{Client, Link, pause};
+use super::fault_free::{code_of, leader_that_takes};
 use super::machine::Machine;
-use super::passing::{PRODUCE, UNANSWERED, batch, create};
-use super::told::MetadataChecker;
+use super::metadata_checker::MetadataChecker;
+use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
 
 const BROKERS: u32 = 3;
 const CLIENT: ProcessId = ProcessId(100);
@@ -109,7 +109,7 @@ fn while_suspended(
         brokers: machines.iter().map(|it| it.kafka()).collect(),
         known: Rc::new(Cell::new(machines.len())),
         name: "timeouts".to_owned(),
-        told: Rc::new(MetadataChecker::new(&Rc::default())),
+        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
     };
     let leader = Rc::new(Cell::new(None));
     let found = Rc::clone(&leader);

@@ -101,20 +101,23 @@ impl Producer {
                 transaction_timeout_ms: 60_000,
                 ..InitProducerIdRequest::default()
             };
-            let asked = async {
+            let pending = async {
                 self.setting
                     .client
                     .any()
                     .await?
-                    .ask(INIT_PRODUCER_ID, request)
+                    .call(INIT_PRODUCER_ID, request)
                     .await
             };
-            let answer = asked.await;
+            let answer = pending.await;
             tracing::debug!(producer = self.number, ?answer, "requested a producer id");
             if let Some(Response::InitProducerId(given)) = answer
                 && given.error_code == 0
             {
-                self.setting.client.told.producer_id(given.producer_id);
+                self.setting
+                    .client
+                    .metadata_checker
+                    .producer_id(given.producer_id);
                 return (
                     ProducerId(given.producer_id),
                     ProducerEpoch(given.producer_epoch),
@@ -175,7 +178,7 @@ impl Producer {
                 offset = outcome.base_offset,
                 "answered"
             );
-            match self.judge(outcome, waiting) {
+            match self.handle_result(outcome, waiting) {
                 Next::Go => sent -= 1,
                 Next::Seek => return pause().await,
             }
@@ -194,7 +197,11 @@ impl Producer {
         }
     }
 
-    fn judge(&self, outcome: &PartitionProduceResponse, waiting: &mut VecDeque<Batch>) -> Next {
+    fn handle_result(
+        &self,
+        outcome: &PartitionProduceResponse,
+        waiting: &mut VecDeque<Batch>,
+    ) -> Next {
         let code = ErrorCode::from_i16(outcome.error_code);
         if code != ErrorCode::None {
             tracing::debug!(

@@ -17,7 +17,7 @@ pub(super) struct QuorumRequests(RefCell<State>);
 #[derive(Default)]
 struct State {
     /// The brokers that an operator asked to remove as voters, which may therefore stay non-voters.
-    told_off: BTreeSet<BrokerId>,
+    removal_requested: BTreeSet<BrokerId>,
     /// The number of voters that the operator's requests allow.
     wanted: usize,
 }
@@ -29,11 +29,11 @@ impl QuorumRequests {
     }
 
     /// Records a request to add or remove a voter.
-    pub(super) fn asked(&self, broker: BrokerId, votes: bool) {
+    pub(super) fn record_request(&self, broker: BrokerId, votes: bool) {
         let mut state = self.0.borrow_mut();
         match votes {
             true => state.wanted += 1,
-            false => drop(state.told_off.insert(broker)),
+            false => drop(state.removal_requested.insert(broker)),
         }
     }
 
@@ -43,17 +43,17 @@ impl QuorumRequests {
             quorum,
             brokers,
             partitions,
-            troubled,
+            troubled: unhealthy,
             ..
         } = cluster;
-        if !troubled.is_empty() || partitions.reassigning > 0 {
-            return Some(format!("{partitions:?}, {troubled:?}"));
+        if !unhealthy.is_empty() || partitions.reassigning > 0 {
+            return Some(format!("{partitions:?}, {unhealthy:?}"));
         }
         let serves = |it: &&BrokerStanding| it.mode == BrokerMode::Active;
         let is_member = |id: BrokerId| quorum.iter().any(|member| member.broker == id);
         let mut serving = brokers.iter().filter(serves);
-        if let Some(stranger) = serving.find(|it| !is_member(it.info.id)) {
-            let id = stranger.info.id;
+        if let Some(non_member) = serving.find(|it| !is_member(it.info.id)) {
+            let id = non_member.info.id;
             return Some(format!("broker {id} is not a member of the quorum"));
         }
         let stays = |id: BrokerId| brokers.iter().any(|it| it.info.id == id && !it.cordoned);
@@ -76,7 +76,7 @@ impl QuorumRequests {
         let state = self.0.borrow();
         let could = staying
             .map(|it| it.info.id)
-            .filter(|id| voters.contains(id) || !state.told_off.contains(id));
+            .filter(|id| voters.contains(id) || !state.removal_requested.contains(id));
         // Two voters tolerate no more failures than one.
         let least = match could.count().min(TARGET) {
             2 => 1,

@@ -80,12 +80,12 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
             max_bytes: 1 << 20,
             wait: setting.final_fetch_wait,
         };
-        let asked = async {
+        let pending = async {
             let mut link = Link::connect(broker, &setting.client.name).await?;
-            let data = partition_of(link.ask(FETCH, question.request()).await?)?;
+            let data = partition_of(link.call(FETCH, question.request()).await?)?;
             (data.error_code == 0).then_some(data)
         };
-        let Some(data) = asked.await else {
+        let Some(data) = pending.await else {
             // The cluster may have rebalanced in the meantime.
             if !replicas_of(setting, partition).await.contains(&broker) {
                 return;
@@ -145,7 +145,7 @@ async fn look(
         max_bytes: i32::try_from(500 + random() % 50_000).unwrap_or(500),
         wait,
     };
-    let data = partition_of(link.ask(FETCH, question.request()).await?)?;
+    let data = partition_of(link.call(FETCH, question.request()).await?)?;
     if data.error_code != 0 {
         return None;
     }

@@ -78,7 +78,7 @@ impl PendingBatches {
     ///
     /// # Errors
     /// The code of a non-retriable error.
-    pub(super) async fn hear(
+    pub(super) async fn receive_responses(
         &mut self,
         setting: &ClientContext,
         name: Name,

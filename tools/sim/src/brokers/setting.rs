@@ -30,7 +30,7 @@ pub(super) struct ClientContext {
     pub(super) transactions: Rc<Transactions>,
     pub(super) groups: Rc<Groups>,
     /// The operator's requests about the quorum.
-    pub(super) wishes: Rc<QuorumRequests>,
+    pub(super) quorum_requests: Rc<QuorumRequests>,
     pub(super) faults: Rc<RefCell<Faults>>,
     /// The elapsed virtual time, for ordering the observations of different clients.
     pub(super) age: Rc<Cell<Duration>>,
@@ -40,7 +40,7 @@ pub(super) struct ClientContext {
     pub(super) is_quiet: Rc<Cell<bool>>,
     /// A broker that a fault must hit immediately, between two steps that only a client can
     /// distinguish.
-    pub(super) struck: Rc<Cell<Option<SocketAddr>>>,
+    pub(super) fault_target: Rc<Cell<Option<SocketAddr>>>,
     /// Whether group members request such faults.
     pub(super) strikes_coordinators: bool,
     /// The padding of a long record in bytes.
@@ -78,9 +78,10 @@ impl ClientContext {
 
     /// Handles a missing response after a timeout. This is a violation unless the connection was
     /// lost.
-    pub(super) fn unanswered(&self, why: NoAnswer, who: &str) {
+    pub(super) fn unanswered(&self, why: NoAnswer, client_name: &str) {
         if why == NoAnswer::Silence {
-            let violation = format!("{who} got no response, although its connection is intact");
+            let violation =
+                format!("{client_name} got no response, although its connection is intact");
             self.ledger.note(Err(Violation(violation)));
         }
     }

@@ -13,21 +13,21 @@ use millrace_kafka::{MetadataRequest, Request, Response};
 use millrace_model::{BrokerId, PartitionId};
 use millrace_runtime::{elapsed, now, sleep};
 
-use super::calm::code_of;
 use super::client::{Link, METADATA, pause};
+use super::fault_free::code_of;
 use super::faults::Fault;
 use super::history::{History, LOOK};
 use super::machine::Machine;
-use super::passing::{PRODUCE, batch};
 use super::setting::ClientContext;
 use super::steady_transactions;
+use super::transient_topics::{PRODUCE, batch};
 use crate::trace::{Violation, ensure};
 
 /// The fault-free time before the fault and after the cluster has recovered.
 const HEALTHY: Duration = Duration::from_secs(2);
 
 /// How long a fault lasts.
-const SICK: Duration = Duration::from_secs(18);
+const FAULT_DURATION: Duration = Duration::from_secs(18);
 
 /// After this, the median wait beside a slow disk is at most twice the healthy one.
 const SLOW_DISK_SETTLES: Duration = Duration::from_secs(15);
@@ -135,11 +135,11 @@ impl History {
     ) -> Result<u64, Violation> {
         let (trial, has_transactions) = Trial::of(seed);
         let victim = random.usize(..self.machines.len());
-        let (sick, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
-        tracing::debug!(?trial, broker = %sick.id, "starting a history");
+        let (faulty, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
+        tracing::debug!(?trial, broker = %faulty.id, "starting a history");
         self.pass(HEALTHY)?;
         if trial == Trial::LongAbsence {
-            return self.try_long_absence(sick, random);
+            return self.try_long_absence(faulty, random);
         }
         let producers = Rc::<Producers>::default();
         for partition in 0..self.setting.partitions {
@@ -158,12 +158,12 @@ impl History {
         let mut sets = InSyncSets::default();
         self.watch(HEALTHY, &mut sets)?;
         let (began, retries) = (self.world.age(), producers.retries.get());
-        self.begin_trial(trial, sick, other, &producers);
+        self.begin_trial(trial, faulty, other, &producers);
         self.watch(
             if trial == Trial::QuietPeriod {
                 QUIET
             } else {
-                SICK
+                FAULT_DURATION
             },
             &mut sets,
         )?;
@@ -188,7 +188,7 @@ impl History {
         ensure!(
             longest <= bound,
             "{trial:?} on broker {}: a producer waited {longest:?}",
-            sick.id
+            faulty.id
         );
         let most = u32::from(trial.has_victim());
         ensure!(
@@ -218,10 +218,10 @@ impl History {
         Ok(producers.waits.borrow().len() as u64)
     }
 
-    fn begin_trial(&self, trial: Trial, sick: &Machine, other: &Machine, producers: &Producers) {
+    fn begin_trial(&self, trial: Trial, faulty: &Machine, other: &Machine, producers: &Producers) {
         let cut = |other: &Machine| {
-            self.world.cut(sick.process, other.process);
-            self.world.cut(other.process, sick.process);
+            self.world.cut(faulty.process, other.process);
+            self.world.cut(other.process, faulty.process);
         };
         let slow_down_all = |by| self.machines.iter().for_each(|it| it.pace.slow_down(by));
         let fault = match trial {
@@ -233,15 +233,15 @@ impl History {
                 Fault::QuietPeriod
             }
             Trial::FullDisk => {
-                sick.disk().set_capacity(Some(sick.disk().allocated()));
+                faulty.disk().set_capacity(Some(faulty.disk().allocated()));
                 Fault::FullDisk
             }
             Trial::HungDisk => {
-                sick.pace.hang(true);
+                faulty.pace.hang(true);
                 Fault::HungDisk
             }
             Trial::SlowDisk => {
-                sick.pace.slow_down(SLOW_WRITE);
+                faulty.pace.slow_down(SLOW_WRITE);
                 Fault::SlowDisk
             }
             Trial::AllDisksSlow => {
@@ -253,7 +253,7 @@ impl History {
                 Fault::Cut
             }
             Trial::CutOff => {
-                let others = self.machines.iter().filter(|it| it.id != sick.id);
+                let others = self.machines.iter().filter(|it| it.id != faulty.id);
                 others.for_each(|other| cut(other));
                 Fault::CutOff
             }
@@ -337,7 +337,7 @@ async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) 
     if let Request::Produce(produce) = &mut request {
         produce.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     }
-    let code = code_of(&link.ask_for(PRODUCE, request, REQUEST_TIMEOUT).await?);
+    let code = code_of(&link.call_within(PRODUCE, request, REQUEST_TIMEOUT).await?);
     let is_stored = code == millrace_model::ErrorCode::None;
     if is_stored || names_itself(setting, partition, &mut link).await? {
         *kept = Some(link);
@@ -350,7 +350,7 @@ async fn names_itself(setting: &ClientContext, partition: i32, link: &mut Link) 
         topics: None,
         ..MetadataRequest::default()
     };
-    let Response::Metadata(metadata) = link.ask(METADATA, all).await? else {
+    let Response::Metadata(metadata) = link.call(METADATA, all).await? else {
         return None;
     };
     let mut topics = metadata.topics.iter();

@@ -6,9 +6,9 @@ use millrace_kafka::{EndTxnRequest, InitProducerIdRequest, Response};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_runtime::sleep;
 
-use super::calm::code_of;
 use super::client::{CoordinatorType, pause};
 use super::coordinator::Coordinator;
+use super::fault_free::code_of;
 use super::producer::request;
 use super::setting::ClientContext;
 use super::transactions::Name;
@@ -34,7 +34,7 @@ pub(super) async fn run<Done: FnOnce()>(
         producer_id: -1,
         producer_epoch: -1,
     };
-    let mut identity = match coordinator.ask(INIT_PRODUCER_ID, init).await {
+    let mut identity = match coordinator.call(INIT_PRODUCER_ID, init).await {
         (Response::InitProducerId(it), ErrorCode::None) => (it.producer_id, it.producer_epoch),
         (_, code) => panic!("{id} gets no producer id: {code:?}"),
     };
@@ -57,7 +57,7 @@ pub(super) async fn run<Done: FnOnce()>(
             producer_epoch: identity.1,
             committed: true,
         };
-        identity = match coordinator.ask(END, end).await {
+        identity = match coordinator.call(END, end).await {
             (Response::EndTxn(it), ErrorCode::None) => (it.producer_id, it.producer_epoch),
             (_, code) => panic!("{id} cannot commit: {code:?}"),
         };
@@ -76,5 +76,5 @@ async fn write(
     let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
     let records = std::iter::once(name.record(0));
     let request = request(setting, partition, Some(id), Some(stamp), records);
-    Some(code_of(&link.ask(PRODUCE, request).await?))
+    Some(code_of(&link.call(PRODUCE, request).await?))
 }

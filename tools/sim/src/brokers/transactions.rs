@@ -55,13 +55,13 @@ enum TransactionOutcome {
     /// No commit has been requested.
     Open,
     /// A commit was requested, and the result is unknown.
-    Asked,
+    CommitRequested,
     Committed,
     Aborted,
 }
 
 struct Transaction {
-    fate: TransactionOutcome,
+    outcome: TransactionOutcome,
     /// Records that were acknowledged, with their partitions.
     records: BTreeSet<(i32, RecordId)>,
     has_offset: bool,
@@ -91,7 +91,7 @@ impl Transactions {
     fn of<T>(&self, name: Name, change: impl FnOnce(&mut Transaction) -> T) -> T {
         let mut known = self.known.borrow_mut();
         change(known.entry(name).or_insert_with(|| Transaction {
-            fate: TransactionOutcome::Open,
+            outcome: TransactionOutcome::Open,
             records: BTreeSet::new(),
             has_offset: false,
         }))
@@ -108,14 +108,16 @@ impl Transactions {
     }
 
     /// Records a commit request. From now on the transaction may be committed.
-    pub(super) fn asks_to_commit(&self, name: Name) {
-        self.of(name, |known| known.fate = TransactionOutcome::Asked);
+    pub(super) fn record_commit_request(&self, name: Name) {
+        self.of(name, |known| {
+            known.outcome = TransactionOutcome::CommitRequested
+        });
     }
 
     /// Records the outcome that was reported to the producer.
     pub(super) fn ended(&self, name: Name, is_committed: bool) {
         self.of(name, |known| {
-            known.fate = match is_committed {
+            known.outcome = match is_committed {
                 true => TransactionOutcome::Committed,
                 false => TransactionOutcome::Aborted,
             }
@@ -146,20 +148,20 @@ impl Transactions {
                 ensure!(
                     known.has_offset
                         && matches!(
-                            known.fate,
-                            TransactionOutcome::Asked | TransactionOutcome::Committed
+                            known.outcome,
+                            TransactionOutcome::CommitRequested | TransactionOutcome::Committed
                         ),
                     "a group's offset is {offset}, but {name:?} is {:?}",
-                    known.fate
+                    known.outcome
                 );
-                known.fate = TransactionOutcome::Committed;
+                known.outcome = TransactionOutcome::Committed;
             }
             if known.has_offset && i64::try_from(name.number).is_ok_and(|at| at > offset) {
                 ensure!(
-                    known.fate != TransactionOutcome::Committed,
+                    known.outcome != TransactionOutcome::Committed,
                     "a group's offset is {offset}, but {name:?} is committed"
                 );
-                known.fate = TransactionOutcome::Aborted;
+                known.outcome = TransactionOutcome::Aborted;
             }
         }
         Ok(())
@@ -181,14 +183,14 @@ impl Transactions {
         }
         for taken in &fetched.records {
             if let Some(name) = Name::of(taken.sent) {
-                let fate = self.of(name, |known| known.fate);
+                let outcome = self.of(name, |known| known.outcome);
                 ensure!(
                     matches!(
-                        fate,
-                        TransactionOutcome::Asked | TransactionOutcome::Committed
+                        outcome,
+                        TransactionOutcome::CommitRequested | TransactionOutcome::Committed
                     ),
                     "partition {partition}: a read_committed consumer received {taken:?}, but \
-                     {name:?} is {fate:?}"
+                     {name:?} is {outcome:?}"
                 );
             }
             let first = (*taken, high_watermark);
@@ -236,11 +238,11 @@ impl Transactions {
             missing.is_none(),
             "partition {partition} from offset {from}: a read_committed consumer missed {missing:?}"
         );
-        let strange = found.iter().find(|(at, it)| expected.get(at) != Some(it));
+        let unexpected = found.iter().find(|(at, it)| expected.get(at) != Some(it));
         ensure!(
-            strange.is_none(),
+            unexpected.is_none(),
             "partition {partition} from offset {from}: one read_committed consumer received \
-             {strange:?} and another did not"
+             {unexpected:?} and another did not"
         );
         Ok(())
     }
@@ -250,7 +252,7 @@ impl Transactions {
         let known = self.known.borrow();
         let committed = known
             .values()
-            .filter(|it| it.fate == TransactionOutcome::Committed);
+            .filter(|it| it.outcome == TransactionOutcome::Committed);
         committed.filter(|it| !it.records.is_empty()).count() as u64
     }
 
@@ -272,15 +274,15 @@ impl Transactions {
         }
         for (name, known) in &*self.known.borrow() {
             let seen = seen.remove(name).unwrap_or_default();
-            let is_right = match known.fate {
+            let is_right = match known.outcome {
                 TransactionOutcome::Open | TransactionOutcome::Aborted => seen.is_empty(),
-                TransactionOutcome::Asked => seen.is_empty() || seen == known.records,
+                TransactionOutcome::CommitRequested => seen.is_empty() || seen == known.records,
                 TransactionOutcome::Committed => seen == known.records,
             };
             ensure!(
                 is_right,
                 "{name:?} is {:?} and has {:?}; read_committed consumers received {seen:?}",
-                known.fate,
+                known.outcome,
                 known.records
             );
         }

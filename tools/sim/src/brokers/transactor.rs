@@ -102,7 +102,7 @@ impl Plan {
 enum NextStep {
     GoesOn,
     /// The producer reinitializes its transactional id, fencing its previous instance.
-    BeginsAnew,
+    Reinitializes,
 }
 
 /// A producer id with its epoch.
@@ -161,7 +161,7 @@ impl Transactor {
             self.look_at_offset().await;
             self.ghost = Some(before).filter(|(before, _)| before.id >= 0);
             if random().is_multiple_of(8) {
-                self.haunt().await;
+                self.act_as_zombie().await;
             }
             while !self.setting.is_quiet.get() && self.transact().await == NextStep::GoesOn {
                 sleep(Duration::from_millis(random() % 20)).await;
@@ -186,7 +186,7 @@ impl Transactor {
             producer_id: before.id,
             producer_epoch: before.epoch,
         };
-        match self.coordinator.ask(INIT_PRODUCER_ID, request).await {
+        match self.coordinator.call(INIT_PRODUCER_ID, request).await {
             (Response::InitProducerId(given), ErrorCode::None) => {
                 self.become_next(given.producer_id, given.producer_epoch);
             }
@@ -208,30 +208,30 @@ impl Transactor {
     }
 
     async fn transact(&mut self) -> NextStep {
-        let (plan, begun) = (Plan::draw(), now());
+        let (plan, started_at) = (Plan::draw(), now());
         let name = self.next_name();
         tracing::debug!(?name, ?plan, flow = ?self.flow, "a transaction begins");
         let written = self.write(name, plan).await;
         if plan == Plan::Die {
-            return NextStep::BeginsAnew;
+            return NextStep::Reinitializes;
         }
         if let Err(code) = written {
-            self.excuse(code, elapsed(begun));
-            return self.recover(name, begun).await;
+            self.check_expected(code, elapsed(started_at));
+            return self.recover(name, started_at).await;
         }
         if random().is_multiple_of(4) {
-            self.haunt().await;
+            self.act_as_zombie().await;
         }
         self.linger(plan).await;
         if plan == Plan::CommitAndDie {
-            self.setting.transactions.asks_to_commit(name);
+            self.setting.transactions.record_commit_request(name);
             let request = self.end_request(self.identity, true);
             let coordinator = self.coordinator.broker();
-            self.coordinator.tell(self.flow.end(), request).await;
+            self.coordinator.send_only(self.flow.end(), request).await;
             self.strike(coordinator).await;
-            return NextStep::BeginsAnew;
+            return NextStep::Reinitializes;
         }
-        self.end(name, plan != Plan::Abort, begun).await
+        self.end(name, plan != Plan::Abort, started_at).await
     }
 
     /// Pauses in the middle of a transaction, until after its timeout if that is the plan.
@@ -248,7 +248,7 @@ impl Transactor {
     async fn strike(&self, broker: Option<SocketAddr>) {
         if random().is_multiple_of(16) {
             sleep(Duration::from_micros(random() % 3_000)).await;
-            self.setting.struck.set(broker);
+            self.setting.fault_target.set(broker);
         }
     }
 
@@ -263,7 +263,7 @@ impl Transactor {
 
     /// Checks that a fatal error is explained by the transaction's timeout, because no other
     /// producer uses the id.
-    fn excuse(&self, code: ErrorCode, age: Duration) {
+    fn check_expected(&self, code: ErrorCode, age: Duration) {
         if age + CLOCKS < self.timeout {
             let timeout = self.timeout;
             self.violate(&format!(
@@ -274,20 +274,20 @@ impl Transactor {
 
     /// Aborts a transaction that cannot be committed. If batches may or may not have arrived, only
     /// a new epoch restores known sequences.
-    async fn recover(&mut self, name: Name, begun: Instant) -> NextStep {
-        let after = self.end(name, false, begun).await;
+    async fn recover(&mut self, name: Name, started_at: Instant) -> NextStep {
+        let after = self.end(name, false, started_at).await;
         if after == NextStep::GoesOn && self.flow == Flow::Tv1 {
             self.begin(self.identity).await;
         }
         after
     }
 
-    async fn end(&mut self, name: Name, commits: bool, begun: Instant) -> NextStep {
+    async fn end(&mut self, name: Name, commits: bool, started_at: Instant) -> NextStep {
         if commits {
-            self.setting.transactions.asks_to_commit(name);
+            self.setting.transactions.record_commit_request(name);
         }
         let request = self.end_request(self.identity, commits);
-        let (answer, code) = self.coordinator.ask(self.flow.end(), request).await;
+        let (answer, code) = self.coordinator.call(self.flow.end(), request).await;
         tracing::debug!(?name, commits, ?code, "a transaction ends");
         let Response::EndTxn(ended) = answer else {
             panic!("expected an EndTxn response, got {answer:?}");
@@ -297,8 +297,8 @@ impl Transactor {
         self.setting.transactions.ended(name, is_done && commits);
         if !is_done {
             // The transaction may have timed out while the coordinator was unreachable.
-            self.excuse(code, elapsed(begun));
-            return NextStep::BeginsAnew;
+            self.check_expected(code, elapsed(started_at));
+            return NextStep::Reinitializes;
         }
         if self.flow == Flow::Tv2 {
             self.become_next(ended.producer_id, ended.producer_epoch);
@@ -309,11 +309,11 @@ impl Transactor {
         NextStep::GoesOn
     }
 
-    fn end_request(&self, who: Identity, committed: bool) -> EndTxnRequest {
+    fn end_request(&self, producer: Identity, committed: bool) -> EndTxnRequest {
         EndTxnRequest {
             transactional_id: self.id.clone(),
-            producer_id: who.id,
-            producer_epoch: who.epoch,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             committed,
         }
     }
@@ -375,7 +375,9 @@ impl Transactor {
                 return Ok(());
             }
             for sending in &mut sendings {
-                sending.hear(&self.setting, name, terms.version).await?;
+                sending
+                    .receive_responses(&self.setting, name, terms.version)
+                    .await?;
             }
         }
         Ok(())
@@ -392,7 +394,7 @@ impl Transactor {
             }],
             ..Default::default()
         };
-        done(self.coordinator.ask(ADD_PARTITIONS, request).await)
+        done(self.coordinator.call(ADD_PARTITIONS, request).await)
     }
 
     /// Commits the transaction's number as the group's offset, within the transaction.
@@ -405,7 +407,7 @@ impl Transactor {
                 producer_epoch: epoch,
                 group_id: self.id.clone(),
             };
-            done(self.coordinator.ask(ADD_OFFSETS, request).await)?;
+            done(self.coordinator.call(ADD_OFFSETS, request).await)?;
         }
         self.setting.transactions.has_offset(name);
         let request = TxnOffsetCommitRequest {
@@ -423,7 +425,7 @@ impl Transactor {
             }],
             ..TxnOffsetCommitRequest::default()
         };
-        done(self.group.ask(self.flow.commit_offset(), request).await)?;
+        done(self.group.call(self.flow.commit_offset(), request).await)?;
         self.strike(self.group.broker()).await;
         if random().is_multiple_of(8) {
             self.commit_beside().await;
@@ -449,8 +451,8 @@ impl Transactor {
             ..OffsetCommitRequest::default()
         };
         self.setting.transactions.has_offset(name);
-        self.setting.transactions.asks_to_commit(name);
-        match done(self.group.ask(OFFSET_COMMIT, request).await) {
+        self.setting.transactions.record_commit_request(name);
+        match done(self.group.call(OFFSET_COMMIT, request).await) {
             Ok(()) => self.setting.transactions.ended(name, true),
             Err(code) => self.violate(&format!("cannot commit an offset: {code:?}")),
         }
@@ -467,7 +469,7 @@ impl Transactor {
             require_stable: true,
             ..OffsetFetchRequest::default()
         };
-        match self.group.ask(OFFSET_FETCH, request).await {
+        match self.group.call(OFFSET_FETCH, request).await {
             (Response::OffsetFetch(found), ErrorCode::None) => {
                 let offset = found.topics[0].partitions[0].committed_offset;
                 tracing::debug!(number = self.number, offset, "fetched a group's offset");
@@ -479,12 +481,12 @@ impl Transactor {
     }
 
     /// Acts as the fenced previous instance, and checks that its requests are rejected.
-    async fn haunt(&mut self) {
+    async fn act_as_zombie(&mut self) {
         let Some((before, sequence)) = self.ghost.take() else {
             return;
         };
         let commit = self.end_request(before, true);
-        let (_, code) = self.coordinator.ask(self.flow.end(), commit).await;
+        let (_, code) = self.coordinator.call(self.flow.end(), commit).await;
         if code == ErrorCode::None {
             self.violate("commits although another producer has taken its id");
         }

@@ -8,7 +8,7 @@ use millrace_kafka::{
 };
 use millrace_runtime::{random, sleep};
 
-use super::client::{Link, PATIENCE};
+use super::client::{Link, RESPONSE_TIMEOUT};
 use super::setting::ClientContext;
 
 const LIST_OFFSETS: i16 = 6;
@@ -64,11 +64,13 @@ impl Watcher {
             link.send(*version, question).await?;
         }
         let api = ApiKey::OffsetForLeaderEpoch;
-        let start = link.receive(api, OFFSET_FOR_LEADER_EPOCH, PATIENCE).await;
+        let start = link
+            .receive(api, OFFSET_FOR_LEADER_EPOCH, RESPONSE_TIMEOUT)
+            .await;
         let Response::OffsetForLeaderEpoch(start) = start.ok()? else {
             return None;
         };
-        let end = link.receive(ApiKey::ListOffsets, LIST_OFFSETS, PATIENCE);
+        let end = link.receive(ApiKey::ListOffsets, LIST_OFFSETS, RESPONSE_TIMEOUT);
         let end = offset_of(end.await.ok()?)?;
         self.note(epoch, end);
         let start = start.topics.first()?.partitions.first()?;
@@ -118,7 +120,7 @@ pub(super) async fn offset_at(
     at: i64,
 ) -> Option<u64> {
     offset_of(
-        link.ask(LIST_OFFSETS, question(topic, partition, epoch, at))
+        link.call(LIST_OFFSETS, question(topic, partition, epoch, at))
             .await?,
     )
 }
@@ -142,7 +144,7 @@ fn offset_of(answer: Response) -> Option<u64> {
     let Response::ListOffsets(response) = answer else {
         return None;
     };
-    let told = response.topics.first()?.partitions.first()?;
-    (told.error_code == 0).then_some(())?;
-    Some(u64::try_from(told.offset).unwrap_or(0))
+    let partition_response = response.topics.first()?.partitions.first()?;
+    (partition_response.error_code == 0).then_some(())?;
+    Some(u64::try_from(partition_response.offset).unwrap_or(0))
 }

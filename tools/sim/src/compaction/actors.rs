@@ -181,7 +181,7 @@ impl Subject {
         }
         let runs = match read {
             Ok(runs) => runs,
-            Err(ReadError::Disk(error)) => return self.excuse(&error).map(|()| None),
+            Err(ReadError::Disk(error)) => return self.check_expected(&error).map(|()| None),
             Err(error) => return Err(Violation(format!("a read of {from} fails: {error}"))),
         };
         let bytes: Vec<u8> = runs
@@ -193,10 +193,10 @@ impl Subject {
             .ledger
             .borrow()
             .check(&bytes, from, self.world.clock.get())?;
-        let said = runs.last().map(|run| run.next.0);
+        let reported_end = runs.last().map(|run| run.next.0);
         ensure!(
-            said == Some(next),
-            "a read of {from} ends at {next} but reports {said:?}"
+            reported_end == Some(next),
+            "a read of {from} ends at {next} but reports {reported_end:?}"
         );
         trace!(self.world, "read {from} to {next}");
         Ok(Some(next))
@@ -242,7 +242,7 @@ impl Subject {
         trace!(self.world, "compacted below {below}: {done:?}");
         match done {
             Ok(_) => Ok(()),
-            Err(error) => self.excuse(&error),
+            Err(error) => self.check_expected(&error),
         }
     }
 
@@ -298,7 +298,7 @@ impl Subject {
         while at < end.0 {
             let runs = match self.log.read(Offset(at), 1, end).await {
                 Ok(runs) => runs,
-                Err(ReadError::Disk(error)) => return self.excuse(&error).map(|()| false),
+                Err(ReadError::Disk(error)) => return self.check_expected(&error).map(|()| false),
                 Err(error) => return Err(Violation(format!("a read of {at} fails: {error}"))),
             };
             let run = runs
@@ -311,8 +311,8 @@ impl Subject {
         Ok(true)
     }
 
-    /// Ends a life without a crash by checking that everything is readable and compactable. In the
-    /// last life, an append must also succeed.
+    /// Ends an incarnation without a crash by checking that everything is readable and compactable.
+    /// In the last incarnation, an append must also succeed.
     pub(super) async fn settle(&self, is_last: bool) -> Result<(), Violation> {
         if is_last {
             let mut attempts = 0..HEALING_ATTEMPTS;
@@ -345,7 +345,7 @@ impl Subject {
 
     fn changed(&self, result: Result<(), ChangeError>) -> Result<(), Violation> {
         match result {
-            Err(ChangeError::Disk(error)) => self.excuse(&error),
+            Err(ChangeError::Disk(error)) => self.check_expected(&error),
             Err(ChangeError::Latched(latch)) => {
                 let is_allowed = self.allowed.errors || self.allowed.full;
                 ensure!(is_allowed, "a change fails: {latch}");
@@ -356,7 +356,7 @@ impl Subject {
         }
     }
 
-    fn excuse(&self, error: &DiskError) -> Result<(), Violation> {
+    fn check_expected(&self, error: &DiskError) -> Result<(), Violation> {
         let is_allowed = if error.is_full() {
             self.allowed.full
         } else {

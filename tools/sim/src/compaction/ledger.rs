@@ -161,7 +161,7 @@ impl Ledger {
             end >= least,
             "lost durable data: ends at {end}, must reach {least}"
         );
-        // The previous life may have ended before it finished adopting.
+        // The previous incarnation may have ended before it finished adopting.
         let open = least.min(self.end());
         self.ghosts.extend(self.batches.split_off(&open));
         self.kept = end;

@@ -27,7 +27,7 @@ use millrace_storage::{Latch, OpenError};
 use self::actors::Subject;
 use self::ledger::Ledger;
 use super::history::world;
-use super::life::Life;
+use super::incarnation::Incarnation;
 use super::trace::{Trace, Violation, ensure};
 use super::world::{AllowedFaults, World, trace};
 
@@ -46,13 +46,13 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     let world = world(trace, rng.fork());
     let settings = Rc::new(settings(&world));
     let ledger = Rc::new(RefCell::new(Ledger::new(ID)));
-    let lives = 2 + world.below(5);
-    for life in 0..lives {
-        let last = life + 1 == lives;
-        let life = Life {
+    let incarnations = 2 + world.below(5);
+    for incarnation in 0..incarnations {
+        let last = incarnation + 1 == incarnations;
+        let incarnation = Incarnation {
             world: world.clone(),
             disk: disk.clone(),
-            epoch: LeaderEpoch(life as u32),
+            epoch: LeaderEpoch(incarnation as u32),
             tasks: LocalTasks::new(rng.u64(..)),
             allowed: AllowedFaults {
                 errors: !last && world.one_in(5),
@@ -61,8 +61,8 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
             last,
             journals: None,
         };
-        live(&life, &settings, &ledger)?;
-        disk = life.end(&mut rng);
+        live(&incarnation, &settings, &ledger)?;
+        disk = incarnation.end(&mut rng);
     }
     Ok(())
 }
@@ -79,63 +79,66 @@ fn settings(world: &World) -> TopicSettings {
 }
 
 fn live(
-    life: &Life,
+    incarnation: &Incarnation,
     settings: &Rc<TopicSettings>,
     ledger: &Rc<RefCell<Ledger>>,
 ) -> Result<(), Violation> {
-    trace!(life.world, "life {}: {:?}", life.epoch, life.allowed);
-    life.disk.set_capacity(None);
-    if !life.last {
-        life.plan_faults();
+    trace!(
+        incarnation.world,
+        "life {}: {:?}", incarnation.epoch, incarnation.allowed
+    );
+    incarnation.disk.set_capacity(None);
+    if !incarnation.last {
+        incarnation.plan_faults();
     }
-    let body = work(life.clone(), Rc::clone(settings), Rc::clone(ledger));
-    let lived = life.tasks.block_on(body);
-    if let Some(violation) = life.world.violation.take() {
+    let body = work(incarnation.clone(), Rc::clone(settings), Rc::clone(ledger));
+    let lived = incarnation.tasks.block_on(body);
+    if let Some(violation) = incarnation.world.violation.take() {
         return Err(violation);
     }
     match lived {
         Ok(result) => result,
-        Err(_) if life.disk.is_crashed() => Ok(()),
+        Err(_) if incarnation.disk.is_crashed() => Ok(()),
         Err(stalled) => Err(Violation(format!("deadlock: {stalled}"))),
     }
 }
 
 async fn work(
-    life: Life,
+    incarnation: Incarnation,
     settings: Rc<TopicSettings>,
     ledger: Rc<RefCell<Ledger>>,
 ) -> Result<(), Violation> {
-    let Some(subject) = open(&life, settings, ledger).await? else {
+    let Some(subject) = open(&incarnation, settings, ledger).await? else {
         return Ok(());
     };
     if !subject.check_reopened().await? {
         return Ok(());
     }
-    let (world, mut actors) = (&life.world, Vec::new());
+    let (world, mut actors) = (&incarnation.world, Vec::new());
     for _ in 0..=world.below(2) {
-        actors.push(life.act(subject.clone().produce(world.below(60))));
+        actors.push(incarnation.act(subject.clone().produce(world.below(60))));
     }
     for _ in 0..world.below(3) {
-        actors.push(life.act(subject.clone().read(world.below(20))));
+        actors.push(incarnation.act(subject.clone().read(world.below(20))));
     }
-    actors.push(life.act(subject.clone().compact(world.below(8))));
-    actors.push(life.act(subject.clone().administer(world.below(8))));
+    actors.push(incarnation.act(subject.clone().compact(world.below(8))));
+    actors.push(incarnation.act(subject.clone().administer(world.below(8))));
     for actor in actors {
         actor.await;
     }
-    life.disk.set_capacity(None);
-    subject.settle(life.last).await
+    incarnation.disk.set_capacity(None);
+    subject.settle(incarnation.last).await
 }
 
 async fn open(
-    life: &Life,
+    incarnation: &Incarnation,
     settings: Rc<TopicSettings>,
     ledger: Rc<RefCell<Ledger>>,
 ) -> Result<Option<Subject>, Violation> {
-    let (world, allowed) = (life.world.clone(), life.allowed);
-    let opened = life
+    let (world, allowed) = (incarnation.world.clone(), incarnation.allowed);
+    let opened = incarnation
         .storage()
-        .open_log(ID, Rc::clone(&settings), life.epoch, world.now())
+        .open_log(ID, Rc::clone(&settings), incarnation.epoch, world.now())
         .await;
     let (log, report) = match opened {
         Ok(opened) => opened,
@@ -162,8 +165,8 @@ async fn open(
         log,
         ledger,
         settings,
-        epoch: life.epoch,
-        tasks: life.tasks.clone(),
+        epoch: incarnation.epoch,
+        tasks: incarnation.tasks.clone(),
         closed: Rc::new(Cell::new(false)),
     }))
 }

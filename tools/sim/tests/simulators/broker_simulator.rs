@@ -46,7 +46,7 @@ fn a_cluster_keeps_what_was_promised_while_people_change_it() {
 }
 
 #[test]
-fn one_sick_broker_does_not_stall_producers() {
+fn one_faulty_broker_does_not_stall_producers() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // Each kind of fault once.
     match brokers::run_many(Load::Stalls, 0, 9, jobs, || {}) {

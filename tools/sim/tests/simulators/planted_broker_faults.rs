@@ -71,9 +71,9 @@ macro_rules! noticed {
 noticed! { Cluster:
     records_in_memory_that_cannot_be_deleted: storage CachedNotDeleted from 0;
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
-    an_end_that_a_follower_tells: engine EndOfFollowerTold from 4;
+    an_end_offset_reported_by_a_follower: engine EndOfFollowerTold from 4;
     a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
-    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 100;
+    unnotified_waiters_of_a_deleted_topic: engine UntoldWaiters from 100;
     #[ignore = "shows in one history of 8, after two simulated minutes"]
     a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 9;
     #[ignore = "shows in one history of 30"]
@@ -110,7 +110,7 @@ noticed! { Transactions:
     a_list_of_aborted_transactions_that_is_one_short: storage ShortAbortedList from 0;
     an_open_transaction_that_a_restart_forgets: storage ForgottenTransaction from 0;
     a_partition_that_joins_late_and_gets_no_marker: transactions LaterPartitionForgotten from 0;
-    an_end_that_another_producer_asks_for: transactions EpochNotCompared from 5;
+    an_end_requested_by_another_producer: transactions EpochNotCompared from 5;
     offsets_of_an_aborted_transaction_that_count: groups AbortedOffsetsCount from 0;
     a_commit_that_the_end_of_a_transaction_takes_back: groups MarkerOverridesCommit from 0;
     offsets_that_are_gone_when_their_coordinator_moves: groups OffsetsNotReplayed from 0;
@@ -119,7 +119,7 @@ noticed! { Transactions:
     #[ignore = "takes minutes"]
     markers_that_are_not_sent_again_when_the_coordinator_moves: transactions EndNotResumed from 0;
     #[ignore = "takes minutes"]
-    a_timeout_that_fences_nobody: transactions TimeoutDoesNotFence from 0;
+    a_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
     a_marker_that_is_acknowledged_before_it_is_committed: engine HastyMarker from 86;
     offsets_of_open_transactions_that_a_checkpoint_leaves_out: groups PendingNotInSnapshot from 18;
     #[ignore = "takes minutes"]
@@ -135,7 +135,7 @@ noticed! { Cluster:
     an_end_shown_before_the_start_of_the_epoch: replicas ExposedBeforeEpochStart from 0;
     a_high_watermark_of_too_few: replicas TooFewMembers from 7;
     a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 0;
-    an_unclean_election_that_nobody_asked_for: metadata UncleanElection from 14;
+    an_unrequested_unclean_election: metadata UncleanElection from 14;
     an_acknowledgement_before_durability: storage AckBeforeDurable from 0;
     a_sequence_that_followers_forget: storage ForgottenSequences from 0;
     offsets_that_are_not_replayed: groups OffsetsNotReplayed from 0;

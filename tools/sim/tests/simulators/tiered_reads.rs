@@ -44,7 +44,7 @@ impl Cold {
             assignments: (0..partitions).map(assignment).collect(),
             configs: settings.map(config).into(),
         }];
-        cold.0.ask(
+        cold.0.call(
             1,
             5,
             CreateTopicsRequest {
@@ -82,7 +82,7 @@ impl Cold {
             partition_data,
             ..Default::default()
         }];
-        let Response::Produce(response) = self.0.ask(
+        let Response::Produce(response) = self.0.call(
             1,
             9,
             ProduceRequest {
@@ -114,7 +114,7 @@ impl Cold {
             name: TOPIC.to_owned(),
             partitions: (0..partitions).map(partition).collect(),
         }];
-        match self.0.ask(
+        match self.0.call(
             1,
             11,
             ListOffsetsRequest {
@@ -155,8 +155,8 @@ impl Cold {
             topics,
             ..Default::default()
         };
-        let begun = self.0.world.age();
-        let Response::Fetch(response) = self.0.ask(1, 11, request) else {
+        let started_at = self.0.world.age();
+        let Response::Fetch(response) = self.0.call(1, 11, request) else {
             panic!("another response");
         };
         for data in &response.responses[0].partitions {
@@ -169,17 +169,17 @@ impl Cold {
                 (at, *position) = (at + header.len, *position + 1);
             }
         }
-        self.0.world.age() - begun
+        self.0.world.age() - started_at
     }
 
     /// Reads the first partition and returns the time taken.
     fn read_to(&self, end: i64) -> Duration {
-        let (mut position, begun) = ([0], self.0.world.age());
+        let (mut position, started_at) = ([0], self.0.world.age());
         self.0.until("all records are read", || {
             self.fetch(&mut position);
             position == [end]
         });
-        self.0.world.age() - begun
+        self.0.world.age() - started_at
     }
 
     fn set_latency(&self, latency: Duration) {
@@ -353,9 +353,9 @@ fn error_in_outage(fault: Option<Planted>) -> (ErrorCode, Duration) {
     cluster.until_evicted(2, 10);
     cluster.bucket().set_faults(outage());
     plant(fault);
-    let begun = cluster.world.age();
+    let started_at = cluster.world.age();
     cluster.until("the read fails", || code(&cluster, 2, 0) != ErrorCode::None);
-    let error = (code(&cluster, 2, 0), cluster.world.age() - begun);
+    let error = (code(&cluster, 2, 0), cluster.world.age() - started_at);
     plant(None);
     cluster.bucket().set_faults(healthy());
     assert_eq!(cluster.read(2, 0..10), Vec::from_iter(0..10));

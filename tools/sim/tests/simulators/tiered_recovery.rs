@@ -109,7 +109,7 @@ fn with_unmarked_transactions(seed: u64, replicas: &[u32]) -> Script {
 }
 
 #[test]
-fn an_unclean_leader_ends_uploaded_transactions_as_the_bucket_says() {
+fn an_unclean_leader_ends_uploaded_transactions_as_recorded_in_the_bucket() {
     let cluster = with_unmarked_transactions(3, &[2, 3]);
     elect_uncleanly(&cluster, 2, 3);
     assert_eq!(cluster.produce(10..20), 22);

@@ -61,7 +61,7 @@ fn the_log_start_in_the_head_holds_for_a_replica_that_missed_it() {
             offset: 4,
         }],
     }];
-    cluster.ask(
+    cluster.call(
         2,
         2,
         DeleteRecordsRequest {

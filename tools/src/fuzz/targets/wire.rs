@@ -6,8 +6,8 @@ use millrace_model::{
     ProducerId, ShardId, Timestamp, TopicId,
 };
 use millrace_wire::{
-    Ack, Acks, BrokerInfo, ClusterAsk, ConsumeOpen, ConsumeOpened, FollowerRecord, FollowerSaid,
-    LeaderRecord, LeaderSaid, Message, Metadata, OffsetSpec, PREFACE_LEN, PartitionLeader,
+    Ack, Acks, BrokerInfo, ClusterAsk, ConsumeOpen, ConsumeOpened, FollowerBody, FollowerRecord,
+    LeaderBody, LeaderRecord, Message, Metadata, OffsetSpec, PREFACE_LEN, PartitionLeader,
     PartitionReplicas, PartitionState, ProduceOpen, ProduceOpened, Record, ReplicaMark, Request,
     Response, StreamKind, Topic, TopicConfig, TopicDescription, WireError, encode, fuzz,
     put_quorum_message,
@@ -259,15 +259,15 @@ fn quorum() -> Vec<Vec<u8>> {
 /// Returns both directions of a replica stream: records, and the frames that they announce.
 fn records() -> Vec<Vec<u8>> {
     let (log, session) = (log(), 3);
-    let followers = [FollowerSaid::Progress(Offset(9)), FollowerSaid::Unsubscribe];
+    let followers = [FollowerBody::Progress(Offset(9)), FollowerBody::Unsubscribe];
     let mut follower = bytes::BytesMut::from(&[PIECES][..]);
-    for said in followers {
+    for body in followers {
         let epoch = LeaderEpoch(5);
         let record = FollowerRecord {
             log,
             session,
             epoch,
-            said,
+            body,
         };
         record.put(&mut follower);
     }
@@ -277,12 +277,12 @@ fn records() -> Vec<Vec<u8>> {
         end: Offset(9),
     };
     let mut leader = bytes::BytesMut::from(&[PIECES][..]);
-    for said in [
-        LeaderSaid::Frames { len: 32, mark },
-        LeaderSaid::Watermark(mark),
+    for body in [
+        LeaderBody::Frames { len: 32, mark },
+        LeaderBody::Watermark(mark),
     ] {
-        LeaderRecord { log, session, said }.put(&mut leader);
-        leader.extend_from_slice(&vec![0; said.run_len()]);
+        LeaderRecord { log, session, body }.put(&mut leader);
+        leader.extend_from_slice(&vec![0; body.run_len()]);
     }
     vec![follower.to_vec(), leader.to_vec()]
 }

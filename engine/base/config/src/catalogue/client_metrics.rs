@@ -9,12 +9,12 @@ pub(super) const FAMILIES: &[Family] = &[Family {
         int("interval.ms")
             .is("300000")
             .within(100, 3_600_000)
-            .says("Interval at which clients push these metrics."),
-        list("match")
-            .is("")
-            .says("Clients that push these metrics: a comma-separated list of name=expression."),
+            .description("Interval at which clients push these metrics."),
+        list("match").is("").description(
+            "Clients that push these metrics: a comma-separated list of name=expression.",
+        ),
         list("metrics")
             .is("")
-            .says("Name prefixes of the metrics to push, or * for all."),
+            .description("Name prefixes of the metrics to push, or * for all."),
     ],
 }];

@@ -11,12 +11,14 @@ pub(super) const FAMILIES: &[Family] = &[
                 .is("5000")
                 .from(1)
                 .defaults_from(&["group.consumer.heartbeat.interval.ms"])
-                .says("Heartbeat interval for members of this group."),
+                .description("Heartbeat interval for members of this group."),
             int("consumer.session.timeout.ms")
                 .is("45000")
                 .from(1)
                 .defaults_from(&["group.consumer.session.timeout.ms"])
-                .says("Time without a heartbeat after which a member is removed from this group."),
+                .description(
+                    "Time without a heartbeat after which a member is removed from this group.",
+                ),
         ],
     },
     Family {
@@ -51,22 +53,22 @@ pub(super) const FAMILIES: &[Family] = &[
                 .is("5000")
                 .from(1)
                 .defaults_from(&["group.streams.heartbeat.interval.ms"])
-                .says("Heartbeat interval for members of this Streams group."),
+                .description("Heartbeat interval for members of this Streams group."),
             int("streams.initial.rebalance.delay.ms")
                 .is("3000")
                 .from(0)
                 .defaults_from(&["group.streams.initial.rebalance.delay.ms"])
-                .says("Time that the empty Streams group waits for more members."),
+                .description("Time that the empty Streams group waits for more members."),
             int("streams.num.standby.replicas")
                 .is("0")
                 .from(0)
                 .defaults_from(&["group.streams.num.standby.replicas"])
-                .says("Number of standby replicas of each stateful task."),
+                .description("Number of standby replicas of each stateful task."),
             int("streams.session.timeout.ms")
                 .is("45000")
                 .from(1)
                 .defaults_from(&["group.streams.session.timeout.ms"])
-                .says("Session timeout for members of this Streams group."),
+                .description("Session timeout for members of this Streams group."),
         ],
     },
 ];

@@ -3,7 +3,7 @@
 //! A [`Row`] holds a setting's Kafka definition: name, type, default, valid values and update mode.
 //! A [`Family`] states whether Millrace implements its settings. The tables have three users:
 //! - The configuration loader, which reads Kafka's `server.properties` and looks names up with
-//!   [`broker`]. A row with [`Row::heeded_as`] is converted to that key and unit. Other settings
+//!   [`broker`]. A row with [`Row::alias_of`] is converted to that key and unit. Other settings
 //!   that are not configuration keys are stored as text, where the broker reads the ones it
 //!   implements and DescribeConfigs reports the rest.
 //! - DescribeConfigs.
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_stands_once_with_a_legal_default_and_a_text() {
+    fn each_setting_is_unique_and_has_a_valid_default_and_description() {
         let resources: [Vec<Setting>; 4] = [
             brokers().collect(),
             topics().collect(),
@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_has_is_known() {
+    fn kafka_settings_are_known() {
         assert!(brokers().count() >= 360 && topics().count() >= 34);
         let threads = broker("num.io.threads").unwrap();
         assert_eq!(threads.row.change, Change::Everywhere);
         assert!(threads.without_effect().is_some());
         let hours = broker("log.retention.hours").unwrap();
-        assert_eq!(hours.row.heeded_as, Some(("log.retention.ms", Unit::Hours)));
+        assert_eq!(hours.row.alias_of, Some(("log.retention.ms", Unit::Hours)));
         assert!(broker("log.retention.hour").is_none());
     }
 }

@@ -30,7 +30,7 @@ pub struct Row {
     pub is_internal: bool,
     /// The Millrace key that this setting is an alias of, and this setting's unit. `None` if it is
     /// not an alias.
-    pub heeded_as: Option<(&'static str, Unit)>,
+    pub alias_of: Option<(&'static str, Unit)>,
     /// Broker settings that provide the default. The first one that is set applies.
     pub defaults_from: &'static [&'static str],
     /// For a setting that asks for protection and is not implemented: the values, beside the
@@ -238,7 +238,7 @@ impl Row {
             legal: Legal::Any,
             change: Change::ReadOnly,
             is_internal: false,
-            heeded_as: None,
+            alias_of: None,
             defaults_from: &[],
             tolerated: None,
             help: "",
@@ -299,8 +299,8 @@ impl Row {
     }
 
     /// Makes the setting an alias of `key`.
-    pub(super) const fn heeded_as(mut self, key: &'static str, unit: Unit) -> Self {
-        self.heeded_as = Some((key, unit));
+    pub(super) const fn alias_of(mut self, key: &'static str, unit: Unit) -> Self {
+        self.alias_of = Some((key, unit));
         self
     }
 
@@ -317,7 +317,7 @@ impl Row {
     }
 
     /// Sets the description.
-    pub(super) const fn says(mut self, help: &'static str) -> Self {
+    pub(super) const fn description(mut self, help: &'static str) -> Self {
         self.help = help;
         self
     }
@@ -364,8 +364,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_told_as_kafka_writes_them() {
-        for (row, typed, told) in [
+    fn values_are_formatted_as_in_kafka() {
+        for (row, typed, expected) in [
             (boolean("a"), " True ", "true"),
             (long("retention.ms"), "7 days", "604800000"),
             (int("segment.bytes"), "1m", "1048576"),
@@ -380,12 +380,12 @@ mod tests {
                 "upgrade",
             ),
         ] {
-            assert_eq!(row.canonical(typed).as_deref(), Ok(told), "{typed}");
+            assert_eq!(row.canonical(typed).as_deref(), Ok(expected), "{typed}");
         }
     }
 
     #[test]
-    fn values_out_of_kafkas_ranges_are_refused() {
+    fn values_out_of_kafka_ranges_are_refused() {
         for (row, typed) in [
             (boolean("a"), "1"),
             (int("threads"), "2147483648"),

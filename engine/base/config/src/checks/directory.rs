@@ -11,7 +11,7 @@ const LOW_SPACE: u64 = 1 << 30;
 /// Directories that are lost when a container or a systemd service with `PrivateTmp` stops.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
-pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
+pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     match unusable(facts, &config.data_dir) {
         Some(finding) => findings.push(finding),
         None => mode(facts, config, findings),
@@ -135,7 +135,7 @@ mod tests {
     use crate::config::Layers;
 
     #[test]
-    fn a_directory_that_cannot_be_used_says_why() {
+    fn an_unusable_directory_reports_the_cause() {
         let held = found(|facts| facts.held = Some("in use (process 42)".to_owned()));
         assert_one(&held, Severity::Error, &["process 42"]);
         let foreign = found(|facts| facts.is_of_kafka = true);

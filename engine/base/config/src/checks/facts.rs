@@ -122,7 +122,7 @@ impl Facts {
             held: DataDir::probe(&config.data_dir)
                 .err()
                 .map(|error| error.to_string()),
-            is_of_kafka: KAFKAS_FILES
+            is_of_kafka: KAFKA_FILES
                 .iter()
                 .any(|name| config.data_dir.join(name).exists()),
             direct_io,
@@ -136,14 +136,14 @@ impl Facts {
 }
 
 /// Files that identify a Kafka log directory. At least one exists after Kafka's first start.
-const KAFKAS_FILES: [&str; 3] = [
+const KAFKA_FILES: [&str; 3] = [
     "bootstrap.checkpoint",
     "recovery-point-offset-checkpoint",
     "log-start-offset-checkpoint",
 ];
 
 /// Raises this process's soft limits on open files and locked memory to the hard limits. Failures
-/// are ignored, because [`super::judge`] checks whether the limits suffice.
+/// are ignored, because [`super::evaluate`] checks whether the limits suffice.
 pub fn raise_limits() {
     for resource in [libc::RLIMIT_NOFILE, libc::RLIMIT_MEMLOCK] {
         let RLimit { hard, .. } = resource_limit(resource);

@@ -33,7 +33,7 @@ pub fn runtime(config: &Config) -> Kind {
     }
 }
 
-pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
+pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     let Some(Obstacle { problem, fix }) = obstacle(facts) else {
         return;
     };
@@ -117,7 +117,7 @@ mod tests {
     use crate::config::Layers;
 
     #[test]
-    fn without_io_uring_the_broker_serves_and_says_what_would_give_it() {
+    fn missing_io_uring_is_not_fatal_and_has_a_remedy() {
         let switched_off = found(|facts| {
             facts.io_uring = Some(Lacking::Refused(libc::EPERM));
             facts.io_uring_disabled = Some(2);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_io_uring_or_does_without_is_taken_at_his_word() {
+    fn an_explicit_io_uring_choice_is_obeyed() {
         let refuse = |facts: &mut Facts| facts.io_uring = Some(Lacking::Refused(libc::EPERM));
         let with = |io| Layers::default().flag("io", io).unwrap();
         assert_one(

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tightest_group_counts_whoever_stands_above() {
+    fn the_tightest_cgroup_limit_applies_at_any_level() {
         let files = [
             ("proc/self/cgroup", "0::/a/b\n"),
             ("sys/fs/cgroup/cgroup.controllers", "memory"),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_says_nothing_has_no_room_to_tell_of() {
+    fn available_memory_is_unknown_without_kernel_data() {
         let root = tempfile::tempdir().unwrap();
         assert_eq!(Kernel::new(root.path()).room(), None);
         assert!(

@@ -1,9 +1,9 @@
 //! Startup checks of the broker's requirements on the host.
 //!
 //! [`Facts::gather`] inspects the system, which takes a few milliseconds, and the pure function
-//! [`judge`] evaluates the result. Each [`Finding`] states a problem and the command that fixes it.
-//! An error prevents startup, and a warning does not. A nearly full disk is only a warning, because
-//! consumers and deletions must keep working.
+//! [`evaluate`] evaluates the result. Each [`Finding`] states a problem and the command that fixes
+//! it. An error prevents startup, and a warning does not. A nearly full disk is only a warning,
+//! because consumers and deletions must keep working.
 
 mod directory;
 mod facts;
@@ -69,12 +69,12 @@ impl fmt::Display for Finding {
 
 /// Evaluates the facts against the configuration and returns the findings, errors first.
 #[must_use]
-pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
+pub fn evaluate(facts: &Facts, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
-    io::judge(facts, config, &mut findings);
+    io::evaluate(facts, config, &mut findings);
     cores(facts, config, &mut findings);
     open_files(facts, config, &mut findings);
-    directory::judge(facts, config, &mut findings);
+    directory::evaluate(facts, config, &mut findings);
     free_memory(facts, config, &mut findings);
     ports(facts, &mut findings);
     socket_buffers(facts, &mut findings);
@@ -84,7 +84,7 @@ pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
 
 /// Converts a memory shortfall to a finding. It is an error under a cgroup limit, which is
 /// enforced, and otherwise a warning, because a host may be overcommitted on purpose.
-pub fn judge_memory(shortfall: &Shortfall) -> Finding {
+pub fn evaluate_memory(shortfall: &Shortfall) -> Finding {
     let mut fix = format!("{} MiB of memory", shortfall.needed.div_ceil(1 << 20));
     if !shortfall.explicit.is_empty() {
         fix += &format!(", or lower or unset {}", shortfall.explicit.join(", "));
@@ -211,7 +211,7 @@ fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
         Some(_) => left / CONNECTIONS_PART,
         None => 0,
     };
-    // Allow at least one file even with a tiny limit, which `judge` has already rejected.
+    // Allow at least one file even with a tiny limit, which `evaluate` has already rejected.
     let share = (left - of_connections).max(1);
     u32::try_from(share).map_or(config.shard_open_files.get(), |share| {
         share.min(config.shard_open_files.get())
@@ -312,7 +312,7 @@ mod tests {
     ) -> Vec<(Severity, String)> {
         let mut facts = healthy();
         change(&mut facts);
-        let findings = judge(&facts, &layers.build().unwrap().config);
+        let findings = evaluate(&facts, &layers.build().unwrap().config);
         findings
             .iter()
             .map(|finding| (finding.severity, finding.to_string()))
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_names_the_listener_and_who_to_ask() {
+    fn a_port_in_use_names_the_listener_and_how_to_find_its_owner() {
         let findings = found(|facts| {
             let address = "127.0.0.1:9645".parse().unwrap();
             let reason = "Address already in use".to_owned();

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_says_why() {
+    fn an_invalid_address_reports_the_cause() {
         let long = format!("{}:9092", "a".repeat(300));
         for (text, why) in [
             ("", "expected none, or an address and a port"),

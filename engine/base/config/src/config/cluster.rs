@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lacks_a_certificate_is_told_how_to_make_one() {
+    fn a_missing_certificate_error_explains_how_to_create_one() {
         let flags = [
             ("controller.quorum.voters", VOTERS),
             ("node.id", "2"),
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_without_a_vote_says_where_it_is_found() {
+    fn a_non_voter_advertises_its_address() {
         let config = configured(&member(&[("node.id", "4"), ("quic", "10.0.0.4:9644")])).unwrap();
         assert_eq!(config.cluster().unwrap().broker, BrokerId(4));
         let error = configured(&member(&[("node.id", "4")])).unwrap_err();
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_found_where_it_is_said_to_be() {
+    fn a_listener_uses_its_advertised_address() {
         let endpoint = |flags: &[(&str, &str)], bound: &str| {
             configured(flags)
                 .unwrap()

@@ -8,7 +8,7 @@ impl Setting {
     /// Returns the setting's description, with a note if it has no effect.
     #[must_use]
     pub fn documentation(&self) -> String {
-        let help = match (self.row.help, self.row.heeded_as) {
+        let help = match (self.row.help, self.row.alias_of) {
             ("", Some((key, Unit::Same))) => format!("Here: {key}. {}", help_of(key)),
             ("", Some((key, unit))) => format!("The same as {key}, in {}.", unit.name()),
             ("", None) if self.uses_key_help() => help_of(self.row.name).to_owned(),
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn other_names_lead_to_keys_of_the_configuration() {
         for setting in brokers() {
-            let Some((key, _)) = setting.row.heeded_as else {
+            let Some((key, _)) = setting.row.alias_of else {
                 continue;
             };
             let is_known = KEYS.iter().any(|known| known.name == key) || broker(key).is_some();

@@ -155,7 +155,7 @@ fn syntax(path: &Path, reason: String) -> ConfigError {
 /// Adds quotes around each unquoted value that is not valid TOML. Lines with an empty value set
 /// nothing and are dropped.
 fn quoted(text: &str) -> String {
-    let mend = |line: &str| {
+    let fix_line = |line: &str| {
         let (name, value) = line.split_once('=')?;
         let value = value.split(" #").next().unwrap_or_default().trim();
         let is_key = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -173,7 +173,7 @@ fn quoted(text: &str) -> String {
     };
     let lines = text
         .lines()
-        .map(|line| mend(line).unwrap_or_else(|| line.to_owned()));
+        .map(|line| fix_line(line).unwrap_or_else(|| line.to_owned()));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_begin_with_another_are_kafkas() {
+    fn names_that_extend_another_name_are_kafka_properties() {
         let text = "broker.id=1\nbroker.id.generation.enable=false\nlisteners=PLAINTEXT://:9092\n";
         let content = content(text, Path::new("kafka.conf")).unwrap();
         assert_eq!(content.form, FileFormat::Properties);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_toml_stays_an_error() {
+    fn invalid_toml_stays_an_error() {
         for text in [
             "num.partitions = 1\nnum.partitions = 2",
             "kafka = \"0.0.0.0:9092",

@@ -8,7 +8,7 @@
 use millrace_model::MAX_BATCH_LEN;
 
 use super::error::{ConfigError, Source};
-use super::hints::{asks_for_protection, closest_key, closest_protection};
+use super::hints::{closest_key, closest_protection, implies_protection};
 use super::keys::KEYS;
 use super::stated::{HIDDEN, Layer, Origin, Report, SourcedValue};
 use super::{listeners, older_kafka, properties, variables};
@@ -74,7 +74,7 @@ pub(super) fn apply(stated: &SourcedValue, layer: &mut Layer, report: &mut Repor
 /// for a Kafka-only setting that has no default. A password may be that word.
 fn is_printed_as_unset(stated: &SourcedValue) -> bool {
     let name = stated.name.as_str();
-    let has_no_default = |it: Setting| it.row.default.is_none() && it.row.heeded_as.is_none();
+    let has_no_default = |it: Setting| it.row.default.is_none() && it.row.alias_of.is_none();
     stated.origin == Origin::Properties
         && stated.text.trim() == "null"
         && name != "listeners"
@@ -205,7 +205,7 @@ fn meaning(name: &str, text: &str) -> Result<Meaning, String> {
     };
     match known {
         Some(key) => Ok(of_key(key.name, text, 0)),
-        None => heeded(setting, text),
+        None => interpret_alias(setting, text),
     }
 }
 
@@ -214,8 +214,8 @@ fn of_key(key: &'static str, text: String, rank: u8) -> Meaning {
 }
 
 /// Interprets a Kafka setting whose name is not a configuration key.
-fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
-    let Some((target, unit)) = setting.row.heeded_as else {
+fn interpret_alias(setting: Setting, text: String) -> Result<Meaning, String> {
+    let Some((target, unit)) = setting.row.alias_of else {
         let (name, text) = (setting.row.name, canonical(setting, &text)?);
         return Ok(Meaning::Kept { name, text });
     };
@@ -230,7 +230,7 @@ fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
         return Ok(of_key(key.name, text, rank));
     }
     match catalogue::broker(target) {
-        Some(target) if target.row.heeded_as.is_none() => heeded(target, text),
+        Some(target) if target.row.alias_of.is_none() => interpret_alias(target, text),
         _ => Ok(Meaning::Unknown),
     }
 }
@@ -274,7 +274,7 @@ fn report_unknown(stated: &SourcedValue, report: &mut Report) {
         _ => None,
     };
     let is_of_a_service = variable.is_some_and(|it| variables::is_service_link(it, &stated.text));
-    let is_protection = !is_of_a_service && asks_for_protection(name);
+    let is_protection = !is_of_a_service && implies_protection(name);
     let closest = closest_key(name).or_else(|| closest_protection(name));
     let is_error = match stated.origin {
         Origin::Properties => is_protection || closest.is_some(),

@@ -68,7 +68,7 @@ pub fn closest_key(written: &str) -> Option<&'static str> {
 
 /// Returns whether an unknown name was probably meant to protect the broker, in which case ignoring
 /// it could leave the broker open.
-pub(super) fn asks_for_protection(name: &str) -> bool {
+pub(super) fn implies_protection(name: &str) -> bool {
     let name = name.to_lowercase().replace(['_', '-'], ".");
     let first = name.split('.').next().unwrap_or_default();
     PROTECTION_WORDS.contains(&first)

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_between_commas() {
+    fn names_are_separated_by_commas() {
         let hosts = Hosts::parse("Console.example.com, b").unwrap();
         assert_eq!(hosts.text(), "console.example.com,b");
         assert_eq!(Hosts::parse(&hosts.text()), Ok(hosts));

@@ -232,7 +232,7 @@ impl Images {
     /// Converts the `_FILENAME` and `_CREDENTIALS` variables of Apache's and Confluent's images.
     fn secrets(&self, layer: &Layer, report: &mut Report) -> Vec<SourcedValue> {
         let mut stated = layer.others.values().chain(&layer.prefixed);
-        let asks_for_certificates = stated.any(|it| {
+        let requests_certificates = stated.any(|it| {
             it.name.ends_with("ssl.client.auth") && it.text.to_lowercase().contains("requ")
         });
         // With `SSL://` among the advertised listeners, the images overwrite these settings.
@@ -252,7 +252,7 @@ impl Images {
                 "ssl.truststore.password",
             ),
         ] {
-            let is_needed = (asks_for_certificates || !name.contains("truststore"))
+            let is_needed = (requests_certificates || !name.contains("truststore"))
                 && (origin == Origin::KafkaVariable || layer.kafka(name).is_none());
             let Some(stated) = self.setting(variable, name).filter(|_| is_needed) else {
                 continue;

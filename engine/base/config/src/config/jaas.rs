@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_is_missing() {
+    fn errors_name_the_missing_part() {
         for (options, why) in [
             ("user_a=\"b\"", "`;`"),
             ("user_a=\"b;", "closing quote"),

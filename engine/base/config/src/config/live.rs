@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_change_is_taken_and_the_rest_stays() {
+    fn only_dynamic_settings_are_reloaded() {
         let running = config(&[("log.roll.ms", "7d"), ("compression.type", "gzip")]);
         let next = config(&[
             ("log.roll.hours", "168"),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_contradict_a_setting_that_stays_is_not_taken() {
+    fn a_change_that_conflicts_with_a_static_setting_is_not_applied() {
         let running = config(&[("shard.memory.bytes", "2MiB")]);
         let next = config(&[
             ("shard.memory.bytes", "64MiB"),

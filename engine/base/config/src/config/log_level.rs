@@ -22,7 +22,7 @@ const LEVELS: [(&str, &[&str]); 6] = [
 ];
 
 /// The levels of Kafka's loggers.
-pub const KAFKAS_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
+pub const KAFKA_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
 
 /// The default level when the setting has only per-module directives.
 const USUAL: &str = "info";
@@ -92,7 +92,7 @@ impl LogLevel {
     /// Converts a Kafka logger level to the corresponding level.
     #[must_use]
     pub fn of_logger(word: &str) -> Option<&'static str> {
-        let is_known = KAFKAS_LEVELS
+        let is_known = KAFKA_LEVELS
             .iter()
             .any(|known| known.eq_ignore_ascii_case(word));
         level(word).filter(|_| is_known)
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_left_in_the_environment_silences_nothing() {
+    fn foreign_environment_filters_do_not_silence_logging() {
         let of = |text| LogLevel::of_environment(text).directives;
         assert_eq!(of("myapp=debug"), "info,myapp=debug");
         assert_eq!(of("verbose"), "info");

@@ -69,7 +69,7 @@ pub use keys::{Config, Entry, KEYS, Key, UpdateMode};
 pub use layers::Layers;
 pub use listeners::{KafkaListener, ListenerProtocol};
 pub use live::differences;
-pub use log_level::{KAFKAS_LEVELS, LogLevel, ROOT_LOGGER};
+pub use log_level::{KAFKA_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
 pub use security::{Security, SuperUsers};
 pub use stores::{

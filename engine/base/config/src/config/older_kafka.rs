@@ -77,7 +77,7 @@ mod tests {
     use crate::catalogue;
 
     #[test]
-    fn what_kafka_no_longer_has_names_what_to_write() {
+    fn removed_kafka_settings_name_their_replacement() {
         for (name, part) in [
             (
                 "zookeeper.connection.timeout.ms",
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_still_has_is_in_the_catalogue() {
+    fn current_kafka_settings_are_in_the_catalogue() {
         let names = GONE.iter().flat_map(|gone| gone.names);
         for name in names {
             assert!(catalogue::broker(name).is_none(), "{name}");

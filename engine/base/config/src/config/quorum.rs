@@ -51,7 +51,7 @@ pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> 
     let mut derives_peer_keys = false;
     if is_of_kafka && !is_none(&voters.text) {
         if !is_none(&layer.winner("tls.ca.file").text) {
-            listen_where_the_voters_say(layer, table);
+            listen_on_voter_address(layer, table);
         } else if !voters.text.contains(',') {
             become_standalone(&voters, layer, report);
         } else if table.controller.protocol == Some(ListenerProtocol::Plaintext) {
@@ -67,11 +67,11 @@ pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> 
         }
     }
     let id = layer.winner("cluster.id");
-    let has_kafkas_form = !is_none(&id.text) && id.text.parse::<ClusterId>().is_err();
+    let has_kafka_form = !is_none(&id.text) && id.text.parse::<ClusterId>().is_err();
     Quorum {
-        is_of_kafka: is_of_kafka || has_kafkas_form,
+        is_of_kafka: is_of_kafka || has_kafka_form,
         derives_peer_keys,
-        kafka_cluster_id: has_kafkas_form.then(|| id.text.clone()),
+        kafka_cluster_id: has_kafka_form.then(|| id.text.clone()),
     }
 }
 
@@ -159,7 +159,7 @@ fn port_of(address: &str) -> Option<u16> {
 
 /// In a cluster with certificates, moves QUIC to the controller listener's address if the other
 /// brokers look for it on that port.
-fn listen_where_the_voters_say(layer: &mut Layer, table: &Table) {
+fn listen_on_voter_address(layer: &mut Layer, table: &Table) {
     if let Some(address) = &table.controller.address
         && layer.is_default("quic")
         && own_voter_port(layer).is_some_and(|port| port_of(&address.text) == Some(port))

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn super_users_stand_between_semicolons() {
+    fn super_users_are_separated_by_semicolons() {
         let users = SuperUsers::parse("User:CN=a,O=b; User:bob;").unwrap();
         assert_eq!(users.text(), "User:CN=a,O=b;User:bob");
         assert_eq!(SuperUsers::parse(&users.text()), Ok(users));

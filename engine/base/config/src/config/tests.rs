@@ -300,7 +300,7 @@ a.plugin.of.somebody=x
 ";
 
 #[test]
-fn a_file_of_kafkas_is_a_configuration() {
+fn a_kafka_properties_file_is_a_valid_configuration() {
     for name in ["server.properties", "kafka.conf"] {
         let layers = Layers::default()
             .toml(SERVER_PROPERTIES, Path::new(name))
@@ -323,7 +323,7 @@ fn a_file_of_kafkas_is_a_configuration() {
 }
 
 #[test]
-fn of_several_names_in_one_place_kafkas_order_counts_and_of_places_the_last() {
+fn aliases_follow_kafka_precedence_and_the_last_source_wins() {
     let retention = |layers: Layers| layers.build().unwrap().config.log_retention;
     let all = "log.retention.hours = 1\nlog.retention.ms = 5\nlog.retention.minutes = 1";
     assert_eq!(retention(toml(all).unwrap()), Unlimited::Limit(Age(5)));
@@ -394,7 +394,7 @@ group.initial.rebalance.delay.ms=0
 ";
 
 #[test]
-fn a_file_of_kafkas_may_have_any_name_and_come_from_any_editor() {
+fn a_kafka_properties_file_may_have_any_name_and_come_from_any_editor() {
     let dir = tempfile::tempdir().unwrap();
     let lines = SERVER_PROPERTIES.lines().chain(OF_OLDER_RELEASES.lines());
     let lines = lines.filter(|line| !line.starts_with("node.id"));

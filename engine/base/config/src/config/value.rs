@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn invalid_numbers_are_refused() {
         for text in ["", "MiB", "-5", "+5", "1.3MiB", "99999999999999999999"] {
             assert!(ByteSize::parse(text).is_err(), "{text}");
         }

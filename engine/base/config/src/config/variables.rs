@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::error::Source;
-use super::hints::asks_for_protection;
+use super::hints::implies_protection;
 use super::keys::Key;
 use super::stated::{Origin, SourcedValue};
 use super::{images, jaas, older_kafka, properties};
@@ -119,7 +119,7 @@ pub(super) fn protective_variable(line: &SourcedValue) -> Option<String> {
     let is_protective = match name.as_str() {
         "opts" => text.contains(jaas::FILE),
         "client.users" | "client.users.file" | "http" | "kafka" | "quic" => true,
-        other => asks_for_protection(other) && older_kafka::instead_of(other).is_none(),
+        other => implies_protection(other) && older_kafka::instead_of(other).is_none(),
     };
     let has_effect = !text.trim().is_empty() && !is_service_link(&variable, text);
     (is_protective && has_effect).then_some(variable)
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn underscores_stand_for_dots_underscores_and_dashes() {
+    fn underscores_encode_dots_underscores_and_dashes() {
         assert_eq!(
             property_name("LISTENER_NAME_SASL__SSL_SCRAM___SHA___256_SASL_JAAS_CONFIG"),
             "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config"

@@ -178,7 +178,7 @@ impl<'a> Discovery<'a> {
 
     /// Reads each path on its own thread, because a disk may hang.
     fn inspect_all(&mut self, paths: Vec<PathBuf>, node: BrokerId) -> Result<(), DataDirError> {
-        let (begun, mut pending) = (Instant::now(), Vec::new());
+        let (started_at, mut pending) = (Instant::now(), Vec::new());
         for path in paths {
             let ((sender, receiver), owned) = (mpsc::channel(), path.clone());
             let spawned =
@@ -188,7 +188,7 @@ impl<'a> Discovery<'a> {
         }
         for (path, receiver) in pending {
             let result =
-                receiver.recv_timeout(self.settings.timeout.saturating_sub(begun.elapsed()));
+                receiver.recv_timeout(self.settings.timeout.saturating_sub(started_at.elapsed()));
             match result
                 .unwrap_or_else(|_| Err(io_error("read", &path)(io::ErrorKind::TimedOut.into())))
             {

@@ -5,7 +5,7 @@ use super::*;
 const NODE: BrokerId = BrokerId(7);
 
 #[test]
-fn each_start_has_a_new_epoch_and_knows_how_the_last_life_ended() {
+fn each_start_has_a_new_epoch_and_knows_how_the_last_run_ended() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("made/when/missing");
     let first = DataDir::open(&path, NODE).unwrap();
@@ -38,7 +38,7 @@ fn each_start_has_a_new_epoch_and_knows_how_the_last_life_ended() {
 }
 
 #[test]
-fn a_clean_end_names_its_life_once() {
+fn a_clean_shutdown_reports_its_epoch_once() {
     let dir = tempfile::tempdir().unwrap();
     let first = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(first.clean_from(), Some(NO_LOGS));
@@ -99,7 +99,7 @@ fn a_directory_in_use_names_the_process() {
 }
 
 #[test]
-fn files_of_somebody_else_are_left_alone() {
+fn foreign_files_are_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "").unwrap();
     let refused = DataDir::open(dir.path(), NODE).unwrap_err();
@@ -141,7 +141,7 @@ fn a_damaged_foreign_or_later_meta_file_is_refused() {
 }
 
 #[test]
-fn a_directory_with_transactions_says_so_from_life_to_life() {
+fn the_transactions_mark_survives_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let version = || {
         let text = fs::read_to_string(dir.path().join(META)).unwrap();

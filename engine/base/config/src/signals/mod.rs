@@ -67,25 +67,25 @@ impl Signals {
         fatal::install(format).map(|()| self)
     }
 
-    /// Spawns a thread that passes signals to `tell`, up to the first stop signal. A second stop
+    /// Spawns a thread that passes signals to `notify`, up to the first stop signal. A second stop
     /// signal exits the process with status 128 plus the signal number.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn listen(self, tell: impl Fn(SignalAction) + Send + 'static) -> io::Result<()> {
+    pub fn listen(self, notify: impl Fn(SignalAction) + Send + 'static) -> io::Result<()> {
         let wait = move || {
             let first = loop {
                 match self.wait() {
-                    libc::SIGHUP => tell(SignalAction::Reload),
+                    libc::SIGHUP => notify(SignalAction::Reload),
                     signal => break signal,
                 }
             };
-            tell(SignalAction::Stop(name(first)));
-            let asked = Instant::now();
+            notify(SignalAction::Stop(name(first)));
+            let requested_at = Instant::now();
             let second = loop {
                 let signal = self.wait();
                 // Closing the terminal must not abort a clean shutdown.
-                if signal != libc::SIGHUP && asked.elapsed() > ECHO {
+                if signal != libc::SIGHUP && requested_at.elapsed() > ECHO {
                     break signal;
                 }
             };

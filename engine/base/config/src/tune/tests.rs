@@ -123,7 +123,7 @@ fn a_good_host_lacks_nothing() {
 }
 
 #[test]
-fn each_lack_is_named_with_its_command() {
+fn each_shortfall_is_reported_with_its_command() {
     let limits = "Max locked memory  65536  65536  bytes\nMax open files  256  256  files\n";
     let table: &[(&str, &str, &str, &str)] = &[
         (
@@ -233,7 +233,7 @@ fn each_lack_is_named_with_its_command() {
 }
 
 #[test]
-fn what_is_a_matter_of_taste_does_not_fail() {
+fn optional_tuning_does_not_fail() {
     for (name, path, text) in [
         ("isolated-cores", "sys/devices/system/cpu/isolated", ""),
         ("dirty-pages", "proc/sys/vm/dirty_background_bytes", "0"),
@@ -260,7 +260,7 @@ fn what_is_a_matter_of_taste_does_not_fail() {
 }
 
 #[test]
-fn what_a_host_does_not_tell_is_unknown() {
+fn values_that_the_host_does_not_expose_are_unknown() {
     for (name, path) in [
         ("cores", "proc/self/status"),
         ("locked-memory", "proc/self/limits"),

@@ -23,7 +23,7 @@ use crate::task::Class;
 pub(crate) type Task<T> = async_task::Task<T>;
 
 /// How long tasks run before the shard checks sockets, timers and cross-thread wake-ups.
-const STINT: Duration = Duration::from_millis(1);
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// Maximum task polls between two such checks.
 const POLLS: usize = 64;
@@ -114,10 +114,10 @@ impl Tasks {
         })
     }
 
-    /// Runs tasks for one stint, or until none is ready.
+    /// Runs tasks for one time slice, or until none is ready.
     fn run(&self, home: &Home) {
-        let begun = Instant::now();
-        let mut last = begun;
+        let started_at = Instant::now();
+        let mut last = started_at;
         for _ in 0..POLLS {
             let next = self.queues.borrow_mut().pop();
             let Some((class, task)) = next else { break };
@@ -125,11 +125,11 @@ impl Tasks {
             let now = Instant::now();
             self.queues.borrow_mut().ran(class, now - last);
             last = now;
-            if now - begun >= STINT {
+            if now - started_at >= TIME_SLICE {
                 break;
             }
         }
-        home.count(|stats| stats.ran += last - begun);
+        home.count(|stats| stats.ran += last - started_at);
     }
 
     fn take_woken(&self) {
@@ -245,12 +245,12 @@ fn wait(home: &Home, epoll: &Epoll, spinning: &mut Spinning) {
     match home.awake_until(now) {
         Some(awake) if spinning.may_begin(now) => {
             let until = next.map_or(awake, |next| next.min(awake));
-            let has_news = || epoll.wait(&home.bell, Some(Duration::ZERO)) || home.bell.is_rung();
-            spinning.spin(now, until, has_news);
+            let has_events = || epoll.wait(&home.bell, Some(Duration::ZERO)) || home.bell.is_rung();
+            spinning.spin(now, until, has_events);
         }
         _ => {
             let time = next.map(|next| next.saturating_duration_since(now));
-            home.bell.heed(|| {
+            home.bell.sleep_unless_rung(|| {
                 epoll.wait(&home.bell, time);
             });
         }

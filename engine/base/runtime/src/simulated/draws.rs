@@ -74,7 +74,7 @@ impl Draws {
     }
 
     /// Returns whether the calling task should yield.
-    pub(super) fn is_patience_over(&self) -> bool {
+    pub(super) fn should_yield(&self) -> bool {
         if let Some(left) = self.questions_left.get().checked_sub(1) {
             self.questions_left.set(left);
             return false;

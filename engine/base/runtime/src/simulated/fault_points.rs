@@ -22,7 +22,7 @@ pub struct FaultPointHit {
 pub(super) struct FaultPoints {
     longest: RefCell<BTreeMap<&'static str, Duration>>,
     /// Arrivals that have not been taken yet.
-    begun: RefCell<VecDeque<FaultPointHit>>,
+    pending_hits: RefCell<VecDeque<FaultPointHit>>,
 }
 
 impl FaultPoints {
@@ -37,15 +37,15 @@ impl FaultPoints {
     /// Records an arrival and returns its delay, or `None` if the fault point is disabled.
     pub(super) fn begin(&self, fault_point: FaultPointHit, draws: &Draws) -> Option<Duration> {
         let longest = *self.longest.borrow().get(fault_point.name)?;
-        self.begun.borrow_mut().push_back(fault_point);
+        self.pending_hits.borrow_mut().push_back(fault_point);
         Some(draws.delay(longest))
     }
 
     pub(super) fn take(&self) -> Option<FaultPointHit> {
-        self.begun.borrow_mut().pop_front()
+        self.pending_hits.borrow_mut().pop_front()
     }
 
     pub(super) fn has_any(&self) -> bool {
-        !self.begun.borrow().is_empty()
+        !self.pending_hits.borrow().is_empty()
     }
 }

@@ -21,13 +21,13 @@
 //! Processes communicate through a simulated [`network`]. There are no sockets or files:
 //! [`crate::readable`], [`crate::open`] and similar functions panic.
 
-mod beside;
+mod blocking_jobs;
 mod clock;
 pub mod counts;
 mod draws;
 mod fault_points;
-mod late;
 pub mod network;
+mod overload;
 mod ready;
 mod shard;
 mod site;
@@ -36,8 +36,8 @@ mod trace;
 mod world;
 
 pub use fault_points::FaultPointHit;
-pub use late::Overload;
+pub use overload::Overload;
 pub use site::{ProcessId, ShardId, SiteId, is_here};
-pub(crate) use site::{fault_point, is_patience_over, now, place, random, wall};
+pub(crate) use site::{fault_point, now, place, random, should_yield, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::beside::Jobs;
+use super::blocking_jobs::Jobs;
 use super::clock::{Clock, Moment};
 use super::counts::{Cost, count};
 use super::draws::Draws;
@@ -154,9 +154,9 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Calls `ask` with the current context. Returns `None` outside of a simulation.
-fn here<T>(ask: impl FnOnce(&Site) -> T) -> Option<T> {
-    let answer = HERE.try_with(|here| here.borrow().as_deref().map(ask));
+/// Calls `query` with the current context. Returns `None` outside of a simulation.
+fn here<T>(query: impl FnOnce(&Site) -> T) -> Option<T> {
+    let answer = HERE.try_with(|here| here.borrow().as_deref().map(query));
     answer.ok().flatten()
 }
 
@@ -182,7 +182,7 @@ pub(super) fn shared() -> Rc<Shared> {
 pub(crate) fn now() -> Option<Instant> {
     count(Cost::ClockRead);
     here(|site| {
-        site.shared.trace.clock_is_asked(site.place);
+        site.shared.trace.count_clock_read(site.place);
         site.now()
     })
 }
@@ -211,6 +211,6 @@ pub(crate) fn fault_point(name: &'static str) -> Option<Duration> {
 }
 
 /// Returns whether [`crate::is_over`] should return true regardless of the time.
-pub(crate) fn is_patience_over() -> bool {
-    here(|site| site.shared.draws.is_patience_over()).unwrap_or_default()
+pub(crate) fn should_yield() -> bool {
+    here(|site| site.shared.draws.should_yield()).unwrap_or_default()
 }

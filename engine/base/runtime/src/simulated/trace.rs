@@ -82,7 +82,7 @@ impl Trace {
     ///
     /// # Panics
     /// If the task spins on the clock, which does not advance during a poll.
-    pub(super) fn clock_is_asked(&self, place: SiteId) {
+    pub(super) fn count_clock_read(&self, place: SiteId) {
         self.questions.set(self.questions.get() + 1);
         assert!(
             self.questions.get() <= MOST_QUESTIONS,

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::clock::{Clock, Moment};
 use super::fault_points::FaultPointHit;
-use super::late::{LateTasks, Overload};
-use super::network::Weather;
+use super::network::NetworkConditions;
+use super::overload::{LateTasks, Overload};
 use super::ready::Ready;
 use super::shard::Shard;
 use super::site::{self, ProcessId, ShardId, Shared, Site};
@@ -75,7 +75,7 @@ impl World {
     /// If a task panics, the tasks are livelocked, or another thread wakes a task. The seed is
     /// printed.
     pub fn run_until(&self, time: Duration, mut holds: impl FnMut() -> bool) -> bool {
-        let _tells = TellsSeed(self);
+        let _reporter = SeedReporter(self);
         let end = self.shared.now().after(time);
         loop {
             while self.run_one() {}
@@ -147,7 +147,7 @@ impl World {
         for shard in self.shards_of(process) {
             self.set_alarm(&shard, None);
         }
-        self.tell_network_of_pause(process, true);
+        self.notify_network_of_pause(process, true);
     }
 
     /// Resumes a paused process.
@@ -158,11 +158,11 @@ impl World {
             for shard in self.shards_of(process) {
                 self.set_alarm(&shard, shard.next());
             }
-            self.tell_network_of_pause(process, false);
+            self.notify_network_of_pause(process, false);
         }
     }
 
-    fn tell_network_of_pause(&self, process: ProcessId, is_paused: bool) {
+    fn notify_network_of_pause(&self, process: ProcessId, is_paused: bool) {
         let all: Vec<_> = self.clocks.borrow().keys().copied().collect();
         let network = &self.shared.network;
         network.pause(&self.shared, process, &all, is_paused);
@@ -196,13 +196,13 @@ impl World {
     }
 
     /// Removes one cut.
-    pub fn mend(&self, from: ProcessId, to: ProcessId) {
-        self.shared.network.mend(&self.shared, from, to);
+    pub fn heal_cut(&self, from: ProcessId, to: ProcessId) {
+        self.shared.network.heal_cut(&self.shared, from, to);
     }
 
     /// Sets the network conditions for all connections.
-    pub fn set_weather(&self, weather: Weather) {
-        self.shared.network.set_weather(weather);
+    pub fn set_conditions(&self, conditions: NetworkConditions) {
+        self.shared.network.set_conditions(conditions);
     }
 
     /// Removes all cuts and restores the default network conditions.
@@ -374,9 +374,9 @@ impl<T> Outcome<T> {
 }
 
 /// Prints the seed on a panic, so that the run can be reproduced.
-struct TellsSeed<'a>(&'a World);
+struct SeedReporter<'a>(&'a World);
 
-impl Drop for TellsSeed<'_> {
+impl Drop for SeedReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let World { seed, .. } = self.0;

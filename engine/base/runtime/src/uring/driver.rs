@@ -161,8 +161,8 @@ impl Driver {
             match home.awake_until(now) {
                 Some(awake) if self.spinning.may_begin(now) => {
                     ring.submit();
-                    let has_news = || ring.has_news() || home.bell.is_rung();
-                    self.spinning.spin(now, awake.min(until), has_news);
+                    let has_events = || ring.has_completions() || home.bell.is_rung();
+                    self.spinning.spin(now, awake.min(until), has_events);
                 }
                 _ => ring.nap(&home.bell, until.saturating_duration_since(now)),
             }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_woken_with_the_driver_runs_before_it_goes_on() {
+    fn tasks_woken_with_the_driver_run_before_it_continues() {
         let executor = executor();
         executor.run(async {
             let executor = glommio::executor();

@@ -245,7 +245,7 @@ impl Ring {
     }
 
     /// Returns whether there are completions to collect.
-    fn has_news(&self) -> bool {
+    fn has_completions(&self) -> bool {
         let mut uring = self.uring.borrow_mut();
         let Some(uring) = &mut *uring else {
             return false;
@@ -260,7 +260,7 @@ impl Ring {
     /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the bell
     /// is rung.
     fn nap(&self, bell: &Bell, time: Duration) {
-        bell.heed(|| {
+        bell.sleep_unless_rung(|| {
             self.defers_writes.set(true);
             if let Some(uring) = &mut *self.uring.borrow_mut() {
                 let time = types::Timespec::from(time);
@@ -292,7 +292,7 @@ impl Ring {
             self.submit();
         }
         self.backstop.clear();
-        or(unparked, self.news()).await;
+        or(unparked, self.completion_ready()).await;
         self.backstop.set(Instant::now());
         self.parked.borrow_mut().take();
         if next.is_some() {
@@ -304,7 +304,7 @@ impl Ring {
     /// Resolves when this ring has a completion, by waiting on glommio's rings. glommio has no
     /// public poll operation, so the ring's descriptor is wrapped as a TCP stream. glommio polls
     /// it, and the read then fails because it is not a socket.
-    async fn news(&self) {
+    async fn completion_ready(&self) {
         let watched = {
             let uring = self.uring.borrow();
             let Some(uring) = &*uring else { return };
@@ -431,8 +431,8 @@ fn have_workers(uring: &IoUring, workers: u32) {
     let submitter = uring.submitter();
     // Zeros leave the limits unchanged and return their current values.
     let mut most = [0, 0];
-    let asked = submitter.register_iowq_max_workers(&mut most);
-    if asked.is_ok() && most[0] < workers {
+    let result = submitter.register_iowq_max_workers(&mut most);
+    if result.is_ok() && most[0] < workers {
         let _ = submitter.register_iowq_max_workers(&mut [workers, 0]);
     }
 }

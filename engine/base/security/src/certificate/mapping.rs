@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused_with_a_reason() {
+    fn an_invalid_rule_is_refused_with_a_reason() {
         for malformed in [
             "RULE:a",
             "RULE:a/b",

@@ -14,7 +14,7 @@ const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
 const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
 
 /// The extensions that [`Certificate::end_entity`] leaves out.
-const JUDGED_HERE: [&[u8]; 3] = [BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, NETSCAPE_TYPE];
+const CHECKED_HERE: [&[u8]; 3] = [BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, NETSCAPE_TYPE];
 
 /// The extended key usages that allow client authentication: `clientAuth` and
 /// `anyExtendedKeyUsage`.
@@ -152,7 +152,7 @@ impl<'a> Certificate<'a> {
     fn write_end_entity(&self, writer: DERWriter<'_>, names: Option<&[u8]>) {
         let fields = &self.0;
         let extensions = fields.extensions.iter();
-        let kept = extensions.filter(|it| !JUDGED_HERE.contains(&&it.id[..]));
+        let kept = extensions.filter(|it| !CHECKED_HERE.contains(&&it.id[..]));
         let kept = kept.filter(|it| names.is_none() || it.id != ALTERNATIVE_NAMES);
         let kept: Vec<&[u8]> = kept.map(|it| it.encoded).chain(names).collect();
         writer.write_sequence(|parts| {

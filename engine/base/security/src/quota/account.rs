@@ -180,13 +180,13 @@ mod tests {
 
     /// Simulates shards with different batch sizes that share 1 MiB/s for a minute. Returns the
     /// fraction of the quota used.
-    fn used(appetites: &[f64]) -> f64 {
+    fn used(demands: &[f64]) -> f64 {
         const QUOTA: f64 = 1_048_576.0;
         let mut account = Account::new(0, Quota::ProducerBytes, QUOTA);
-        let mut shards = vec![(Allowance::default(), 0_u64); appetites.len()];
+        let mut shards = vec![(Allowance::default(), 0_u64); demands.len()];
         let mut used = 0.0;
         for now in 0..60_000 {
-            for ((allowance, muted_until), appetite) in shards.iter_mut().zip(appetites) {
+            for ((allowance, muted_until), demand) in shards.iter_mut().zip(demands) {
                 // A batch every 7 ms, unless the connection is muted.
                 if now < *muted_until || now % 7 != 0 {
                     continue;
@@ -199,8 +199,8 @@ mod tests {
                         continue;
                     }
                 }
-                allowance.spend(*appetite);
-                used += *appetite;
+                allowance.spend(*demand);
+                used += *demand;
             }
         }
         used / 60.0 / QUOTA
@@ -208,19 +208,19 @@ mod tests {
 
     #[test]
     fn shards_use_the_quota_together_within_a_tenth_however_the_load_is_spread() {
-        for appetites in [
+        for demands in [
             &[100_000.0][..],
             &[100_000.0; 8],
             &[2_000_000.0, 10.0, 10.0],
             &[4_000.0, 4_000.0, 9_000.0],
         ] {
-            let share = used(appetites);
-            assert!((0.9..=1.1).contains(&share), "{appetites:?}: {share}");
+            let share = used(demands);
+            assert!((0.9..=1.1).contains(&share), "{demands:?}: {share}");
         }
     }
 
     #[test]
-    fn who_stays_below_the_quota_is_never_held_up() {
+    fn a_client_within_its_quota_is_never_throttled() {
         // 8 shards, 7 ms: 8 * 500 / 0.007 = 571,000 bytes a second.
         let share = used(&[500.0; 8]);
         assert!((0.54..0.55).contains(&share), "{share}");

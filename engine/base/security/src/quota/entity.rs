@@ -23,12 +23,12 @@ pub(super) const IP: &str = "ip";
 /// # Errors
 /// `INVALID_REQUEST` for an empty entity, an unknown or repeated type, an empty name, an invalid
 /// address, or an address combined with other types.
-pub fn quota_entity(asked: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
+pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
     let (mut user, mut client, mut ip) = (None, None, None);
     for EntityPart {
         entity_type,
         entity_name,
-    } in asked
+    } in parts
     {
         let place = match entity_type.as_str() {
             USER => &mut user,
@@ -81,7 +81,7 @@ pub(super) fn parts(entity: &QuotaEntity) -> Vec<(&'static str, &EntityName)> {
 
 /// Converts an entity to its form in a response.
 #[must_use]
-pub fn told_entity(entity: &QuotaEntity) -> Vec<EntityPart> {
+pub fn entity_to_wire(entity: &QuotaEntity) -> Vec<EntityPart> {
     let part = |(entity_type, name): (&str, &EntityName)| EntityPart {
         entity_type: entity_type.to_owned(),
         entity_name: match name {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_is_for_somebody() {
+    fn a_quota_needs_an_entity() {
         let named = |name: &str| EntityName::Named(name.to_owned());
         let of = |parts: &[_]| quota_entity(&entity(parts)).map_err(|refusal| refusal.code);
         let both = of(&[("client-id", None), ("user", Some("alice"))]);
@@ -165,8 +165,8 @@ mod tests {
             user: named("alice"),
             client: EntityName::Default,
         };
-        let told = told_entity(&expected);
-        assert_eq!(quota_entity(&told).as_ref(), Ok(&expected));
+        let wire_parts = entity_to_wire(&expected);
+        assert_eq!(quota_entity(&wire_parts).as_ref(), Ok(&expected));
         assert_eq!(both, Ok(expected));
         let mapped = of(&[("ip", Some("::ffff:10.0.0.1"))]);
         assert_eq!(mapped, Ok(QuotaEntity::Ip(named("10.0.0.1"))));

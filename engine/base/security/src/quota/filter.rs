@@ -32,11 +32,13 @@ impl QuotaFilter {
     pub fn of(request: &DescribeClientQuotasRequest) -> Result<Self, Refusal> {
         let mut wanted = BTreeMap::new();
         for component in &request.components {
-            let said = component.entity_type.as_str();
-            let known = [USER, CLIENT, IP].into_iter().find(|known| *known == said);
+            let type_name = component.entity_type.as_str();
+            let known = [USER, CLIENT, IP]
+                .into_iter()
+                .find(|known| *known == type_name);
             let Some(entity_type) = known else {
                 return refuse(format!(
-                    "`{said}` is not a quota entity type: use user, client-id or ip"
+                    "`{type_name}` is not a quota entity type: use user, client-id or ip"
                 ));
             };
             let name = match (component.match_type, &component._match) {
@@ -45,12 +47,12 @@ impl QuotaFilter {
                 (ANY, None) => None,
                 _ => {
                     return refuse(format!(
-                        "the match type for {said} is invalid or conflicts with the name"
+                        "the match type for {type_name} is invalid or conflicts with the name"
                     ));
                 }
             };
             if wanted.insert(entity_type, name).is_some() {
-                return refuse(format!("{said} is given twice"));
+                return refuse(format!("{type_name} is given twice"));
             }
         }
         match wanted.contains_key(IP) && wanted.len() > 1 {
@@ -98,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_is_found_and_if_strict_nothing_else() {
+    fn filters_match_and_strict_filters_match_exactly() {
         let named = |name: &str| EntityName::Named(name.to_owned());
         let all = [
             QuotaEntity::User(EntityName::Default),

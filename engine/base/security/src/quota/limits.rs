@@ -187,7 +187,7 @@ mod tests {
 
     fn founded() -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::Found {
+        let found = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: ACCESS_CONTROL,
         };

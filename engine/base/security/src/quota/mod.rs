@@ -15,6 +15,6 @@ mod filter;
 mod limits;
 
 pub use account::{ALLOWANCE_MS, Account, Allowance, Grant, Renewal};
-pub use entity::{altered_quotas, quota_entity, told_entity};
+pub use entity::{altered_quotas, entity_to_wire, quota_entity};
 pub use filter::QuotaFilter;
 pub use limits::{Limit, Quota, Quotas, SharedBy};

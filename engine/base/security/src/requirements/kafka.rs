@@ -70,7 +70,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         ApiKey::CreateTopics => needs![
             always(&[CREATE_CLUSTER, CREATE_TOPIC], EACH_TOPIC),
             when(
-                When::TellsSettings,
+                When::ReturnsSettings,
                 &[DESCRIBE_TOPIC_CONFIGS],
                 Part(ErrorCode::TopicAuthorizationFailed),
             ),
@@ -116,7 +116,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         | ApiKey::DescribeAcls
         | ApiKey::DescribeUserScramCredentials => DESCRIBES_CLUSTER,
         ApiKey::DescribeCluster => {
-            needs![when(When::TellsOperations, &[DESCRIBE_CLUSTER], LeftOut)]
+            needs![when(When::ReturnsOperations, &[DESCRIBE_CLUSTER], LeftOut)]
         }
         ApiKey::DescribeClientQuotas | ApiKey::ListConfigResources => {
             needs![always(&[DESCRIBE_CLUSTER_CONFIGS], BY_CLUSTER)]
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_and_what_clients_tell_of_themselves_need_nothing() {
+    fn logins_and_client_telemetry_need_no_permission() {
         let free = ApiKey::ALL
             .iter()
             .filter(|api| needs_of(**api) == Requirement::Nothing);

@@ -89,9 +89,9 @@ pub enum When {
     /// Requests without a transactional id.
     NotTransactional,
     /// The configuration in the response.
-    TellsSettings,
+    ReturnsSettings,
     /// The `authorized_operations` in the response.
-    TellsOperations,
+    ReturnsOperations,
     /// Requests that change the number of partitions.
     ChangesPartitions,
     /// Requests that change the configuration.

@@ -151,7 +151,7 @@ impl NativeApi {
                 LogRequest::Scrub { .. } => Self::AlterCluster,
                 LogRequest::Describe(_) | LogRequest::Read { .. } => Self::BetweenBrokers,
             },
-            Request::Cluster(ask) => Self::of_cluster(ask),
+            Request::Cluster(requested) => Self::of_cluster(requested),
             Request::Transaction(request) => match **request {
                 TransactionRequest::Begin { .. } | TransactionRequest::End { .. } => {
                     Self::WriteTransaction
@@ -164,7 +164,7 @@ impl NativeApi {
                 | TransactionRequest::LeaderEpoch { .. } => Self::BetweenBrokers,
             },
             Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => Self::BetweenBrokers,
-            Request::Access(ask) => Self::of_access(ask),
+            Request::Access(requested) => Self::of_access(requested),
             Request::Login(_) | Request::Introduce { .. } => Self::Login,
         }
     }
@@ -195,8 +195,8 @@ impl NativeApi {
         }
     }
 
-    const fn of_access(ask: &AccessAsk) -> Self {
-        match ask {
+    const fn of_access(request: &AccessAsk) -> Self {
+        match request {
             AccessAsk::ListUsers | AccessAsk::FindRules(_) | AccessAsk::Explain { .. } => {
                 Self::DescribeAccess
             }
@@ -207,8 +207,8 @@ impl NativeApi {
         }
     }
 
-    const fn of_cluster(ask: &ClusterAsk) -> Self {
-        match ask {
+    const fn of_cluster(request: &ClusterAsk) -> Self {
+        match request {
             ClusterAsk::Describe | ClusterAsk::Voters | ClusterAsk::Compare => {
                 Self::DescribeCluster
             }
@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_brokers_say_to_each_other_is_no_users_business() {
+    fn inter_broker_requests_are_denied_to_users() {
         let peers = NATIVE_APIS
             .iter()
             .filter(|api| needs_of_native(**api) == Requirement::Broker);
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stands_in_the_list_once() {
+    fn each_request_is_listed_once() {
         for (at, api) in NATIVE_APIS.iter().enumerate() {
             assert_eq!(*api as usize, at, "{api:?}");
         }

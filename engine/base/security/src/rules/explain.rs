@@ -45,11 +45,11 @@ impl Rules {
     #[must_use]
     pub fn explain(
         &self,
-        who: Subject<'_>,
+        subject: Subject<'_>,
         operation: Operation,
         with: Resource<'_>,
     ) -> Explanation {
-        let verdict = self.decide(who, operation, with);
+        let verdict = self.decide(subject, operation, with);
         let is_allowed = verdict.is_allowed();
         let reason = match verdict {
             Verdict::SuperUser => Reason::SuperUser,
@@ -59,7 +59,7 @@ impl Rules {
         };
         let remedies = match is_allowed {
             true => Vec::new(),
-            false => self.remedies(who, operation, with),
+            false => self.remedies(subject, operation, with),
         };
         Explanation {
             is_allowed,
@@ -68,8 +68,13 @@ impl Rules {
         }
     }
 
-    fn remedies(&self, who: Subject<'_>, operation: Operation, with: Resource<'_>) -> Vec<Remedy> {
-        let about = self.applying(who, with).map(|rule| &*rule.acl);
+    fn remedies(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        with: Resource<'_>,
+    ) -> Vec<Remedy> {
+        let about = self.applying(subject, with).map(|rule| &*rule.acl);
         let (denied, allowed): (Vec<&Acl>, Vec<&Acl>) = about
             .filter(|acl| is_about(acl, operation))
             .partition(|acl| acl.permission == Permission::Deny);
@@ -79,7 +84,7 @@ impl Rules {
                 resource: with.kind,
                 name: with.name.to_owned(),
                 pattern: PatternType::Literal,
-                principal: who.principal.to_string(),
+                principal: subject.principal.to_string(),
                 host: "*".to_owned(),
                 operation,
                 permission: Permission::Allow,

@@ -37,18 +37,18 @@ impl Host {
 
     /// Returns whether the host includes this address.
     #[must_use]
-    pub fn has(&self, asked: IpAddr) -> bool {
+    pub fn has(&self, requested: IpAddr) -> bool {
         let Self::Range { address, bits } = self else {
             return true;
         };
         let bits = u32::from(*bits);
-        match (address, asked.to_canonical()) {
-            (IpAddr::V4(address), IpAddr::V4(asked)) => {
-                let differ = address.to_bits() ^ asked.to_bits();
+        match (address, requested.to_canonical()) {
+            (IpAddr::V4(address), IpAddr::V4(requested)) => {
+                let differ = address.to_bits() ^ requested.to_bits();
                 differ.leading_zeros() >= bits
             }
-            (IpAddr::V6(address), IpAddr::V6(asked)) => {
-                let differ = address.to_bits() ^ asked.to_bits();
+            (IpAddr::V6(address), IpAddr::V6(requested)) => {
+                let differ = address.to_bits() ^ requested.to_bits();
                 differ.leading_zeros() >= bits
             }
             _ => false,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_never_match_is_refused() {
+    fn hosts_that_can_never_match_are_refused() {
         for none in [
             "",
             "localhost",

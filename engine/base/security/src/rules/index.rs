@@ -40,7 +40,7 @@ pub struct Rules {
     policy: Policy,
     by_principal: HashMap<Box<str>, ByKind<Vec<Rule>>>,
     /// The patterns for which any principal has a rule.
-    anybodys: ByKind<()>,
+    any_principal: ByKind<()>,
 }
 
 /// Patterns for each resource type, in the order of [`ResourceType::ALL`].
@@ -107,7 +107,7 @@ impl Rules {
     pub fn new(cluster: &Cluster, policy: Policy) -> Self {
         let mut by_principal: HashMap<Box<str>, [PatternsBuilder<Vec<Rule>>; KINDS]> =
             HashMap::new();
-        let mut anybodys: [PatternsBuilder<()>; KINDS] = Default::default();
+        let mut any_principal: [PatternsBuilder<()>; KINDS] = Default::default();
         for acl in cluster.acls() {
             let kind = kind_index(acl.resource);
             let of_kind = &mut by_principal
@@ -117,7 +117,7 @@ impl Rules {
                 host: Host::parse(&acl.host).ok(),
                 acl: acl.clone(),
             });
-            anybodys[kind].of(acl.pattern, &acl.name);
+            any_principal[kind].of(acl.pattern, &acl.name);
         }
         let mut hasher = DefaultHasher::new();
         policy.hash(&mut hasher);
@@ -131,7 +131,7 @@ impl Rules {
             by_principal: by_principal
                 .map(|(principal, kinds)| (principal, kinds.map(PatternsBuilder::sorted)))
                 .collect(),
-            anybodys: anybodys.map(PatternsBuilder::sorted),
+            any_principal: any_principal.map(PatternsBuilder::sorted),
         }
     }
 
@@ -143,24 +143,24 @@ impl Rules {
 
     /// Returns whether the subject may perform the operation on the resource.
     #[must_use]
-    pub fn allows(&self, who: Subject<'_>, operation: Operation, with: Resource<'_>) -> bool {
-        self.decide(who, operation, with).is_allowed()
+    pub fn allows(&self, subject: Subject<'_>, operation: Operation, with: Resource<'_>) -> bool {
+        self.decide(subject, operation, with).is_allowed()
     }
 
     /// Decides whether the subject may perform the operation on the resource, and why.
     #[must_use]
     pub fn decide(
         &self,
-        who: Subject<'_>,
+        subject: Subject<'_>,
         operation: Operation,
         with: Resource<'_>,
     ) -> Verdict<'_> {
-        if self.policy.super_users.contains(who.principal) {
+        if self.policy.super_users.contains(subject.principal) {
             return Verdict::SuperUser;
         }
         let mut allowed = None;
         for rule in self
-            .applying(who, with)
+            .applying(subject, with)
             .filter(|rule| is_about(&rule.acl, operation))
         {
             match rule.acl.permission {
@@ -181,14 +181,21 @@ impl Rules {
     /// idempotent producers require (KIP-679). That is the case if an allow rule is not entirely
     /// covered by a deny rule.
     #[must_use]
-    pub fn allows_any(&self, who: Subject<'_>, operation: Operation, kind: ResourceType) -> bool {
-        if self.policy.super_users.contains(who.principal) {
+    pub fn allows_any(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        kind: ResourceType,
+    ) -> bool {
+        if self.policy.super_users.contains(subject.principal) {
             return true;
         }
         let rules = || {
-            let of_kind = self.of(who).flat_map(|kinds| kinds[kind_index(kind)].all());
+            let of_kind = self
+                .of(subject)
+                .flat_map(|kinds| kinds[kind_index(kind)].all());
             let rules = of_kind.flat_map(|(.., rules)| rules);
-            rules.filter(|rule| rule.counts_for(who) && is_about(&rule.acl, operation))
+            rules.filter(|rule| rule.counts_for(subject) && is_about(&rule.acl, operation))
         };
         let denials: Vec<&Acl> = rules()
             .filter(|rule| rule.acl.permission == Permission::Deny)
@@ -203,34 +210,36 @@ impl Rules {
             return true;
         }
         // Otherwise, the policy may allow a resource that has no rules.
-        let anybodys = &self.anybodys[kind_index(kind)];
+        let any_principal = &self.any_principal[kind_index(kind)];
         let is_wildcard = |(pattern, name, &()): (PatternType, &str, &())| {
             pattern == PatternType::Literal && name == "*"
         };
-        self.policy.allow_everyone_if_no_acl_found && !anybodys.all().any(is_wildcard)
+        self.policy.allow_everyone_if_no_acl_found && !any_principal.all().any(is_wildcard)
     }
 
     /// Returns Kafka's `authorized_operations` bit field for the subject and the resource.
     #[must_use]
-    pub fn authorized_operations(&self, who: Subject<'_>, with: Resource<'_>) -> i32 {
+    pub fn authorized_operations(&self, subject: Subject<'_>, with: Resource<'_>) -> i32 {
         let all = operations_of(with.kind).iter();
-        let allowed = all.filter(|operation| self.allows(who, **operation, with));
+        let allowed = all.filter(|operation| self.allows(subject, **operation, with));
         allowed.fold(0, |bits, operation| bits | 1 << operation.number())
     }
 
     /// Returns the rules that match the subject and the resource, for any operation.
     pub(super) fn applying<'a>(
         &'a self,
-        who: Subject<'_>,
+        subject: Subject<'_>,
         with: Resource<'_>,
     ) -> impl Iterator<Item = &'a Rule> {
-        let of_kind = self.of(who).map(move |kinds| &kinds[kind_index(with.kind)]);
+        let of_kind = self
+            .of(subject)
+            .map(move |kinds| &kinds[kind_index(with.kind)]);
         let rules = of_kind.flat_map(move |patterns| patterns.applying(with.name).flatten());
-        rules.filter(move |rule| rule.counts_for(who))
+        rules.filter(move |rule| rule.counts_for(subject))
     }
 
-    fn of(&self, who: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
-        let own = who.principal.as_str();
+    fn of(&self, subject: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
+        let own = subject.principal.as_str();
         let own = (own != WILDCARD_PRINCIPAL).then(|| self.by_principal.get(own));
         own.flatten()
             .into_iter()
@@ -238,7 +247,7 @@ impl Rules {
     }
 
     fn has_rules_for(&self, with: Resource<'_>) -> bool {
-        let mut patterns = self.anybodys[kind_index(with.kind)].applying(with.name);
+        let mut patterns = self.any_principal[kind_index(with.kind)].applying(with.name);
         patterns.next().is_some()
     }
 }
@@ -246,9 +255,9 @@ impl Rules {
 impl Rule {
     /// Returns whether the rule applies to the caller's address. A rule with an unparsable host
     /// applies only if it denies.
-    fn counts_for(&self, who: Subject<'_>) -> bool {
+    fn counts_for(&self, subject: Subject<'_>) -> bool {
         match self.host {
-            Some(host) => host.has(who.address),
+            Some(host) => host.has(subject.address),
             None => self.acl.permission == Permission::Deny,
         }
     }

@@ -20,15 +20,15 @@
 //! | `explain` | the deciding rule, and how to change the decision |
 //! | `operations` | the operations of each resource type, and their implications |
 //! | `host` | addresses and ranges |
-//! | `remembered` | a connection's cache of decisions |
+//! | `cache` | a connection's cache of decisions |
 //! | `requests` | rules and filters in Kafka requests |
 
+mod cache;
 mod explain;
 mod host;
 mod index;
 mod operations;
 mod patterns;
-mod remembered;
 mod requests;
 
 use core::net::IpAddr;
@@ -37,11 +37,11 @@ use millrace_replication::cluster::{Acl, ResourceType};
 
 use crate::Principal;
 
+pub use cache::Remembered;
 pub use explain::{Explanation, Reason, Remedy};
 pub use host::{Host, HostError};
 pub use index::{Policy, Rules, RulesVersion, Verdict};
 pub use operations::operations_of;
-pub use remembered::Remembered;
 pub(crate) use requests::filter;
 pub use requests::{created_acl, deleted_filter, described_filter};
 

@@ -40,12 +40,12 @@ pub const fn operations_of(kind: ResourceType) -> &'static [Operation] {
 }
 
 /// Returns whether a rule covers an operation. Only allow rules imply further operations.
-pub(super) fn is_about(acl: &Acl, asked: Operation) -> bool {
+pub(super) fn is_about(acl: &Acl, requested: Operation) -> bool {
     use Operation as O;
-    if acl.operation == asked || acl.operation == O::All {
+    if acl.operation == requested || acl.operation == O::All {
         return true;
     }
-    let implies = match asked {
+    let implies = match requested {
         O::Describe => matches!(acl.operation, O::Read | O::Write | O::Delete | O::Alter),
         O::DescribeConfigs => acl.operation == O::AlterConfigs,
         _ => false,

@@ -20,23 +20,27 @@ const MATCH: i8 = 2;
 /// # Errors
 /// `INVALID_REQUEST` if the resource name, principal or host is invalid, or a code is unknown or
 /// valid only in filters.
-pub fn created_acl(asked: &AclCreation) -> Result<Acl, Refusal> {
+pub fn created_acl(request: &AclCreation) -> Result<Acl, Refusal> {
     let acl = Acl {
         resource: known(
             "resource type",
-            asked.resource_type,
+            request.resource_type,
             ResourceType::from_number,
         )?,
-        name: asked.resource_name.clone(),
+        name: request.resource_name.clone(),
         pattern: known(
             "pattern type",
-            asked.resource_pattern_type,
+            request.resource_pattern_type,
             PatternType::from_number,
         )?,
-        principal: asked.principal.clone(),
-        host: asked.host.clone(),
-        operation: known("operation", asked.operation, Operation::from_number)?,
-        permission: known("permission", asked.permission_type, Permission::from_number)?,
+        principal: request.principal.clone(),
+        host: request.host.clone(),
+        operation: known("operation", request.operation, Operation::from_number)?,
+        permission: known(
+            "permission",
+            request.permission_type,
+            Permission::from_number,
+        )?,
     };
     acl.check()?;
     match Host::parse(&acl.host) {
@@ -49,18 +53,18 @@ pub fn created_acl(asked: &AclCreation) -> Result<Acl, Refusal> {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn described_filter(asked: &DescribeAclsRequest) -> Result<AclFilter, Refusal> {
+pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Refusal> {
     filter(
         [
-            asked.resource_type_filter,
-            asked.pattern_type_filter,
-            asked.operation,
-            asked.permission_type,
+            request.resource_type_filter,
+            request.pattern_type_filter,
+            request.operation,
+            request.permission_type,
         ],
         [
-            &asked.resource_name_filter,
-            &asked.principal_filter,
-            &asked.host_filter,
+            &request.resource_name_filter,
+            &request.principal_filter,
+            &request.host_filter,
         ],
     )
 }
@@ -69,18 +73,18 @@ pub fn described_filter(asked: &DescribeAclsRequest) -> Result<AclFilter, Refusa
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn deleted_filter(asked: &DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+pub fn deleted_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Refusal> {
     filter(
         [
-            asked.resource_type_filter,
-            asked.pattern_type_filter,
-            asked.operation,
-            asked.permission_type,
+            request.resource_type_filter,
+            request.pattern_type_filter,
+            request.operation,
+            request.permission_type,
         ],
         [
-            &asked.resource_name_filter,
-            &asked.principal_filter,
-            &asked.host_filter,
+            &request.resource_name_filter,
+            &request.principal_filter,
+            &request.host_filter,
         ],
     )
 }
@@ -139,13 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused_each_by_itself() {
+    fn invalid_rules_are_refused_individually() {
         let acl = created_acl(&creation()).unwrap();
         assert_eq!(acl.operation, Operation::Read);
         let refused = |change: fn(&mut AclCreation)| {
-            let mut asked = creation();
-            change(&mut asked);
-            created_acl(&asked).map_err(|refusal| refusal.code)
+            let mut request = creation();
+            change(&mut request);
+            created_acl(&request).map_err(|refusal| refusal.code)
         };
         let changes: [fn(&mut AclCreation); 10] = [
             |it| it.resource_name.clear(),
@@ -165,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn filters_say_as_much_as_they_want() {
-        let asked = DescribeAclsRequest {
+    fn filter_fields_are_optional() {
+        let request = DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,
             pattern_type_filter: ANY,
@@ -175,8 +179,8 @@ mod tests {
             operation: ANY,
             permission_type: ANY,
         };
-        assert_eq!(described_filter(&asked), Ok(AclFilter::ALL));
-        let asked = DeleteAclsFilter {
+        assert_eq!(described_filter(&request), Ok(AclFilter::ALL));
+        let request = DeleteAclsFilter {
             resource_type_filter: 2,
             resource_name_filter: Some("orders".to_owned()),
             pattern_type_filter: MATCH,
@@ -185,12 +189,12 @@ mod tests {
             operation: 3,
             permission_type: ANY,
         };
-        let filter = deleted_filter(&asked).unwrap();
+        let filter = deleted_filter(&request).unwrap();
         assert_eq!(filter.pattern, PatternFilter::Match);
         assert!(filter.matches(&created_acl(&creation()).unwrap()));
         let unknown = DeleteAclsFilter {
             operation: 0,
-            ..asked
+            ..request
         };
         assert!(deleted_filter(&unknown).is_err());
     }

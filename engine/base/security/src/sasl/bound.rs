@@ -125,8 +125,8 @@ mod tests {
         };
         let login = begin("p=tls-exporter,,n=alice,r=abc", &[1; LOGIN_KEY_LEN]).unwrap();
         assert_eq!(login.claimed(), "alice");
-        let told = String::from_utf8(login.challenge().to_vec()).unwrap();
-        let nonces = told.split(',').next().unwrap();
+        let server_first = String::from_utf8(login.challenge().to_vec()).unwrap();
+        let nonces = server_first.split(',').next().unwrap();
         let last = |key: [u8; LOGIN_KEY_LEN]| {
             let header = BASE64_STANDARD.encode([LOGIN_HEADER.as_bytes(), &key].concat());
             let proof = BASE64_STANDARD.encode([0; 64]);

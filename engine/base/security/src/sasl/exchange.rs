@@ -128,7 +128,7 @@ impl Authenticated {
 
 impl Exchange {
     /// Handles a message from the client. `nonce` must be random.
-    pub(super) fn hear(
+    pub(super) fn handle_message(
         self,
         now: Now,
         mechanism: Mechanism,

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_kafkas_clients_are_read() {
+    fn messages_of_kafka_clients_are_read() {
         let parse = |message: &str| BearerMessage::parse(message.as_bytes());
         let token = || Secret::from("a.b.c".to_owned());
         let plain = parse("n,,\x01auth=Bearer a.b.c\x01\x01").unwrap();

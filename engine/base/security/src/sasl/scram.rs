@@ -33,7 +33,7 @@ pub(super) struct AwaitsProof {
     exists: bool,
     header: Vec<u8>,
     first_bare: String,
-    told: String,
+    server_first: String,
     nonce: String,
     client_nonce: String,
 }
@@ -96,7 +96,7 @@ impl AwaitsProof {
             exists,
             header: first.header.as_bytes().to_vec(),
             first_bare: first.bare.to_owned(),
-            told: format!("r={nonce},s={salt},i={}", credential.iterations),
+            server_first: format!("r={nonce},s={salt},i={}", credential.iterations),
             credential,
             nonce,
             client_nonce: first.nonce.to_owned(),
@@ -116,10 +116,10 @@ impl AwaitsProof {
             iterations: TOKEN_ITERATIONS,
             ..decoy.credential(&format!("\0{}", first.user), mechanism)
         };
-        let begun = Self::begin(mechanism, first, |_| Some(&placeholder), decoy, nonce)?;
+        let result = Self::begin(mechanism, first, |_| Some(&placeholder), decoy, nonce)?;
         Ok(Self {
             exists: false,
-            ..begun
+            ..result
         })
     }
 
@@ -155,7 +155,7 @@ impl AwaitsProof {
 
     /// Returns the challenge to send to the client.
     pub(super) fn challenge(&self) -> &[u8] {
-        self.told.as_bytes()
+        self.server_first.as_bytes()
     }
 
     pub(super) fn user(&self) -> &str {
@@ -181,13 +181,14 @@ impl AwaitsProof {
         }
         // Compare the whole nonce; Kafka compared only its end (CVE-2024-56128). librdkafka before
         // 2.6.1 sends its own part twice.
-        let said_twice = last.nonce.strip_prefix(self.client_nonce.as_str());
-        if last.nonce != self.nonce && said_twice != Some(self.nonce.as_str()) {
+        let repeated = last.nonce.strip_prefix(self.client_nonce.as_str());
+        if last.nonce != self.nonce && repeated != Some(self.nonce.as_str()) {
             return Err(LoginFailure::Nonce);
         }
         let functions = Functions::of(self.mechanism);
-        let (first, told, last_bare) = (&self.first_bare, &self.told, last.without_proof);
-        let messages = format!("{first},{told},{last_bare}");
+        let (first, server_first, last_bare) =
+            (&self.first_bare, &self.server_first, last.without_proof);
+        let messages = format!("{first},{server_first},{last_bare}");
         let messages = messages.as_bytes();
         let stored_key = &self.credential.stored_key;
         let signature = functions.hmac(stored_key, messages);
@@ -250,7 +251,7 @@ mod tests {
             exists,
             header: first.header.as_bytes().to_vec(),
             first_bare: first.bare.to_owned(),
-            told: format!("r={},s={},i=4096", stated.nonces, stated.salt),
+            server_first: format!("r={},s={},i=4096", stated.nonces, stated.salt),
             nonce: stated.nonces.to_owned(),
             client_nonce: first.nonce.to_owned(),
         }
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_exist_fails_at_the_proof_with_a_salt_that_stays() {
+    fn an_unknown_user_fails_at_the_proof_with_a_stable_salt() {
         let proof = awaits(&SHA_256, false).finish(SHA_256.last.as_bytes());
         assert_eq!(proof, Err(LoginFailure::UnknownUser));
         let decoy = Decoy::new(&Secret::from("of the cluster".to_owned()));

@@ -53,7 +53,7 @@ pub struct Session {
 
 #[derive(Debug)]
 enum State {
-    Begun {
+    Authenticating {
         has_versions: bool,
     },
     LoggingIn {
@@ -142,7 +142,7 @@ impl Session {
     /// Creates a session that must authenticate.
     #[must_use]
     pub const fn new() -> Self {
-        let state = State::Begun {
+        let state = State::Authenticating {
             has_versions: false,
         };
         Self {
@@ -172,7 +172,7 @@ impl Session {
     pub fn admit(&mut self, now: Now, key: i16, version: i16) -> Admission {
         let api = ApiKey::from_key(key);
         match &mut self.state {
-            State::Begun { has_versions } => match api {
+            State::Authenticating { has_versions } => match api {
                 Some(ApiKey::SaslHandshake) => Admission::Login,
                 Some(api @ ApiKey::ApiVersions) if !*has_versions => {
                     *has_versions = api.has_version(version);
@@ -210,7 +210,7 @@ impl Session {
         let mechanisms = offered.iter().map(|mechanism| mechanism.name()).collect();
         let chosen = Mechanism::from_name(mechanism).filter(|chosen| offered.contains(chosen));
         let former = match &self.state {
-            State::Begun { .. } => None,
+            State::Authenticating { .. } => None,
             State::Open(login) => Some(login.clone()),
             State::LoggingIn { .. } | State::Failed => {
                 return HandshakeAnswer {
@@ -253,7 +253,7 @@ impl Session {
     pub const fn attempted(&self) -> Option<Mechanism> {
         match &self.state {
             State::LoggingIn { mechanism, .. } => Some(*mechanism),
-            State::Begun { .. } | State::Open(_) | State::Failed => None,
+            State::Authenticating { .. } | State::Open(_) | State::Failed => None,
         }
     }
 
@@ -297,11 +297,11 @@ impl Session {
         let same = former
             .as_ref()
             .is_none_or(|it| it.mechanism == Some(mechanism));
-        let heard = match same {
-            true => exchange.hear(now, mechanism, message, nonce, by),
+        let result = match same {
+            true => exchange.handle_message(now, mechanism, message, nonce, by),
             false => Err(LoginFailure::OtherMechanism),
         };
-        let (exchange, progress) = match heard {
+        let (exchange, progress) = match result {
             Err(failure) => {
                 return Progress::Answer(AuthenticateAnswer::refusal(mechanism, failure));
             }
@@ -309,8 +309,8 @@ impl Session {
                 let answer = self.open(now, mechanism, former, proven, by.settings);
                 return Progress::Answer(answer);
             }
-            Ok(Outcome::Continue(exchange, told)) => {
-                let answer = AuthenticateAnswer::good(told, None);
+            Ok(Outcome::Continue(exchange, challenge)) => {
+                let answer = AuthenticateAnswer::good(challenge, None);
                 (exchange, Progress::Answer(answer))
             }
             Ok(Outcome::Check(check)) => (Exchange::Password, Progress::Check(check)),
@@ -379,7 +379,7 @@ impl Session {
         match &self.state {
             State::Open(login) => Some(login),
             State::LoggingIn { former, .. } => former.as_ref(),
-            State::Begun { .. } | State::Failed => None,
+            State::Authenticating { .. } | State::Failed => None,
         }
     }
 

@@ -48,7 +48,7 @@ fn is_served_by_tls(rig: &Rig, name: &str, authority: &Path) -> bool {
     stream.write_all(&frame).is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
 }
 
-fn troubles(rig: &Rig) -> String {
+fn problems(rig: &Rig) -> String {
     let mut http = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     let request = b"GET /troubles HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     http.write_all(request).unwrap();
@@ -132,7 +132,7 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
     assert!(is_trusted(&old) && !is_trusted(&new));
 
     mount(&new.issue(&[], Until::LongAgo));
-    eventually("a report", || troubles(&rig).contains("has expired"));
+    eventually("a report", || problems(&rig).contains("has expired"));
     assert!(is_trusted(&old));
 
     let renewed = new.issue(&[], Until::Later);
@@ -140,13 +140,13 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
     fs::write(&renewed.certificate, &whole[..whole.len() / 2]).unwrap();
     mount(&renewed);
     eventually("another report", || {
-        let troubles = troubles(&rig);
-        troubles.contains("listener OUTSIDE") && !troubles.contains("has expired")
+        let found_problems = problems(&rig);
+        found_problems.contains("listener OUTSIDE") && !found_problems.contains("has expired")
     });
     assert!(is_trusted(&old));
 
     fs::write(&renewed.certificate, whole).unwrap();
-    eventually("no report", || !troubles(&rig).contains("listener OUTSIDE"));
+    eventually("no report", || !problems(&rig).contains("listener OUTSIDE"));
     eventually("the new certificate", || is_trusted(&new));
 }
 

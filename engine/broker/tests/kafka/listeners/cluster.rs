@@ -95,7 +95,7 @@ fn create_topic(rigs: &[Rig]) {
         timeout_ms: 60_000,
         ..Default::default()
     };
-    let Response::CreateTopics(created) = connect(&rigs[0], "INSIDE").ask(7, request) else {
+    let Response::CreateTopics(created) = connect(&rigs[0], "INSIDE").call(7, request) else {
         panic!("another response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
@@ -120,7 +120,8 @@ fn responses_name_the_addresses_of_the_requests_listener() {
 }
 
 fn described_brokers(kafka: &mut Kafka) -> Vec<Address> {
-    let Response::DescribeCluster(cluster) = kafka.ask(0, DescribeClusterRequest::default()) else {
+    let Response::DescribeCluster(cluster) = kafka.call(0, DescribeClusterRequest::default())
+    else {
         panic!("another response");
     };
     let brokers = cluster.brokers.into_iter();
@@ -134,7 +135,7 @@ fn quorum_nodes(kafka: &mut Kafka, name: &str) -> Vec<Address> {
             partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
         }],
     };
-    let Response::DescribeQuorum(mut quorum) = kafka.ask(2, request) else {
+    let Response::DescribeQuorum(mut quorum) = kafka.call(2, request) else {
         panic!("another response");
     };
     quorum.nodes.sort_by_key(|node| node.node_id);
@@ -159,7 +160,7 @@ fn check_partitions(kafka: &mut Kafka, last: i32) {
             topics: None,
             ..Default::default()
         };
-        let topics = metadata(kafka.ask(version, all)).topics;
+        let topics = metadata(kafka.call(version, all)).topics;
         let topic = topics.iter().find(|it| it.name.as_deref() == Some("t"));
         let [first, _, it, _] = &topic.unwrap().partitions[..] else {
             panic!("{topic:?}");
@@ -174,7 +175,7 @@ fn check_partitions(kafka: &mut Kafka, last: i32) {
         response_partition_limit: 10,
         cursor: None,
     };
-    let Response::DescribeTopicPartitions(described) = kafka.ask(0, request) else {
+    let Response::DescribeTopicPartitions(described) = kafka.call(0, request) else {
         panic!("another response");
     };
     let it = &described.topics[0].partitions[2];
@@ -189,14 +190,14 @@ fn check_leader_hints(kafka: &mut Kafka, addresses: &[Address]) {
         let expected = Vec::from_iter(addresses.get(partition as usize).cloned());
         let leader = expected.first().map_or(-1, |_| partition + 1);
         let request = produce_request(-1, "t", [(partition, Some(batch(&["x"])))]);
-        let response = produced(kafka.ask(10, request));
+        let response = produced(kafka.call(10, request));
         let refused = &response.responses[0].partition_responses[0];
         assert_eq!(refused.current_leader.leader_id, leader);
         let hints = response.node_endpoints.into_iter();
         assert_eq!(Vec::from_iter(hints.map(|it| (it.host, it.port))), expected);
         let mut request = fetch_request("t", [(partition, 0)]);
         request.topics[0].topic_id = topic_id;
-        let hints = fetched(kafka.ask(16, request)).node_endpoints.into_iter();
+        let hints = fetched(kafka.call(16, request)).node_endpoints.into_iter();
         assert_eq!(Vec::from_iter(hints.map(|it| (it.host, it.port))), expected);
     }
 }
@@ -207,7 +208,7 @@ fn check_coordinators(kafka: &mut Kafka, addresses: &[Address]) {
         ..Default::default()
     };
     eventually("coordinators on all brokers", || {
-        let Response::FindCoordinator(found) = kafka.ask(4, request.clone()) else {
+        let Response::FindCoordinator(found) = kafka.call(4, request.clone()) else {
             panic!("another response");
         };
         let (found, missing): (Vec<_>, Vec<_>) =
@@ -229,7 +230,7 @@ fn check_read_replicas(leader: &Rig) {
             max_wait_ms: 0,
             ..fetch_request("t", [(partition, 0)])
         };
-        let response = fetched(connect(leader, name).ask(FETCH, request));
+        let response = fetched(connect(leader, name).call(FETCH, request));
         response.responses[0].partitions[0].preferred_read_replica
     };
     eventually("a replica in rack 3", || preferred("INSIDE", 3, 3) == 3);

@@ -98,7 +98,7 @@ fn a_broker_that_waits_for_its_issuer_is_alive_but_not_ready() {
 }
 
 #[test]
-fn a_ready_broker_has_its_topics_and_prints_kafkas_lines_at_any_log_level() {
+fn a_ready_broker_has_its_topics_and_prints_kafka_lines_at_any_log_level() {
     const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
     let properties = "node.id=7\nhttp=none\nlog.level=error\nlog.kafka.ready.lines=true\n\
                       bootstrap.topics=orders:3:1,users:1:1:compact\n";
@@ -116,9 +116,9 @@ fn a_ready_broker_has_its_topics_and_prints_kafkas_lines_at_any_log_level() {
         topics: None,
         ..Default::default()
     };
-    let told = metadata(Kafka::connect(kafka.parse().unwrap()).ask(12, all));
-    assert_eq!(told.cluster_id.as_deref(), Some(CLUSTER_ID));
-    let topics = told.topics.iter();
+    let response = metadata(Kafka::connect(kafka.parse().unwrap()).call(12, all));
+    assert_eq!(response.cluster_id.as_deref(), Some(CLUSTER_ID));
+    let topics = response.topics.iter();
     let topics = topics.map(|it| (it.name.as_deref().unwrap(), it.partitions.len()));
     assert_eq!(Vec::from_iter(topics), [("orders", 3), ("users", 1)]);
 }

@@ -75,7 +75,7 @@ fn a_renewal_needs_the_flag_and_the_group_setting() {
             ..Default::default()
         }],
     };
-    a.kafka.ask(
+    a.kafka.call(
         1,
         IncrementalAlterConfigsRequest {
             resources: vec![resource],
@@ -92,19 +92,19 @@ fn a_renewal_needs_the_flag_and_the_group_setting() {
 fn unknown_and_reset_state_is_refused() {
     let rig = start(1, 1);
     let accept: &[Batch<'_>] = &[(0, 0, &[ACCEPT])];
-    let mut stranger = ShareConsumer::on(connect(&rig), "uninitialized", "a", "t", &[0]);
+    let mut non_member = ShareConsumer::on(connect(&rig), "uninitialized", "a", "t", &[0]);
     assert_eq!(
-        partitions(&stranger.fetch())[0].error_code,
+        partitions(&non_member.fetch())[0].error_code,
         ErrorCode::UnknownServerError as i16
     );
     for partition in [0, 1, -1, i32::MAX] {
         assert_eq!(
-            stranger.acknowledge(partition, accept),
+            non_member.acknowledge(partition, accept),
             ErrorCode::UnknownTopicOrPartition
         );
     }
-    stranger.topic = TopicId([7; 16]);
-    assert_eq!(stranger.acknowledge(0, accept), ErrorCode::UnknownTopicId);
+    non_member.topic = TopicId([7; 16]);
+    assert_eq!(non_member.acknowledge(0, accept), ErrorCode::UnknownTopicId);
     let mut a = ShareConsumer::new(&rig, "a", &[0]);
     a.take(1);
     reset(std::slice::from_ref(&rig), "g", "t", 1);

@@ -25,7 +25,7 @@ fn start_cluster() -> Vec<Rig> {
         assignments: assignments.collect(),
         ..Default::default()
     };
-    connect(&rigs[0]).ask(
+    connect(&rigs[0]).call(
         7,
         CreateTopicsRequest {
             topics: vec![topic],
@@ -66,7 +66,7 @@ fn a_waiting_fetch_learns_the_new_leader_and_the_old_one_confirms_nothing() {
             replicas: Some(vec![3, 2]),
         }],
     };
-    admin.ask(
+    admin.call(
         0,
         AlterPartitionReassignmentsRequest {
             topics: vec![topic],

@@ -92,7 +92,7 @@ impl ShareConsumer {
             is_renew_ack: self.next.is_renew_ack,
             topics: vec![acknowledgements(self.topic, partition, batches)],
         };
-        let Response::ShareAcknowledge(response) = self.kafka.ask(self.version, request) else {
+        let Response::ShareAcknowledge(response) = self.kafka.call(self.version, request) else {
             panic!("another response");
         };
         if response.error_code != 0 {
@@ -182,14 +182,14 @@ pub(crate) fn reset(rigs: &[Rig], group: &str, topic: &str, partitions: i32) {
     };
     let succeeds = |rig| {
         let mut kafka = connect(rig);
-        kafka.ask(
+        kafka.call(
             3,
             FindCoordinatorRequest {
                 key: group.to_owned(),
                 ..Default::default()
             },
         );
-        let Response::AlterShareGroupOffsets(response) = kafka.ask(0, request.clone()) else {
+        let Response::AlterShareGroupOffsets(response) = kafka.call(0, request.clone()) else {
             panic!("another response");
         };
         response.error_code == 0

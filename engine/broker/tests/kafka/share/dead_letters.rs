@@ -121,7 +121,7 @@ async fn a_large_letter_on_another_broker_does_not_hide_later_ones() {
         append(&mut builder, "small", &headers);
         let batch = builder.build(&BatchSpec::default()).unwrap();
         let request = produce_request(-1, "dlq.t", [(partition, Some(batch.into()))]);
-        let accepts = |rig| only(connect(rig).ask(PRODUCE, request.clone())).error_code == 0;
+        let accepts = |rig| only(connect(rig).call(PRODUCE, request.clone())).error_code == 0;
         eventually("the leader", || rigs.iter().any(accepts));
     }
     let result = client.redrive("g", true).await.unwrap();

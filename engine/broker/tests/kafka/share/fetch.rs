@@ -123,7 +123,7 @@ fn a_permission_that_is_revoked_during_the_wait_withholds_the_records() {
         operation: Operation::Read.number(),
         permission_type: Permission::Deny.number(),
     };
-    admin.ask(
+    admin.call(
         2,
         CreateAclsRequest {
             creations: vec![denial],

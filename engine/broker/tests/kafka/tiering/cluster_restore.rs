@@ -116,7 +116,7 @@ fn interrupted_restore(store: &Store) -> Rig {
     let mut client = groups(&rig);
     let mut join = group_client::join("g", "");
     join.session_timeout_ms = 600_000;
-    let Response::JoinGroup(joined) = client.ask(3, join) else {
+    let Response::JoinGroup(joined) = client.call(3, join) else {
         panic!("another response");
     };
     client.sync("g", &joined).unwrap();
@@ -242,7 +242,7 @@ fn an_attached_topic_rejects_writes_and_its_deletion_leaves_the_store_unchanged(
         )
         .unwrap();
         assert_filled(&mut kafka, "copy", 0, 0..40);
-        let produced = only(kafka.ask(9, produce_request(-1, "copy", [(0, Some(batch(&["x"])))])));
+        let produced = only(kafka.call(9, produce_request(-1, "copy", [(0, Some(batch(&["x"])))])));
         assert_eq!(
             ErrorCode::from_i16(produced.error_code),
             ErrorCode::PolicyViolation

@@ -164,7 +164,7 @@ fn try_create(
         timeout_ms: 60_000,
         validate_only: false,
     };
-    let Response::CreateTopics(mut response) = kafka.ask(7, request) else {
+    let Response::CreateTopics(mut response) = kafka.call(7, request) else {
         panic!("another response");
     };
     let result = response.topics.remove(0);
@@ -201,7 +201,7 @@ fn alter_resource(
         }],
         ..Default::default()
     };
-    let Response::IncrementalAlterConfigs(mut response) = kafka.ask(1, request) else {
+    let Response::IncrementalAlterConfigs(mut response) = kafka.call(1, request) else {
         panic!("another response");
     };
     let result = response.responses.remove(0);
@@ -230,7 +230,7 @@ fn offset(kafka: &mut Kafka, topic: &str, partition: i32, timestamp: i64) -> i64
         }],
         ..Default::default()
     };
-    let Response::ListOffsets(response) = kafka.ask(9, request) else {
+    let Response::ListOffsets(response) = kafka.call(9, request) else {
         panic!("another response");
     };
     response.topics[0].partitions[0].offset

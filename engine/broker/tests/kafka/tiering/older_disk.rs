@@ -64,7 +64,7 @@ fn records_that_reuse_uploaded_offsets_during_an_outage_stay_on_the_disk() {
         let mut kafka = connect(&rig);
         wait_until("a rejection", || {
             let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
-            only(kafka.ask(PRODUCE, request)).error_code == ErrorCode::KafkaStorageError as i16
+            only(kafka.call(PRODUCE, request)).error_code == ErrorCode::KafkaStorageError as i16
         });
         assert!(offset(&mut kafka, "t", 0, EARLIEST_LOCAL) <= 8);
         assert_filled(&mut kafka, "t", 0, 0..60);

@@ -52,7 +52,7 @@ fn listed(kafka: &mut Kafka, topic: &str, timestamp: i64) -> (i64, i64, i32) {
         name: topic.to_owned(),
         partitions,
     }];
-    let Response::ListOffsets(response) = kafka.ask(
+    let Response::ListOffsets(response) = kafka.call(
         11,
         ListOffsetsRequest {
             replica_id: -1,

@@ -51,7 +51,7 @@ fn a_full_disk_rejects_only_topics_with_a_backlog_until_the_store_returns() {
     let mut end = 0;
     let mut append = |kafka: &mut Kafka| {
         let request = produce_request(-1, "t", [(0, Some(batch(&[&value(end)])))]);
-        let code = ErrorCode::from_i16(only(kafka.ask(PRODUCE, request)).error_code);
+        let code = ErrorCode::from_i16(only(kafka.call(PRODUCE, request)).error_code);
         end += u64::from(code == ErrorCode::None);
         code
     };

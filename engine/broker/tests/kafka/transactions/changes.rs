@@ -19,7 +19,7 @@ fn delete(kafka: &mut Kafka, topic: &str) {
         timeout_ms: 10_000,
         ..Default::default()
     };
-    match kafka.ask(6, request) {
+    match kafka.call(6, request) {
         Response::DeleteTopics(deleted) => assert_eq!(deleted.responses[0].error_code, 0),
         other => panic!("{other:?}"),
     }
@@ -75,9 +75,12 @@ fn set_level(kafka: &mut Kafka, max_version_level: i16) {
         }],
         ..Default::default()
     };
-    match kafka.ask(1, request) {
-        Response::UpdateFeatures(told) => {
-            assert_eq!((told.error_code, told.results[0].error_code), (0, 0));
+    match kafka.call(1, request) {
+        Response::UpdateFeatures(response) => {
+            assert_eq!(
+                (response.error_code, response.results[0].error_code),
+                (0, 0)
+            );
         }
         other => panic!("{other:?}"),
     }
@@ -108,9 +111,9 @@ fn the_level_goes_up_and_down_under_producers_of_both_flows() {
             Flow::Tv2 => Flow::Tv1,
         };
         let before = (producer.pid, producer.epoch);
-        let begun = super::producer::init(&mut kafka, &producer.id, before, 60_000);
-        assert_eq!(begun.error_code, 0);
-        (producer.pid, producer.epoch) = (begun.producer_id, begun.producer_epoch);
+        let response = super::producer::init(&mut kafka, &producer.id, before, 60_000);
+        assert_eq!(response.error_code, 0);
+        (producer.pid, producer.epoch) = (response.producer_id, response.producer_epoch);
         (producer.flow, producer.sequence) = (other, 0);
         assert_eq!(producer.produce(&mut kafka, "t", &["c"]), ErrorCode::None);
         assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
@@ -118,7 +121,7 @@ fn the_level_goes_up_and_down_under_producers_of_both_flows() {
 }
 
 #[test]
-fn what_was_added_and_never_written_ends_as_well() {
+fn a_transaction_ends_on_added_partitions_without_writes() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

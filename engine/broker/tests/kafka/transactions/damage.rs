@@ -14,15 +14,15 @@ use crate::rig::Rig;
 fn segment(rig: &Rig, id: &str) -> PathBuf {
     let logs = std::fs::read_dir(rig.data_dir().join("logs")).unwrap();
     let mut segments = logs.map(|log| log.unwrap().path().join("00000000000000000000.log"));
-    let tells_of = |path: &PathBuf| {
+    let mentions = |path: &PathBuf| {
         let bytes = std::fs::read(path).unwrap();
         bytes.windows(id.len()).any(|part| part == id.as_bytes())
     };
-    segments.find(tells_of).unwrap()
+    segments.find(mentions).unwrap()
 }
 
 #[test]
-fn a_damaged_record_costs_what_it_said_and_producers_go_on() {
+fn a_damaged_record_loses_only_its_content_and_producers_continue() {
     let mut rig = Rig::start_with(|config| {
         config.transaction_state_log_num_partitions = NonZeroU32::MIN;
     });

@@ -43,7 +43,7 @@ fn a_repeated_end_is_answered_as_the_first_was() {
 }
 
 #[test]
-fn whoever_takes_an_id_over_fences_its_producer_and_aborts_what_that_had_open() {
+fn taking_over_an_id_fences_its_producer_and_aborts_its_transaction() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     for flow in Flow::ALL {
@@ -141,7 +141,7 @@ fn administrators_see_transactions_and_can_end_one_in_a_partition() {
     kafka.topic("t");
     let mut producer = Producer::begin(&mut kafka, "id", Flow::Tv1);
     assert_eq!(producer.produce(&mut kafka, "t", &["a"]), ErrorCode::None);
-    let listed = match kafka.ask(0, ListTransactionsRequest::default()) {
+    let listed = match kafka.call(0, ListTransactionsRequest::default()) {
         Response::ListTransactions(listed) => listed.transaction_states,
         other => panic!("{other:?}"),
     };
@@ -150,7 +150,7 @@ fn administrators_see_transactions_and_can_end_one_in_a_partition() {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec!["id".to_owned(), "none".to_owned()],
     };
-    let described = match kafka.ask(0, request) {
+    let described = match kafka.call(0, request) {
         Response::DescribeTransactions(described) => described.transaction_states,
         other => panic!("{other:?}"),
     };
@@ -170,7 +170,7 @@ fn administrators_see_transactions_and_can_end_one_in_a_partition() {
             transaction_version: 0,
         }],
     };
-    let mut write = |epoch| match kafka.ask(1, marker(epoch)) {
+    let mut write = |epoch| match kafka.call(1, marker(epoch)) {
         Response::WriteTxnMarkers(written) => {
             let partitions = &written.markers[0].topics[0].partitions;
             let codes = partitions.iter().map(|partition| partition.error_code);

@@ -90,7 +90,7 @@ async fn a_transaction_that_is_dropped_is_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_reads_uncommitted_sees_open_and_aborted_transactions() {
+async fn read_uncommitted_sees_open_and_aborted_transactions() {
     let (_rig, client) = start(&[("t", 1)]).await;
     let eager = client.with_isolation_level(IsolationLevel::ReadUncommitted);
     let mut producer = producer(&client, "id").await;
@@ -125,7 +125,7 @@ async fn who_reads_uncommitted_sees_open_and_aborted_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_whose_id_was_taken_has_to_begin_anew() {
+async fn a_producer_whose_id_was_taken_must_reinitialize() {
     let (_rig, client) = start(&[("t", 1)]).await;
     let mut first = producer(&client, "id").await;
     let mut transaction = first.begin().await.unwrap();
@@ -145,7 +145,7 @@ async fn a_producer_whose_id_was_taken_has_to_begin_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn administrators_see_who_holds_readers_back_and_end_it() {
+async fn administrators_find_and_end_transactions_that_block_readers() {
     let (_rig, client) = start(&[("t", 2)]).await;
     let unknown = client.describe_transaction("id").await.unwrap_err();
     assert_eq!(unknown.code(), ErrorCode::TransactionalIdNotFound);
@@ -159,20 +159,20 @@ async fn administrators_see_who_holds_readers_back_and_end_it() {
     assert_eq!(listed.len(), 1);
     assert_eq!(listed[0].partitions[0].partitions, [1]);
     assert_eq!(listed[0], client.describe_transaction("id").await.unwrap());
-    let told = client.observe("/held-back").await.unwrap();
+    let body = client.observe("/held-back").await.unwrap();
     let whose = format!(
         "t-1: 1 offsets wait for a transaction of producer {}",
         listed[0].producer.id.0
     );
-    assert!(told.starts_with(&whose), "{told}");
+    assert!(body.starts_with(&whose), "{body}");
     let lag = "millrace_last_stable_offset_lag{topic=\"t\",partition=\"1\"} 1\n";
     let metrics = client.metrics().await.unwrap();
     assert!(metrics.contains(lag), "{metrics}");
     assert!(metrics.contains("millrace_late_transaction_partitions 0\n"));
 
     client.abort_transaction("id").await.unwrap();
-    let told = client.observe("/held-back").await.unwrap();
-    assert!(told.starts_with("no consumer is blocked"), "{told}");
+    let body = client.observe("/held-back").await.unwrap();
+    assert!(body.starts_with("no consumer is blocked"), "{body}");
     assert!(transaction.commit().await.is_err());
 }
 

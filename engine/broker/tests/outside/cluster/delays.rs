@@ -39,7 +39,7 @@ impl Cluster {
             broker.ready();
         }
         eventually("three brokers", || {
-            let response = metadata(connect(&nodes[0]).ask(12, MetadataRequest::default()));
+            let response = metadata(connect(&nodes[0]).call(12, MetadataRequest::default()));
             (response.brokers.len() == 3).then_some(())
         });
         create(&mut connect(&nodes[0]), settings);
@@ -80,7 +80,7 @@ impl Cluster {
         };
         let node = &self.nodes[brokers[0]];
         self.leader = eventually("the reassignment", || {
-            connect(node).ask(0, request.clone());
+            connect(node).call(0, request.clone());
             let now = connect(node).topic(TOPIC).partitions.pop()?;
             let is_done = now.replica_nodes == replicas
                 && now.isr_nodes.len() == replicas.len()
@@ -131,7 +131,7 @@ impl Cluster {
     fn produce(&self, batch: &Bytes) -> i64 {
         eventually("the acknowledgement", || {
             let request = produce_request(-1, TOPIC, [(0, Some(batch.clone()))]);
-            let response = only(connect(self.leader()).ask(PRODUCE, request));
+            let response = only(connect(self.leader()).call(PRODUCE, request));
             (response.error_code == 0).then_some(response.base_offset)
         })
     }

@@ -25,7 +25,7 @@ fn verdicts_backoff_and_pending_dead_letters_survive_a_failover() {
     }
     let mut kafka = connect(&nodes[0]);
     until(|| {
-        (metadata(kafka.ask(12, MetadataRequest::default()))
+        (metadata(kafka.call(12, MetadataRequest::default()))
             .brokers
             .len()
             == 3)

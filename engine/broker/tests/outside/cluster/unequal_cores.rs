@@ -47,7 +47,7 @@ fn produce(nodes: &[&Node], value: &str) -> Vec<i64> {
     let offset = |partition| {
         nodes.iter().find_map(|node| {
             let request = produce_request(-1, "t", [(partition, Some(batch(&[value])))]);
-            let response = only(connect(node).ask(9, request));
+            let response = only(connect(node).call(9, request));
             (response.error_code == 0).then_some(response.base_offset)
         })
     };

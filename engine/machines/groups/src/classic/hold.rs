@@ -3,8 +3,8 @@
 //! A classic member learns of a rebalance from its next heartbeat, sent every 3 s by default. To
 //! notify it sooner, the coordinator may hold the heartbeat response in a stable group. It responds
 //! when a rebalance starts, the member is removed, the client needs its connection for another
-//! request ([`crate::Input::Hurry`]) or the hold times out. The caller decides which clients'
-//! heartbeats may be held ([`Heartbeat::can_wait`]).
+//! request ([`crate::Input::ReleaseHeartbeat`]) or the hold times out. The caller decides which
+//! clients' heartbeats may be held ([`Heartbeat::can_wait`]).
 //!
 //! **Invariant:** heartbeats are held only in Stable, and at most one per member.
 //! **Invariant:** a hold never outlasts the client's own session timer. Clients count the session
@@ -58,7 +58,7 @@ impl ClassicGroup {
     }
 
     /// Releases a held heartbeat because the client needs the response now.
-    pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
+    pub(crate) fn release_heartbeat(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         if let Some(id) = self.waiting.get(&ticket).cloned() {
             self.release(context, &id, |member| *member == Some(ticket));
         }
@@ -70,7 +70,7 @@ impl ClassicGroup {
     }
 
     /// Fails all held heartbeats with `REBALANCE_IN_PROGRESS`.
-    pub(super) fn tell_waiting_heartbeats(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn fail_waiting_heartbeats(&mut self, context: &mut GroupContext<'_>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.hold.ticket.take() {
                 self.waiting.remove(&ticket);

@@ -22,7 +22,7 @@ impl ClassicGroup {
         } else if !self.can_agree(&request) {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if request.member.is_empty() {
-            self.join_anew(context, ticket, client, &request);
+            self.join_as_new_member(context, ticket, client, &request);
             Ok(())
         } else if self.pending.contains(&request.member) {
             self.join_as_promised(context, ticket, client, &request)
@@ -69,7 +69,7 @@ impl ClassicGroup {
             })
     }
 
-    fn join_anew(
+    fn join_as_new_member(
         &mut self,
         context: &mut GroupContext<'_>,
         ticket: Ticket,

@@ -14,7 +14,7 @@ impl ClassicGroup {
         leaving: &[LeavingMember],
     ) -> Vec<ErrorCode> {
         let members_before = self.members.len();
-        let fates = leaving
+        let results = leaving
             .iter()
             .map(|member| match self.leave_one(context, member) {
                 Ok(()) => ErrorCode::None,
@@ -25,7 +25,7 @@ impl ClassicGroup {
             true => self.complete_if_all_joined(context),
             false => self.after_removal(context),
         }
-        fates
+        results
     }
 
     fn leave_one(

@@ -92,18 +92,18 @@ impl Member {
     /// Returns the union of the assignment and the owned partitions. If either cannot be decoded,
     /// returns the assignment unchanged.
     fn may_read(&self, in_use: Option<&str>) -> Bytes {
-        let said = ConsumerProtocolSubscription::decode(&self.metadata(in_use));
+        let subscription = ConsumerProtocolSubscription::decode(&self.metadata(in_use));
         let assigned = ConsumerProtocolAssignment::decode(&self.assignment);
-        let (Ok(said), Ok(assigned)) = (said, assigned) else {
+        let (Ok(subscription), Ok(assigned)) = (subscription, assigned) else {
             return self.assignment.clone();
         };
         let mut all: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
-        for (topic, partitions) in said.owned.into_iter().chain(assigned.partitions) {
+        for (topic, partitions) in subscription.owned.into_iter().chain(assigned.partitions) {
             all.entry(topic).or_default().extend(partitions);
         }
         let partitions = all.into_iter();
         let union = ConsumerProtocolAssignment {
-            version: said.version,
+            version: subscription.version,
             partitions: partitions
                 .map(|(topic, partitions)| (topic, partitions.into_iter().collect()))
                 .collect(),

@@ -127,7 +127,7 @@ impl ClassicGroup {
         self.deadlines.cancel(&Timer::Syncs);
         match self.state {
             State::Completing => self.give_up_syncs(context),
-            _ => self.tell_waiting_heartbeats(context),
+            _ => self.fail_waiting_heartbeats(context),
         }
         self.enter(State::Preparing(Preparing::Again), context.now);
         let due = after(context.now, self.rebalance_timeout_ms());

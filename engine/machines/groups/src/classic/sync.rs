@@ -29,7 +29,8 @@ impl ClassicGroup {
     ) -> Result<(), ErrorCode> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        let differs = |said: &Option<String>, is: &Option<String>| said.is_some() && said != is;
+        let differs =
+            |stated: &Option<String>, is: &Option<String>| stated.is_some() && stated != is;
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
         {

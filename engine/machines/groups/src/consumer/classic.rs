@@ -164,22 +164,22 @@ impl ConsumerGroup {
     /// Handles a LeaveGroup for members of either protocol, because administrators also use it to
     /// remove members.
     pub fn leave_group(&mut self, moment: &Moment<'_>, request: &LeaveGroup) -> Outcome {
-        let mut fates = Vec::new();
+        let mut results = Vec::new();
         let mut leaving = Vec::new();
         for member in &request.members {
             match self.identify_leaving(member) {
-                Ok(id) if leaving.contains(&id) => fates.push(ErrorCode::UnknownMemberId),
+                Ok(id) if leaving.contains(&id) => results.push(ErrorCode::UnknownMemberId),
                 Ok(id) => {
                     leaving.push(id);
-                    fates.push(ErrorCode::None);
+                    results.push(ErrorCode::None);
                 }
-                Err(failure) => fates.push(failure.code),
+                Err(failure) => results.push(failure.code),
             }
         }
         let mut records = Vec::new();
         self.remove_members(moment, &leaving, &mut records);
         Outcome {
-            response: Response::Left(fates),
+            response: Response::Left(results),
             records,
         }
     }

@@ -129,12 +129,12 @@ impl ConsumerGroup {
         let current = &self.members[id].current;
         // A member that sends its previous epoch has missed a response.
         let missed = request.member_epoch < before.current.epoch;
-        let news = current.assigned != before.current.assigned;
+        let has_changed = current.assigned != before.current.assigned;
         let response = Response::ConsumerHeartbeat {
             member: id.to_owned(),
             member_epoch: current.epoch,
             heartbeat_interval_ms: moment.settings.consumer_heartbeat_interval_ms,
-            assignment: (request::is_full(request) || missed || news)
+            assignment: (request::is_full(request) || missed || has_changed)
                 .then(|| current.assigned.to_list()),
         };
         Ok(Outcome { response, records })
@@ -157,7 +157,7 @@ impl ConsumerGroup {
             owned,
         } = arrival;
         let before = self.arriving(&id, &admission).map(|member| &member.details);
-        let subscribes_anew = before.is_none_or(|before| {
+        let resubscribes = before.is_none_or(|before| {
             before.subscribed_topics != details.subscribed_topics
                 || before.subscribed_regex != details.subscribed_regex
         });
@@ -171,7 +171,7 @@ impl ConsumerGroup {
             let record = self.member_record(&id, details);
             self.write(records, record);
         }
-        if subscribes_anew {
+        if resubscribes {
             self.drop_unused_regexes(records);
             self.raise_epoch(moment.topics, records);
             self.denials.forget(&id);

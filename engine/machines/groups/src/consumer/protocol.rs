@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn subscriptions_have_kafkas_bytes() {
+    fn subscriptions_have_kafka_bytes() {
         assert_eq!(
             &subscription(0).encode()[..],
             b"\0\0\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff"
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_have_kafkas_bytes() {
+    fn assignments_have_kafka_bytes() {
         let assignment = ConsumerProtocolAssignment {
             version: 1,
             partitions: vec![("a".into(), vec![1])],

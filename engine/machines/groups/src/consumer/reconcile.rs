@@ -131,17 +131,17 @@ mod tests {
     fn gives_up_first_then_is_given() {
         let joined = run(&Current::default(), 1, &[0, 1, 2], Some(&[]), &[]);
         assert_eq!((joined.epoch, joined.assigned.len()), (1, 3));
-        let asked = run(&joined, 2, &[0, 3], Some(&[0, 1, 2]), &[]);
-        assert_eq!(asked.state, MemberState::UnrevokedPartitions);
-        assert_eq!((asked.epoch, &asked.assigned), (1, &set(&[0])));
-        assert_eq!(asked.pending_revocation, set(&[1, 2]));
+        let revoking = run(&joined, 2, &[0, 3], Some(&[0, 1, 2]), &[]);
+        assert_eq!(revoking.state, MemberState::UnrevokedPartitions);
+        assert_eq!((revoking.epoch, &revoking.assigned), (1, &set(&[0])));
+        assert_eq!(revoking.pending_revocation, set(&[1, 2]));
         assert_eq!(
-            run(&asked, 2, &[0, 3], None, &[]),
-            asked,
+            run(&revoking, 2, &[0, 3], None, &[]),
+            revoking,
             "silence is no answer"
         );
-        assert_eq!(run(&asked, 2, &[0, 3], Some(&[0, 2]), &[]), asked);
-        let done = run(&asked, 2, &[0, 3], Some(&[0]), &[]);
+        assert_eq!(run(&revoking, 2, &[0, 3], Some(&[0, 2]), &[]), revoking);
+        let done = run(&revoking, 2, &[0, 3], Some(&[0]), &[]);
         assert_eq!((done.epoch, done.previous_epoch), (2, 1));
         assert_eq!(
             (done.state, &done.assigned),
@@ -163,10 +163,10 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_changed_meanwhile_asks_for_more() {
+    fn a_target_that_changed_meanwhile_needs_further_reconciliation() {
         let joined = run(&Current::default(), 1, &[0, 1, 2], Some(&[]), &[]);
-        let asked = run(&joined, 2, &[0, 1], Some(&[0, 1, 2]), &[]);
-        let again = run(&asked, 4, &[1, 2], Some(&[0, 1]), &[]);
+        let revoking = run(&joined, 2, &[0, 1], Some(&[0, 1, 2]), &[]);
+        let again = run(&revoking, 4, &[1, 2], Some(&[0, 1]), &[]);
         assert_eq!(again.state, MemberState::UnrevokedPartitions);
         assert_eq!((again.epoch, &again.pending_revocation), (2, &set(&[0])));
         // A revoked partition can be returned immediately because no other member received it.

@@ -90,7 +90,7 @@ fn check_names(request: &ConsumerHeartbeat) -> Result<(), Failure> {
 }
 
 fn check_assignor(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Result<(), Failure> {
-    let Some(asked) = &request.assignor else {
+    let Some(requested) = &request.assignor else {
         return Ok(());
     };
     let known = settings
@@ -98,13 +98,13 @@ fn check_assignor(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Resu
         .iter()
         .copied()
         .map(AssignorName::name);
-    if known.clone().any(|name| name == asked) {
+    if known.clone().any(|name| name == requested) {
         return Ok(());
     }
     let known: Vec<&str> = known.collect();
     Err(failure(
         ErrorCode::UnsupportedAssignor,
-        format!("assignor `{asked}` is not one of: {}", known.join(", ")),
+        format!("assignor `{requested}` is not one of: {}", known.join(", ")),
     ))
 }
 

@@ -23,10 +23,15 @@ impl ConsumerGroup {
 
     /// Returns the configured assignor that most members request, or the default.
     pub(super) fn assignor(&self, settings: &GroupSettings) -> AssignorName {
-        let asks = |member: &Member, assignor: AssignorName| {
+        let prefers = |member: &Member, assignor: AssignorName| {
             member.details.assignor.as_deref() == Some(assignor.name())
         };
-        let votes = |assignor| self.members.values().filter(|m| asks(m, assignor)).count();
+        let votes = |assignor| {
+            self.members
+                .values()
+                .filter(|m| prefers(m, assignor))
+                .count()
+        };
         // `max_by_key` returns the last of equal elements, but the first configured assignor must
         // win ties.
         let known = settings.consumer_assignors.iter().rev().copied();

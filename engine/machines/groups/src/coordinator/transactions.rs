@@ -56,7 +56,7 @@ impl Coordinator {
         }
         self.context(now, &name, effects, |group, context| {
             match group.commit_in_transaction(context, request) {
-                Ok(fates) => context.answer(ticket, Response::Committed(fates)),
+                Ok(results) => context.answer(ticket, Response::Committed(results)),
                 Err(failure) => context.answer(ticket, Response::Failed(failure)),
             }
         });
@@ -77,13 +77,10 @@ impl Coordinator {
 
     /// Returns the pending offsets of all groups as batches. Of two offsets for one partition, the
     /// one staged first is in an earlier batch.
-    pub(super) fn pending_batches(
-        &self,
-        standing: PendingEffect,
-    ) -> impl Iterator<Item = LogBatch> {
+    pub(super) fn pending_batches(&self, effect: PendingEffect) -> impl Iterator<Item = LogBatch> {
         let mut batches: BTreeMap<(usize, Producer), Vec<Record>> = BTreeMap::new();
         for group in self.groups.values() {
-            for pending in group.offsets.pending.iter(standing) {
+            for pending in group.offsets.pending.iter(effect) {
                 let record = GroupRecord::Offset {
                     group: group.name.clone(),
                     topic: pending.topic.to_owned(),
@@ -120,18 +117,18 @@ mod tests {
 
     use super::*;
     use crate::{
-        AlterOffsets, Client, CommitOffset, CommittedOffset, GroupSettings, Input, Request,
-        SaidOffset, TopicImage, TopicsImage,
+        AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, GroupSettings, Input,
+        Request, TopicImage, TopicsImage,
     };
 
     /// Sends a request, completes all writes and returns the response.
-    fn ask(coordinator: &mut Coordinator, request: Request) -> Response {
-        let ask = Input::Request {
+    fn call(coordinator: &mut Coordinator, request: Request) -> Response {
+        let request_input = Input::Request {
             ticket: Ticket(0),
             client: Client::default(),
             request,
         };
-        let mut inputs = vec![ask];
+        let mut inputs = vec![request_input];
         let mut answer = None;
         while let Some(input) = inputs.pop() {
             let mut effects = Vec::new();
@@ -152,7 +149,7 @@ mod tests {
             topic: "a".to_owned(),
             partition: 0,
             committed: CommittedOffset {
-                offset: SaidOffset(producer),
+                offset: ClientOffset(producer),
                 leader_epoch: None,
                 metadata: String::new(),
             },
@@ -170,7 +167,7 @@ mod tests {
             producer: ProducerId(producer),
             epoch: ProducerEpoch(0),
         });
-        ask(coordinator, request)
+        call(coordinator, request)
     }
 
     fn loaded() -> Coordinator {
@@ -203,7 +200,7 @@ mod tests {
         };
         let flow = TransactionFlow::Tv1;
         let end = Request::EndTransaction { marker, flow };
-        assert_eq!(ask(&mut coordinator, end), Response::Done);
+        assert_eq!(call(&mut coordinator, end), Response::Done);
         assert_eq!(stage(&mut coordinator, "g", 1_000), taken);
     }
 
@@ -214,7 +211,7 @@ mod tests {
             let group = group.to_string();
             stage(&mut coordinator, &group, 7);
             assert_eq!(coordinator.transactions.groups_of(ProducerId(7)), [&*group]);
-            ask(&mut coordinator, Request::Delete { group });
+            call(&mut coordinator, Request::Delete { group });
             assert!(coordinator.transactions.is_empty());
         }
         assert_eq!(coordinator.groups(), 0);

@@ -4,7 +4,7 @@ use ::bytes::Bytes;
 use millrace_model::{LeaderEpoch, Timestamp};
 
 use super::{Form, Reader, RecordError, Writer};
-use crate::{CommittedOffset, SaidOffset};
+use crate::{ClientOffset, CommittedOffset};
 
 const KIND: i16 = super::OFFSET_KEY;
 /// The version that has an expiry timestamp but no leader epoch.
@@ -58,7 +58,7 @@ impl OffsetValue {
             _ => Form::Classic,
         };
         let mut value = reader.with_form(form);
-        let offset = SaidOffset(value.i64()?);
+        let offset = ClientOffset(value.i64()?);
         let leader_epoch = match version {
             FIRST_WITH_EPOCH.. => u32::try_from(value.i32()?).ok().map(LeaderEpoch),
             _ => None,

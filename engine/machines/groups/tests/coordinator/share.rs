@@ -116,7 +116,7 @@ impl World {
         self.feed(Input::Tick);
     }
 
-    fn ask(&mut self, request: Request) -> Option<Response> {
+    fn call(&mut self, request: Request) -> Option<Response> {
         self.tickets += 1;
         let (ticket, client) = (Ticket(self.tickets), Client::default());
         self.feed(Input::Request {
@@ -129,14 +129,14 @@ impl World {
     }
 
     fn operate(&mut self, operation: ShareOperation) -> Option<Response> {
-        self.ask(Request::Share {
+        self.call(Request::Share {
             group: "g".to_owned(),
             operation,
         })
     }
 
     fn delete(&mut self) -> Option<Response> {
-        self.ask(Request::Delete {
+        self.call(Request::Delete {
             group: "g".to_owned(),
         })
     }
@@ -154,7 +154,7 @@ impl World {
             rack: None,
             subscribed_topics: (member_epoch == 0).then(|| vec!["t".to_owned()]),
         };
-        match self.ask(Request::ShareHeartbeat(heartbeat)) {
+        match self.call(Request::ShareHeartbeat(heartbeat)) {
             Some(Response::ConsumerHeartbeat {
                 member_epoch,
                 heartbeat_interval_ms,

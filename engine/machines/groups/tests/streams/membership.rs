@@ -2,7 +2,7 @@
 
 use millrace_groups::streams::{StatusCode, StreamsHeartbeat, Task};
 use millrace_groups::{
-    AlterOffsets, CommitOffset, CommittedOffset, Request, SaidOffset, TransactionalCommit,
+    AlterOffsets, ClientOffset, CommitOffset, CommittedOffset, Request, TransactionalCommit,
 };
 use millrace_model::ErrorCode::{
     self, FencedMemberEpoch, GroupIdNotFound, GroupMaxSizeReached, IllegalGeneration,
@@ -59,11 +59,11 @@ fn the_topology_changes_only_after_the_group_is_deleted() {
     let mut rig = Rig::stateful(2);
     let delete = Request::Delete { group: "g".into() };
     rig.beat(&mut thread("a"));
-    assert_eq!(rig.ask(delete.clone()), Err(NonEmptyGroup));
+    assert_eq!(rig.call(delete.clone()), Err(NonEmptyGroup));
     rig.leave(&thread("a"));
     rig.topology.subtopologies = vec![reading("0", &["in"])];
     assert_eq!(rig.try_beat(&mut thread("a")), Err(InvalidRequest));
-    rig.ask(delete).unwrap();
+    rig.call(delete).unwrap();
     rig.reload();
     rig.settle(&mut [thread("a")]);
 }
@@ -122,7 +122,7 @@ fn a_shutdown_request_lasts_until_the_group_is_empty() {
 
 fn commit(epoch: i32, partition: u32) -> CommitOffset {
     let committed = CommittedOffset {
-        offset: SaidOffset(7),
+        offset: ClientOffset(7),
         leader_epoch: None,
         metadata: String::new(),
     };
@@ -144,7 +144,7 @@ fn commit(epoch: i32, partition: u32) -> CommitOffset {
 fn an_older_epoch_commits_only_tasks_owned_since_then() {
     let (mut rig, mut threads) = (Rig::stateful(2), ["a", "b"].map(thread));
     let errors =
-        |rig: &mut Rig, epoch| [0, 1].map(|it| rig.ask(Request::Commit(commit(epoch, it))).err());
+        |rig: &mut Rig, epoch| [0, 1].map(|it| rig.call(Request::Commit(commit(epoch, it))).err());
     let first = rig.beat(&mut threads[0]).member_epoch;
     rig.settle(&mut threads);
     assert_eq!(errors(&mut rig, first), [None, Some(StaleMemberEpoch)]);
@@ -161,6 +161,6 @@ fn an_older_epoch_commits_only_tasks_owned_since_then() {
             producer: ProducerId(1),
             epoch: ProducerEpoch(0),
         };
-        assert_eq!(rig.ask(Request::CommitInTransaction(request)).err(), error);
+        assert_eq!(rig.call(Request::CommitInTransaction(request)).err(), error);
     }
 }

@@ -127,7 +127,7 @@ impl Rig {
         self.feed(Input::Tick);
     }
 
-    pub(crate) fn ask(&mut self, request: Request) -> Result<Response, ErrorCode> {
+    pub(crate) fn call(&mut self, request: Request) -> Result<Response, ErrorCode> {
         let (ticket, client) = (Ticket(0), Client::default());
         match self
             .feed(Input::Request {
@@ -166,7 +166,7 @@ impl Rig {
         request: StreamsHeartbeat,
     ) -> Result<StreamsHeartbeatResponse, ErrorCode> {
         let written = self.log.len();
-        match self.ask(Request::StreamsHeartbeat(Box::new(request))) {
+        match self.call(Request::StreamsHeartbeat(Box::new(request))) {
             Ok(Response::StreamsHeartbeat(response)) => Ok(*response),
             other => {
                 assert_eq!(self.log.len(), written, "a failed request writes nothing");
@@ -209,7 +209,7 @@ impl Rig {
     }
 
     pub(crate) fn describe(&mut self) -> DescribedStreamsGroup {
-        match self.ask(Request::DescribeStreams {
+        match self.call(Request::DescribeStreams {
             group: "g".to_owned(),
         }) {
             Ok(Response::StreamsDescribed(group)) => group,

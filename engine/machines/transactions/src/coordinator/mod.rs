@@ -239,11 +239,11 @@ impl Coordinator {
         for (id, partitions) in gone {
             self.marked(now, &id, &partitions, effects);
         }
-        self.ids.ask(effects);
+        self.ids.request_refill(effects);
         let others = [self.markers.next_due(), self.held.next_due()];
         let has_ids = !self.transactions.is_empty();
         self.timers
-            .ask(now, has_ids, &self.settings, others, effects);
+            .request_tick(now, has_ids, &self.settings, others, effects);
     }
 
     /// Responds once the id's state is durable.

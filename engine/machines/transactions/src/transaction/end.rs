@@ -27,8 +27,8 @@ impl Transaction {
         ids: &mut ProducerIds,
     ) -> Result<Ended, ErrorCode> {
         let decided = match flow {
-            Flow::Tv1 => self.judge_tv1(producer, outcome)?,
-            Flow::Tv2 => self.judge_tv2(producer, outcome)?,
+            Flow::Tv1 => self.validate_tv1(producer, outcome)?,
+            Flow::Tv2 => self.validate_tv2(producer, outcome)?,
         };
         if decided == Ended::Decided {
             self.prepare(now, outcome, flow, Some(producer), ids)?;
@@ -38,7 +38,7 @@ impl Transaction {
 
     /// Validates EndTxn in TV1. The epoch does not change, so only the state distinguishes a retry
     /// from the end of the next transaction.
-    fn judge_tv1(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
+    fn validate_tv1(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
         if !is_planted(Planted::EpochNotCompared) {
             self.check(producer)?;
         }
@@ -55,7 +55,7 @@ impl Transaction {
 
     /// Validates EndTxn in TV2, where every end bumps the epoch. A pending transition is checked
     /// first, because the client may already have the epoch that it introduces.
-    fn judge_tv2(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
+    fn validate_tv2(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
         if self.is_pending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }

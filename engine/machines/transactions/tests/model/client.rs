@@ -37,7 +37,7 @@ pub(crate) struct Client {
     pub(crate) attempt: u64,
     pub(crate) waits: bool,
     /// The last coordinator that responded. Requests never go to an earlier one.
-    pub(crate) heard_of: u64,
+    pub(crate) last_coordinator: u64,
     pub(crate) is_stopping: bool,
 }
 
@@ -63,7 +63,7 @@ impl Client {
             label: (0, 0),
             attempt: 0,
             waits: false,
-            heard_of: 0,
+            last_coordinator: 0,
             is_stopping: false,
         }
     }

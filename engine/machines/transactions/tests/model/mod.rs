@@ -21,8 +21,8 @@
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]
 
 mod client;
+mod incarnations;
 mod ledger;
-mod lives;
 mod partition;
 mod world;
 
@@ -49,7 +49,7 @@ fn run(seed: u64) -> Printed {
         for _ in 0..STEPS {
             world.0.step();
         }
-        world.0.calm();
+        world.0.converge();
     }
     world
 }

@@ -40,14 +40,14 @@ pub(crate) struct Partition {
     next_guard: u64,
 }
 
-pub(crate) enum Begun {
+pub(crate) enum WriteStart {
     Answered(Result<(), ErrorCode>),
     /// The coordinator must verify the append first.
     Guarded(u64),
 }
 
 impl Partition {
-    pub(crate) fn begin(&mut self, batch: &Batch) -> Begun {
+    pub(crate) fn begin(&mut self, batch: &Batch) -> WriteStart {
         let (id, epoch) = (batch.producer.id.0, batch.producer.epoch.0);
         let known = self.producers.entry(id).or_insert(Known {
             epoch: -1,
@@ -56,14 +56,14 @@ impl Partition {
             guard: None,
         });
         if epoch < known.epoch {
-            return Begun::Answered(Err(ErrorCode::InvalidProducerEpoch));
+            return WriteStart::Answered(Err(ErrorCode::InvalidProducerEpoch));
         }
         if known.is_open && epoch == known.epoch {
-            return Begun::Answered(self.append(batch));
+            return WriteStart::Answered(self.append(batch));
         }
         self.next_guard += 1;
         known.guard = Some((self.next_guard, epoch));
-        Begun::Guarded(self.next_guard)
+        WriteStart::Guarded(self.next_guard)
     }
 
     /// Appends a batch that the coordinator has verified.

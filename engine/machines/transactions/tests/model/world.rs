@@ -9,9 +9,9 @@ use millrace_transactions::{
 };
 
 use super::client::{Answer, Client, Outgoing, TIMEOUT_MS, TOPIC};
+use super::incarnations::Incarnation;
 use super::ledger::{Ledger, check_epochs};
-use super::lives::Life;
-use super::partition::{Batch, Begun, Partition};
+use super::partition::{Batch, Partition, WriteStart};
 
 const PARTITIONS: u32 = 5;
 pub(super) const BROKERS: u32 = 3;
@@ -20,11 +20,11 @@ const MAX_CLIENTS: usize = 6;
 /// Longer than a request may be held.
 const REQUEST_TIMEOUT_MS: i64 = 400;
 /// After the last fault, every transaction ends or times out within this time.
-const CALM_MS: i64 = 3 * TIMEOUT_MS;
+const CONVERGENCE_MS: i64 = 3 * TIMEOUT_MS;
 
 /// A caller that waits for a coordinator.
 #[derive(Clone, Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     Client {
         at: usize,
         attempt: u64,
@@ -45,8 +45,8 @@ pub(super) enum Event {
         at: usize,
         attempt: u64,
     },
-    Ask(u64, Asker, Request),
-    Answer(u64, Asker, Response),
+    Request(u64, Requester, Request),
+    Answer(u64, Requester, Response),
     Produce {
         partition: u32,
         batch: Batch,
@@ -80,7 +80,7 @@ pub(crate) struct World {
     pub(super) settings: TransactionSettings,
     pub(super) events: BTreeMap<(i64, u64), Event>,
     pub(super) next_event: u64,
-    pub(super) lives: BTreeMap<u64, Life>,
+    pub(super) incarnations: BTreeMap<u64, Incarnation>,
     pub(super) current: u64,
     pub(super) log: Vec<Record>,
     pub(super) partitions: Vec<Partition>,
@@ -89,7 +89,7 @@ pub(crate) struct World {
     pub(super) ledger: Ledger,
     pub(super) next_ticket: u64,
     pub(super) next_ids: i64,
-    pub(super) is_calm: bool,
+    pub(super) is_fault_free: bool,
     pub(crate) trace: Vec<String>,
 }
 
@@ -109,7 +109,7 @@ impl World {
             settings,
             events: BTreeMap::new(),
             next_event: 0,
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             current: 0,
             log: Vec::new(),
             partitions: (0..PARTITIONS).map(|_| Partition::default()).collect(),
@@ -118,10 +118,10 @@ impl World {
             ledger: Ledger::default(),
             next_ticket: 0,
             next_ids: 0,
-            is_calm: false,
+            is_fault_free: false,
             trace: Vec::new(),
         };
-        world.begin_life(1);
+        world.begin_incarnation(1);
         world
     }
 
@@ -153,12 +153,12 @@ impl World {
     }
 
     /// Runs without faults until producers finish and open transactions time out.
-    pub(crate) fn calm(&mut self) {
-        self.is_calm = true;
+    pub(crate) fn converge(&mut self) {
+        self.is_fault_free = true;
         self.leaderless.clear();
         self.give(self.current, Input::LeadersChanged);
         self.clients.iter_mut().for_each(|it| it.is_stopping = true);
-        let end = self.now + CALM_MS;
+        let end = self.now + CONVERGENCE_MS;
         while let Some(entry) = self
             .events
             .first_entry()
@@ -173,7 +173,7 @@ impl World {
         assert_eq!(open, None, "a transaction hangs");
         self.ledger.check(&self.partitions);
         check_epochs(&self.log);
-        self.is_calm = false;
+        self.is_fault_free = false;
     }
 
     fn happen(&mut self, event: Event) {
@@ -186,8 +186,12 @@ impl World {
                     self.later(1..50, Event::Act(at));
                 }
             }
-            Event::Ask(life, asker, request) => self.ask(life, asker, request),
-            Event::Answer(life, asker, response) => self.answer(life, asker, response),
+            Event::Request(incarnation, requester, request) => {
+                self.submit(incarnation, requester, request)
+            }
+            Event::Answer(incarnation, requester, response) => {
+                self.answer(incarnation, requester, response)
+            }
             Event::Produce {
                 partition,
                 batch,
@@ -202,28 +206,28 @@ impl World {
                 at,
                 attempt,
                 result,
-            } => self.tell(at, attempt, Answer::Leader(result)),
-            Event::Written(life, write) => self.written(life, write),
-            Event::Mark(life, broker, marker) => self.mark(life, broker, &marker),
-            Event::Marked(life, marker, codes) => {
-                self.give(life, Input::MarkerAnswered { marker, codes });
+            } => self.send_response(at, attempt, Answer::Leader(result)),
+            Event::Written(incarnation, write) => self.written(incarnation, write),
+            Event::Mark(incarnation, broker, marker) => self.mark(incarnation, broker, &marker),
+            Event::Marked(incarnation, marker, codes) => {
+                self.give(incarnation, Input::MarkerAnswered { marker, codes });
             }
             Event::Lead(partition) => {
                 self.leaderless.remove(&partition);
                 self.give(self.current, Input::LeadersChanged);
             }
-            Event::ProducerIds(life) => {
+            Event::ProducerIds(incarnation) => {
                 let first = ProducerId(self.next_ids);
                 self.next_ids += 1_000;
                 self.give(
-                    life,
+                    incarnation,
                     Input::ProducerIds {
                         first,
                         count: 1_000,
                     },
                 );
             }
-            Event::Tick(life) => self.give(life, Input::Tick),
+            Event::Tick(incarnation) => self.give(incarnation, Input::Tick),
         }
     }
 
@@ -252,7 +256,7 @@ impl World {
             return;
         }
         // The producer occasionally pauses for longer than its timeout.
-        if !self.is_calm && self.random.u32(..400) == 0 {
+        if !self.is_fault_free && self.random.u32(..400) == 0 {
             return self.later(TIMEOUT_MS..2 * TIMEOUT_MS, Event::Act(at));
         }
         let outgoing = client.act(&mut self.random, PARTITIONS, &mut self.ledger);
@@ -261,15 +265,15 @@ impl World {
         };
         client.attempt += 1;
         client.waits = true;
-        let (attempt, heard_of) = (client.attempt, client.heard_of);
+        let (attempt, last_coordinator) = (client.attempt, client.last_coordinator);
         let timeout = REQUEST_TIMEOUT_MS;
         self.later(timeout..timeout + 1, Event::GiveUp { at, attempt });
         match outgoing {
             Outgoing::Coordinator(request) => {
                 self.trace.push(format!("{} {at}: {request:?}", self.now));
-                let life = self.some_life(heard_of);
-                let asker = Asker::Client { at, attempt };
-                self.send(Event::Ask(life, asker, request));
+                let incarnation = self.some_incarnation(last_coordinator);
+                let requester = Requester::Client { at, attempt };
+                self.send(Event::Request(incarnation, requester, request));
             }
             Outgoing::Leader(partition, batch) => {
                 self.trace
@@ -291,7 +295,7 @@ impl World {
         client.flow == Flow::Tv2 || (client.waits && client.attempt == attempt)
     }
 
-    pub(super) fn tell(&mut self, at: usize, attempt: u64, answer: Answer) {
+    pub(super) fn send_response(&mut self, at: usize, attempt: u64, answer: Answer) {
         let client = &mut self.clients[at];
         if client.waits && client.attempt == attempt {
             client.answered(answer, &mut self.ledger);
@@ -303,12 +307,12 @@ impl World {
 
     fn produce(&mut self, partition: u32, batch: Batch, at: usize, attempt: u64) {
         match self.partitions[partition as usize].begin(&batch) {
-            Begun::Answered(result) => self.send(Event::Produced {
+            WriteStart::Answered(result) => self.send(Event::Produced {
                 at,
                 attempt,
                 result,
             }),
-            Begun::Guarded(guard) => self.ask_for(Asker::Leader {
+            WriteStart::Guarded(guard) => self.send_client_request(Requester::Leader {
                 partition,
                 guard,
                 batch,
@@ -319,10 +323,10 @@ impl World {
         }
     }
 
-    pub(super) fn ask_for(&mut self, asker: Asker) {
-        let Asker::Leader {
+    pub(super) fn send_client_request(&mut self, requester: Requester) {
+        let Requester::Leader {
             partition, batch, ..
-        } = &asker
+        } = &requester
         else {
             return;
         };
@@ -335,16 +339,16 @@ impl World {
             Flow::Tv1 => Request::Verify(request),
             Flow::Tv2 => Request::Add(request),
         };
-        let life = self.some_life(0);
-        self.send(Event::Ask(life, asker, request));
+        let incarnation = self.some_incarnation(0);
+        self.send(Event::Request(incarnation, requester, request));
     }
 
-    fn mark(&mut self, life: u64, broker: BrokerId, marker: &Marker) {
+    fn mark(&mut self, incarnation: u64, broker: BrokerId, marker: &Marker) {
         let mut codes = Vec::new();
         for (_, partition) in marker.partitions.iter() {
             let is_led = partition % BROKERS == broker.0 && !self.leaderless.contains(&partition);
             let fault = match self.random.u8(..60) {
-                _ if self.is_calm => None,
+                _ if self.is_fault_free => None,
                 0 => Some(ErrorCode::NotEnoughReplicas),
                 1 => Some(ErrorCode::KafkaStorageError),
                 2 => Some(ErrorCode::RequestTimedOut),
@@ -357,12 +361,12 @@ impl World {
             });
         }
         self.trace
-            .push(format!("{} {life}: {marker:?}: {codes:?}", self.now));
+            .push(format!("{} {incarnation}: {marker:?}: {codes:?}", self.now));
         // The connection breaks after partial processing.
-        if !self.is_calm && self.random.u8(..30) == 0 {
+        if !self.is_fault_free && self.random.u8(..30) == 0 {
             codes.truncate(self.random.usize(..=codes.len()));
         }
-        self.later(1..20, Event::Marked(life, marker.id, codes));
+        self.later(1..20, Event::Marked(incarnation, marker.id, codes));
     }
 
     /// Makes a partition leaderless for a while.
@@ -378,9 +382,9 @@ impl World {
     /// Sends or drops a message.
     pub(super) fn send(&mut self, event: Event) {
         match self.random.u8(..40) {
-            0 if !self.is_calm => {}
+            0 if !self.is_fault_free => {}
             // Deliver it very late.
-            1 if !self.is_calm => self.later(500..3_000, event),
+            1 if !self.is_fault_free => self.later(500..3_000, event),
             _ => self.later(1..20, event),
         }
     }

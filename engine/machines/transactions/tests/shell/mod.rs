@@ -105,12 +105,12 @@ impl Shell {
 
     /// Sends a request and returns its response, which must be immediate.
     pub(crate) fn call(&mut self, request: Request) -> Response {
-        let ticket = self.ask(request);
+        let ticket = self.submit(request);
         let answer = self.answers.remove(&ticket);
         answer.expect("it is answered at once")
     }
 
-    pub(crate) fn ask(&mut self, request: Request) -> Ticket {
+    pub(crate) fn submit(&mut self, request: Request) -> Ticket {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         self.give(Input::Request { ticket, request });

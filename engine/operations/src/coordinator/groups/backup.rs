@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use millrace_groups::share::ShareOperation;
 use millrace_groups::{
-    AlterOffsets, Client, CommitOffset, CommittedOffset, FetchOffsets, GroupType, Request,
-    Response, SaidOffset,
+    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, GroupType,
+    Request, Response,
 };
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset};
 use millrace_replication::Refusal;
@@ -59,8 +59,8 @@ pub(crate) fn positions(shard: &Shard) -> Vec<CoordinatorPosition> {
 
 /// Returns the offsets of a coordinator on this shard, ordered by group.
 pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBackup>, Refusal> {
-    let ask = |request| answer_here(shard, log, Client::default(), request, None);
-    let listed = match ask(Request::List).await {
+    let send = |request| answer_here(shard, log, Client::default(), request, None);
+    let listed = match send(Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
     };
@@ -68,7 +68,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
     for listed in listed {
         if listed.group_type == GroupType::Share {
             let (group, operation) = (listed.group.clone(), ShareOperation::ListPartitions);
-            let logs = match ask(Request::Share { group, operation }).await {
+            let logs = match send(Request::Share { group, operation }).await {
                 Response::SharePartitions(logs) => logs,
                 other => return Err(refusal(other)),
             };
@@ -83,7 +83,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
         }
         // Taken first, so that a deleted topic's offsets never get the ID of its successor.
         let cluster = shard.metadata().cluster().clone();
-        let offsets = match ask(fetch(&listed.group, None)).await {
+        let offsets = match send(fetch(&listed.group, None)).await {
             Response::Offsets(offsets) => offsets,
             other => return Err(refusal(other)),
         };
@@ -110,7 +110,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
 
 /// Commits those offsets that a group of this broker does not have yet.
 pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(), Refusal> {
-    let ask = |request| Groups::of(shard).ask(Client::default(), request);
+    let send = |request| Groups::of(shard).call(Client::default(), request);
     let offsets = backup.offsets.into_iter().map(|it| AlterOffsets {
         topic: shard
             .metadata()
@@ -118,13 +118,13 @@ pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(),
             .to_string(),
         partition: it.partition,
         committed: CommittedOffset {
-            offset: SaidOffset(it.offset),
+            offset: ClientOffset(it.offset),
             leader_epoch: None,
             metadata: it.metadata,
         },
     });
     let mut offsets = Vec::from_iter(offsets);
-    let present = match ask(fetch(
+    let present = match send(fetch(
         &backup.group,
         Some(
             offsets
@@ -151,7 +151,7 @@ pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(),
         retention_ms: None,
         offsets,
     };
-    match ask(Request::Commit(commit)).await {
+    match send(Request::Commit(commit)).await {
         Response::Committed(codes) => {
             let failed = codes.into_iter().find(|code| *code != ErrorCode::None);
             failed.map_or(Ok(()), |code| Err(Refusal::new(code, code.name())))

@@ -142,8 +142,8 @@ impl Machine for GroupMachine {
         self.0.snapshot()
     }
 
-    fn hear(news: ShellEvent) -> Input {
-        match news {
+    fn to_input(event: ShellEvent) -> Input {
+        match event {
             ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
             ShellEvent::Written(write) => Input::Written(write),
             ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
@@ -242,14 +242,14 @@ fn images(shard: &Shard) -> &Images {
 }
 
 /// Sends a request to a coordinator on this shard. Dropping the future withdraws the request.
-fn ask(
+fn call(
     shard: &Shard,
     coordinator: &Rc<Coordinator<GroupMachine>>,
     client: Client,
     request: Request,
 ) -> Awaited<GroupMachine> {
     images(shard).hasten_for(shard, coordinator, &request);
-    coordinator.ask(|ticket| Input::Request {
+    coordinator.call(|ticket| Input::Request {
         ticket,
         client,
         request,
@@ -273,7 +273,7 @@ pub(super) async fn end_transaction(
         Err(refusal) => return refusal.code,
     };
     let end = Request::EndTransaction { marker, flow };
-    match ask(shard, &coordinator, Client::default(), end).await {
+    match call(shard, &coordinator, Client::default(), end).await {
         Response::Failed(failure) => failure.code,
         _ => ErrorCode::None,
     }
@@ -293,32 +293,33 @@ impl<'a> Groups<'a> {
 
     /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
     /// future withdraws the request.
-    pub async fn ask(self, client: Client, request: Request) -> Response {
-        self.ask_with(client, request, None).await
+    pub async fn call(self, client: Client, request: Request) -> Response {
+        self.call_with(client, request, None).await
     }
 
-    /// Like [`Groups::ask`], for a response that may be held. The hold ends when `enough` resolves.
-    pub async fn ask_until(
+    /// Like [`Groups::call`], for a response that may be held. The hold ends when `enough`
+    /// resolves.
+    pub async fn call_until(
         self,
         client: Client,
         request: Request,
         enough: impl Future<Output = ()>,
     ) -> Response {
-        let (hurry, hurried) = flume::bounded(1);
+        let (release, released) = flume::bounded(1);
         let hurrying = async move {
             enough.await;
             // The coordinator may have responded already, or be gone.
-            let _ = hurry.try_send(ReleaseSignal);
+            let _ = release.try_send(ReleaseSignal);
             pending().await
         };
-        or(self.ask_with(client, request, Some(hurried)), hurrying).await
+        or(self.call_with(client, request, Some(released)), hurrying).await
     }
 
-    async fn ask_with(
+    async fn call_with(
         self,
         client: Client,
         request: Request,
-        hurried: Option<flume::Receiver<ReleaseSignal>>,
+        released: Option<flume::Receiver<ReleaseSignal>>,
     ) -> Response {
         let joins_streams =
             matches!(&request, Request::StreamsHeartbeat(it) if it.topology.is_some());
@@ -337,14 +338,14 @@ impl<'a> Groups<'a> {
         };
         let owner = self.shard.owner(log);
         if owner == self.shard.id() {
-            return answer_here(self.shard, log, client, request, hurried).await;
+            return answer_here(self.shard, log, client, request, released).await;
         }
         // Never carries a message. It disconnects when the requester goes away.
-        let (alive, asker) = flume::bounded::<Infallible>(0);
+        let (alive, caller_alive) = flume::bounded::<Infallible>(0);
         let question = async move |owner: Rc<Shard>| {
-            let answer = answer_here(&owner, log, client, request, hurried);
+            let answer = answer_here(&owner, log, client, request, released);
             let gone = async {
-                let _ = across(asker.recv_async()).await;
+                let _ = across(caller_alive.recv_async()).await;
                 moved()
             };
             or(answer, gone).await
@@ -442,12 +443,12 @@ async fn commit_here(
     };
     let request = Request::CommitInTransaction(commit);
     images(shard).hasten_for(shard, &coordinator, &request);
-    let asked = coordinator.ask_in_transaction(guard, |ticket| Input::Request {
+    let pending = coordinator.call_in_transaction(guard, |ticket| Input::Request {
         ticket,
         client,
         request,
     });
-    asked.await
+    pending.await
 }
 
 /// A signal to release a held response.
@@ -459,7 +460,7 @@ async fn answer_here(
     log: LogId,
     client: Client,
     request: Request,
-    hurried: Option<flume::Receiver<ReleaseSignal>>,
+    released: Option<flume::Receiver<ReleaseSignal>>,
 ) -> Response {
     let coordinator = match shard
         .coordinators::<GroupMachine>()
@@ -479,7 +480,7 @@ async fn answer_here(
         _ => None,
     };
     let may_deliver_image = images(shard).has_queued();
-    let mut answer = ask(shard, &coordinator, client, request);
+    let mut answer = call(shard, &coordinator, client, request);
     if may_deliver_image {
         // A request that names many groups would otherwise deliver to all coordinators at once.
         topics_image::let_others_run().await;
@@ -489,19 +490,19 @@ async fn answer_here(
         Box::pin(share::await_start_offsets(shard, &coordinator, group)).await;
         return response;
     }
-    if let Some(hurried) = hurried {
-        let told = async { Some((&mut answer).await) };
-        let hurry = async {
-            match across(hurried.recv_async()).await {
+    if let Some(released) = released {
+        let result = async { Some((&mut answer).await) };
+        let release = async {
+            match across(released.recv_async()).await {
                 Ok(ReleaseSignal) => None,
                 // The requester is gone, so this future is about to be dropped.
                 Err(_) => pending().await,
             }
         };
-        if let Some(response) = or(told, hurry).await {
+        if let Some(response) = or(result, release).await {
             return response;
         }
-        coordinator.feed(Input::Hurry(answer.ticket()));
+        coordinator.feed(Input::ReleaseHeartbeat(answer.ticket()));
     }
     if has_to_be_current {
         let response = answer.await;
@@ -527,7 +528,7 @@ async fn answer_here(
 async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<GroupMachine>(shard).await? {
-        let durable = ask(shard, &coordinator, Client::default(), Request::List);
+        let durable = call(shard, &coordinator, Client::default(), Request::List);
         let current = coordinator.once_stalled(shard, |machine| Response::Listed(machine.0.list()));
         match or(durable, current).await {
             Response::Listed(listed) => pace.for_each(listed, |it| groups.push(it)).await,

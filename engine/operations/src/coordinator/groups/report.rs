@@ -15,7 +15,7 @@ use millrace_groups::{Client, FetchOffsets, GroupState, GroupType, Request, Resp
 use millrace_model::{LogId, Offset, PartitionId, ShardId};
 use millrace_replication::Refusal;
 
-use super::{GroupMachine, ask};
+use super::{GroupMachine, call};
 use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
 use crate::queues::largest_lags;
@@ -91,7 +91,7 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
     let mut pace = shard.pace();
     for coordinator in shard.coordinators::<GroupMachine>().all_loaded() {
         let collecting = async {
-            let listed = ask(shard, &coordinator, Client::default(), Request::List).await;
+            let listed = call(shard, &coordinator, Client::default(), Request::List).await;
             let Response::Listed(listed) = listed else {
                 return;
             };
@@ -131,7 +131,7 @@ async fn look_at(
         group: group.clone(),
         only: None,
     };
-    let members = match ask(shard, coordinator, Client::default(), describe).await {
+    let members = match call(shard, coordinator, Client::default(), describe).await {
         Response::Described(described) => described.members.len() as u64,
         _ => 0,
     };
@@ -143,7 +143,8 @@ async fn look_at(
         partitions: None,
         require_stable: false,
     });
-    let Response::Offsets(offsets) = ask(shard, coordinator, Client::default(), fetch).await else {
+    let Response::Offsets(offsets) = call(shard, coordinator, Client::default(), fetch).await
+    else {
         return;
     };
     for offset in offsets {
@@ -167,19 +168,19 @@ async fn look_at(
 
 /// Fills in each partition's high watermark from its owning shard.
 async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Refusal> {
-    let mut asked: HashMap<ShardId, Vec<LogId>> = HashMap::default();
+    let mut by_shard: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     let mut logs = Vec::with_capacity(progress.len());
     let mut pace = shard.pace();
     for row in &*progress {
         pace.step().await;
         let log = log_of(shard, row);
         if let Some(log) = log {
-            asked.entry(shard.owner(log)).or_default().push(log);
+            by_shard.entry(shard.owner(log)).or_default().push(log);
         }
         logs.push(log);
     }
     let mut ends: HashMap<LogId, Offset> = HashMap::default();
-    for (owner, mut logs) in asked {
+    for (owner, mut logs) in by_shard {
         pace.steps(logs.len()).await;
         logs.sort_unstable();
         logs.dedup();

@@ -33,13 +33,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Images {
     image: RefCell<Option<Arc<TopicsImage>>>,
     /// The image last delivered to the coordinators.
-    told: RefCell<Option<Arc<TopicsImage>>>,
+    delivered: RefCell<Option<Arc<TopicsImage>>>,
     /// The names of topics deleted since the last delivery.
     deleted: RefCell<BTreeSet<String>>,
     /// Whether there is an undelivered change.
-    is_news: Cell<bool>,
+    has_changes: Cell<bool>,
     /// Whether the delivery task is running.
-    is_told: Cell<bool>,
+    is_delivering: Cell<bool>,
     /// Images that coordinators have yet to process, oldest first. A deletion makes a coordinator
     /// visit all its groups, so the task delivers one at a time.
     queue: RefCell<VecDeque<Delivery>>,
@@ -67,13 +67,13 @@ impl Images {
     pub(super) fn topics_changed(&self, shard: &Rc<Shard>, deleted: Option<String>) {
         self.image.borrow_mut().take();
         if coordinators(shard).all_loaded().is_empty() {
-            self.told.take();
+            self.delivered.take();
             return;
         }
         self.deleted.borrow_mut().extend(deleted);
-        self.is_news.set(true);
-        if !self.is_told.replace(true) {
-            shard.spawn(tell(Rc::clone(shard)));
+        self.has_changes.set(true);
+        if !self.is_delivering.replace(true) {
+            shard.spawn(deliver(Rc::clone(shard)));
         }
     }
 
@@ -85,7 +85,7 @@ impl Images {
         coordinator: &Rc<Coordinator<GroupMachine>>,
         request: &Request,
     ) {
-        if self.is_news.get() && !self.is_all_known(request) {
+        if self.has_changes.get() && !self.is_all_known(request) {
             self.enqueue(shard);
         }
         while let Some(delivery) = self.dequeue(|it| Rc::ptr_eq(&it.coordinator, coordinator)) {
@@ -106,10 +106,12 @@ impl Images {
 
     /// Returns whether the coordinators know all topics that a request commits or subscribes to.
     fn is_all_known(&self, request: &Request) -> bool {
-        let told = self.told.borrow();
+        let delivered = self.delivered.borrow();
         let deleted = self.deleted.borrow();
         let is_known = |name: &String, partition: u32| {
-            let topic = told.as_ref().and_then(|told| told.by_name.get(name));
+            let topic = delivered
+                .as_ref()
+                .and_then(|delivered| delivered.by_name.get(name));
             topic.is_some_and(|topic| partition < topic.partitions) && !deleted.contains(name)
         };
         let are_known = |offsets: &[AlterOffsets]| {
@@ -138,11 +140,11 @@ impl Images {
     }
 
     fn enqueue(&self, shard: &Shard) {
-        self.is_news.set(false);
+        self.has_changes.set(false);
         let image = self.image(shard);
-        let told = self.told.replace(Some(Arc::clone(&image)));
+        let delivered = self.delivered.replace(Some(Arc::clone(&image)));
         let deleted = self.deleted.take();
-        if deleted.is_empty() && told.is_some_and(|told| told == image) {
+        if deleted.is_empty() && delivered.is_some_and(|delivered| delivered == image) {
             // Only leaders or replicas have changed.
             return;
         }
@@ -163,9 +165,9 @@ pub(super) async fn let_others_run() {
 }
 
 /// Delivers images to all coordinators until the topics stop changing.
-async fn tell(shard: Rc<Shard>) {
+async fn deliver(shard: Rc<Shard>) {
     let images = &coordinators(&shard).shared.images;
-    while images.is_news.get() || images.has_queued() {
+    while images.has_changes.get() || images.has_queued() {
         images.enqueue(&shard);
         while let Some(delivery) = images.dequeue(|_| true) {
             let began = millrace_runtime::now();
@@ -176,7 +178,7 @@ async fn tell(shard: Rc<Shard>) {
         }
         sleep(PAUSE).await;
     }
-    images.is_told.set(false);
+    images.is_delivering.set(false);
 }
 
 /// Returns the image without the named topics, or `None` if it contains none of them.

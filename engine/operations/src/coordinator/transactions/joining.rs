@@ -40,7 +40,7 @@ pub async fn admit(
         Verification::Needed(guard) => guard,
     };
     let epoch = partition.leader_epoch();
-    layout::say(shard).await.map_err(|refusal| refusal.code)?;
+    layout::mark(shard).await.map_err(|refusal| refusal.code)?;
     let id = partition.id().parent();
     let request = TransactionRequest::Join {
         id: transaction.id.to_string(),
@@ -54,7 +54,7 @@ pub async fn admit(
         },
         joins: transaction.flow == TransactionFlow::Tv2,
     };
-    match Transactions::of(shard).ask(request).await {
+    match Transactions::of(shard).call(request).await {
         // The guard is invalid if the log has followed another leader in the meantime, which is not
         // the producer's fault.
         Ok(_) if partition.leader_epoch() != epoch => Err(ErrorCode::NotLeaderOrFollower),

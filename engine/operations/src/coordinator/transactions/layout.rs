@@ -15,12 +15,12 @@ use crate::coordinator::ShardCoordinators;
 /// Whether this shard knows that the directory is marked.
 #[derive(Default)]
 pub(super) struct Layout {
-    is_said: Cell<bool>,
+    is_marked: Cell<bool>,
 }
 
 impl Layout {
-    pub(super) fn is_said(&self) -> bool {
-        self.is_said.get()
+    pub(super) fn is_marked(&self) -> bool {
+        self.is_marked.get()
     }
 }
 
@@ -28,17 +28,17 @@ impl Layout {
 ///
 /// # Errors
 /// `KAFKA_STORAGE_ERROR` if the write fails.
-pub(super) async fn say(shard: &Shard) -> Result<(), Refusal> {
+pub(super) async fn mark(shard: &Shard) -> Result<(), Refusal> {
     let layout = &shard.coordinators::<TransactionMachine>().shared.layout;
-    if layout.is_said() {
+    if layout.is_marked() {
         return Ok(());
     }
     let directory = shard.config().data_dir.clone();
-    let said = blocking(move || admit_transactions(&directory)).await;
-    said.map_err(|error| {
+    let result = blocking(move || admit_transactions(&directory)).await;
+    result.map_err(|error| {
         millrace_log::error!(%error, "cannot enable transactions in the data directory");
         Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
     })?;
-    layout.is_said.set(true);
+    layout.is_marked.set(true);
     Ok(())
 }

@@ -78,18 +78,18 @@ fn is_read_only(shard: &Shard, log: LogId) -> bool {
 /// ones are durable and committed.
 pub async fn write_markers(
     shard: &Rc<Shard>,
-    asker: MarkerOrigin,
+    origin: MarkerOrigin,
     markers: Vec<MarkerToWrite>,
 ) -> Vec<Vec<ErrorCode>> {
     let mut codes: Vec<Vec<ErrorCode>> = Vec::with_capacity(markers.len());
     let mut of_owner: BTreeMap<ShardId, Vec<(At, PendingMarker)>> = BTreeMap::new();
     for (at, to_write) in markers.iter().enumerate() {
         let (marker, flow) = marker_of(to_write);
-        let mut told = Vec::new();
+        let mut group_writes = Vec::new();
         for topic in &to_write.partitions {
             for partition in &topic.partitions {
                 match locate(shard, &topic.topic, *partition) {
-                    Some(log) if is_read_only(shard, log) => told.push(match asker {
+                    Some(log) if is_read_only(shard, log) => group_writes.push(match origin {
                         // The transaction wrote to an earlier topic of this name.
                         MarkerOrigin::Coordinator => ErrorCode::None,
                         MarkerOrigin::Person => ErrorCode::PolicyViolation,
@@ -98,21 +98,21 @@ pub async fn write_markers(
                         let log = shard.metadata().log_for_producers(log);
                         let ending = PendingMarker { log, marker, flow };
                         let of_owner = of_owner.entry(shard.owner(log)).or_default();
-                        of_owner.push(((at, told.len()), ending));
-                        told.push(ErrorCode::NotLeaderOrFollower);
+                        of_owner.push(((at, group_writes.len()), ending));
+                        group_writes.push(ErrorCode::NotLeaderOrFollower);
                     }
-                    None => told.push(ErrorCode::UnknownTopicOrPartition),
+                    None => group_writes.push(ErrorCode::UnknownTopicOrPartition),
                 }
             }
         }
-        codes.push(told);
+        codes.push(group_writes);
     }
     let codes = RefCell::new(codes);
     let all = of_owner.into_iter().map(|(owner, endings)| {
         let codes = &codes;
         async move {
             let (places, endings): (Vec<_>, Vec<_>) = endings.into_iter().unzip();
-            let written = shard.on(owner, move |owner| write_here(owner, asker, endings));
+            let written = shard.on(owner, move |owner| write_here(owner, origin, endings));
             // A shard that has ended leads no partitions.
             for ((marker, partition), code) in
                 places.into_iter().zip(written.await.unwrap_or_default())
@@ -155,23 +155,23 @@ fn locate(shard: &Shard, topic: &str, partition: u32) -> Option<LogId> {
 /// without waiting for slow ones.
 async fn write_here(
     shard: Rc<Shard>,
-    asker: MarkerOrigin,
+    origin: MarkerOrigin,
     endings: Vec<PendingMarker>,
 ) -> Vec<ErrorCode> {
-    let begun: Vec<MarkerWrite> = endings.iter().map(|ending| begin(&shard, ending)).collect();
-    let is_awaited = |begun: &&MarkerWrite| begun.is_new || asker == MarkerOrigin::Person;
+    let writes: Vec<MarkerWrite> = endings.iter().map(|ending| begin(&shard, ending)).collect();
+    let is_awaited = |writes: &&MarkerWrite| writes.is_new || origin == MarkerOrigin::Person;
     let all = async {
-        for MarkerWrite { marker, .. } in begun.iter().filter(is_awaited) {
-            marker.fate.wait().await;
+        for MarkerWrite { marker, .. } in writes.iter().filter(is_awaited) {
+            marker.result.wait().await;
         }
     };
-    match asker {
+    match origin {
         MarkerOrigin::Coordinator => or(all, sleep(MARKERS_TIMEOUT)).await,
         MarkerOrigin::Person => all.await,
     }
-    let fates = begun.iter().map(|begun| begun.marker.fate.raised());
-    fates
-        .map(|fate| fate.unwrap_or(ErrorCode::RequestTimedOut))
+    let results = writes.iter().map(|writes| writes.marker.result.raised());
+    results
+        .map(|result| result.unwrap_or(ErrorCode::RequestTimedOut))
         .collect()
 }
 
@@ -195,7 +195,7 @@ fn begin(shard: &Rc<Shard>, ending: &PendingMarker) -> MarkerWrite {
         epoch: shard.leader_epoch(ending.log),
         shard: Rc::downgrade(shard),
         me: Weak::clone(me),
-        fate: Signal::default(),
+        result: Signal::default(),
     });
     all.0.borrow_mut().insert(ending.key(), Rc::clone(&marker));
     let is_of_groups = {
@@ -206,11 +206,11 @@ fn begin(shard: &Rc<Shard>, ending: &PendingMarker) -> MarkerWrite {
     match shard.open_partition(ending.log) {
         Some(partition) if !is_of_groups => marker.append(&partition),
         _ => {
-            let (task, begun) = (Rc::clone(shard), Rc::clone(&marker));
+            let (task, in_flight) = (Rc::clone(shard), Rc::clone(&marker));
             shard.spawn(async move {
                 match is_of_groups {
-                    true => begun.tell_groups(&task).await,
-                    false => begun.open(&task).await,
+                    true => in_flight.write_group_marker(&task).await,
+                    false => in_flight.open(&task).await,
                 }
             });
         }
@@ -230,7 +230,7 @@ struct InFlightMarker {
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
     me: Weak<Self>,
-    fate: Signal<ErrorCode>,
+    result: Signal<ErrorCode>,
 }
 
 impl InFlightMarker {
@@ -246,7 +246,7 @@ impl InFlightMarker {
     }
 
     /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
-    async fn tell_groups(&self, shard: &Rc<Shard>) {
+    async fn write_group_marker(&self, shard: &Rc<Shard>) {
         let PendingMarker { log, marker, flow } = self.ending;
         self.end(groups::end_transaction(shard, log, self.epoch, marker, flow).await);
     }
@@ -261,7 +261,7 @@ impl InFlightMarker {
             memory: None,
             growth: None,
             reception: Reception::default(),
-            whole: now,
+            received_at: now,
             turn: now,
             completion: me,
             place: LaneSlot(0),
@@ -281,7 +281,7 @@ impl InFlightMarker {
             let all = &shard.coordinators::<TransactionMachine>().shared.underway;
             all.0.borrow_mut().remove(&self.ending.key());
         }
-        self.fate.raise(code);
+        self.result.raise(code);
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `asking` | routes requests to the coordinator of a transactional id, on any broker |
+//! | `routing` | routes requests to the coordinator of a transactional id, on any broker |
 //! | `joining` | the partition leader's check before the first batch of a transaction |
 //! | `senders` | sends markers to partition leaders |
 //! | `marking` | writes markers to partitions that this broker leads |
@@ -14,10 +14,10 @@
 //! leader epoch starts only after all markers of the first are answered. Otherwise a late marker
 //! could end the following transaction.
 
-mod asking;
 mod joining;
 mod layout;
 mod marking;
+mod routing;
 mod senders;
 mod wire;
 
@@ -39,11 +39,11 @@ use super::coordinator::Coordinator;
 use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
 use super::{Coordinators, ShardCoordinators};
-pub use asking::{Transactions, refusal_of};
 pub use joining::{InTransaction, admit};
 use layout::Layout;
 use marking::InFlightMarkers;
 pub use marking::{MarkerOrigin, write_markers};
+pub use routing::{Transactions, refusal_of};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
@@ -134,8 +134,8 @@ impl Machine for TransactionMachine {
         vec![LogBatch::Records(self.0.snapshot())]
     }
 
-    fn hear(news: ShellEvent) -> Input {
-        match news {
+    fn to_input(event: ShellEvent) -> Input {
+        match event {
             ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
             ShellEvent::Written(write) => Input::Written(write),
             ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
@@ -218,10 +218,10 @@ impl Machine for TransactionMachine {
         }
         // Mark the directory on every broker, because followers also get transactions in their
         // logs.
-        let has_begun = shard.metadata().cluster().feature_level() >= TRANSACTIONS;
-        if has_begun && !coordinators.shared.layout.is_said() {
+        let is_enabled = shard.metadata().cluster().feature_level() >= TRANSACTIONS;
+        if is_enabled && !coordinators.shared.layout.is_marked() {
             let task = Rc::clone(shard);
-            shard.spawn_background(async move { drop(layout::say(&task).await) });
+            shard.spawn_background(async move { drop(layout::mark(&task).await) });
         }
         let are_leaders_others = changes.iter().any(|change| {
             matches!(

@@ -14,7 +14,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_shard::notice::Notice;
-use millrace_shard::peers::strange;
+use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, Marker};
 use millrace_wire::{TransactionRequest, TransactionResponse};
@@ -139,9 +139,9 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
             senders.answer(outgoing, Vec::new());
         }
         let markers = wanted.iter().map(|outgoing| wire::marker(&outgoing.marker));
-        let told = write(shard, to, markers.collect()).await;
-        let told = match told {
-            Ok(told) => told,
+        let result = write(shard, to, markers.collect()).await;
+        let result = match result {
+            Ok(result) => result,
             Err(refusal) => {
                 millrace_log::debug!(broker = %to, %refusal, "transaction markers will be resent");
                 if refusal.code != ErrorCode::BrokerNotAvailable {
@@ -150,9 +150,9 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
                 Vec::new()
             }
         };
-        let mut told = told.into_iter();
+        let mut result = result.into_iter();
         for outgoing in &wanted {
-            senders.answer(outgoing, told.next().unwrap_or_default());
+            senders.answer(outgoing, result.next().unwrap_or_default());
         }
     }
 }
@@ -170,17 +170,17 @@ async fn write(
         return Ok(write_markers(shard, MarkerOrigin::Coordinator, markers).await);
     }
     let request = TransactionRequest::WriteMarkers(markers);
-    let asked = shard.ask_about_transaction(to, ShardId(0), request);
+    let pending = shard.send_transaction_request(to, ShardId(0), request);
     let late = async {
         sleep(ANSWER_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
-    match or(asked, late).await? {
+    match or(pending, late).await? {
         TransactionResponse::Marked(codes) => Ok(codes
             .into_iter()
             .map(|codes| codes.into_iter().map(ErrorCode::from_i16).collect())
             .collect()),
-        other => Err(strange(to, &format!("it answered {other:?}"))),
+        other => Err(unexpected_response(to, &format!("it answered {other:?}"))),
     }
 }

@@ -60,11 +60,11 @@ pub(super) fn request(request: TransactionRequest) -> Option<Request> {
         }),
         TransactionRequest::End {
             id,
-            producer: who,
+            producer: wire_producer,
             commit,
         } => Request::End(EndTransaction {
             transactional_id: id,
-            producer: producer(who),
+            producer: producer(wire_producer),
             outcome: match commit {
                 true => Outcome::Commit,
                 false => Outcome::Abort,
@@ -76,7 +76,7 @@ pub(super) fn request(request: TransactionRequest) -> Option<Request> {
         },
         TransactionRequest::Join {
             id,
-            producer: who,
+            producer: wire_producer,
             partition,
             joins,
         } => {
@@ -84,7 +84,7 @@ pub(super) fn request(request: TransactionRequest) -> Option<Request> {
             let partitions = partition.partitions.into_iter();
             let add = AddPartitions {
                 transactional_id: id,
-                producer: producer(who),
+                producer: producer(wire_producer),
                 partitions: partitions.map(|at| (topic.as_str(), at)).collect(),
             };
             match joins {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_shard::pages::{Run, records_in};
 use millrace_shard::partition::{Partition, Residence};
 use millrace_shard::shard::Shard;
@@ -189,7 +189,7 @@ async fn portion(
     if offset >= end && !partition.is_damaged() || wanted.max_bytes == 0 && !wanted.at_least_one {
         return Ok(Portion::Nothing);
     }
-    if partition.tells_loss(offset, wanted.reader) {
+    if partition.should_report_loss(offset, wanted.reader) {
         return Err(ErrorCode::CorruptMessage);
     }
     match frames_unless_stalled(shard, partition, offset, wanted).await {
@@ -227,7 +227,7 @@ async fn frames(
     mut from: Offset,
     wanted: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
-    let (mut stint, mut skipped) = (Stint::default(), None);
+    let (mut time_slice, mut skipped) = (TimeSlice::default(), None);
     loop {
         let range = from..wanted.isolation.end(partition);
         let Some((read, _)) =
@@ -259,7 +259,7 @@ async fn frames(
         } else {
             (from, skipped) = (next, Some(read.runs));
         }
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
 }
 

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stand_in_their_order() {
+    fn numbers_are_ordered_by_value() {
         let rising = [
             "-1e400",
             "-20",

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_has_nothing_in_it() {
+    fn invalid_json_has_no_fields() {
         for json in [
             "", "{", "{\"a\"", "{\"a\":", "{\"a\":}", "[", "a", "{a:1}", "{\"b\\", "\u{e9}",
         ] {

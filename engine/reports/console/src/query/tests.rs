@@ -34,7 +34,7 @@ fn finds(query: &str, key: Option<&str>, value: Option<&str>) -> bool {
 }
 
 #[test]
-fn each_word_finds_what_it_says() {
+fn each_term_finds_its_matches() {
     let order = r#"{"id":9007199254740993,"total":120.50,"note":"a b","items":[{"id":"42"}],"odd key":true}"#;
     for (query, expected) in [
         ("", true),
@@ -85,7 +85,7 @@ fn each_word_finds_what_it_says() {
 }
 
 #[test]
-fn a_query_is_told_in_words() {
+fn a_query_is_described_in_words() {
     let query = Query::parse("key:user-17 -value.items[0].id>=42 \"x y\" size>1kb").unwrap();
     assert_eq!(
         query.terms(),

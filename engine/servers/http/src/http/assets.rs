@@ -12,13 +12,13 @@ use millrace_runtime::blocking;
 pub(super) const CONSOLE: &str = "/ui/";
 
 /// Handles a request under [`CONSOLE`].
-pub(super) async fn answer(asked: &HttpRequest, path: &str) -> Reply {
+pub(super) async fn answer(request: &HttpRequest, path: &str) -> Reply {
     let asset = assets::find(path);
     let tag = asset.tag();
-    let known = asked.header("if-none-match").unwrap_or_default();
+    let known = request.header("if-none-match").unwrap_or_default();
     let reply = match known.split(',').any(|known| known.trim() == tag) {
         true => Reply::new(StatusCode::NOT_MODIFIED, asset.content_type, ""),
-        false => whole(asked, asset).await,
+        false => whole(request, asset).await,
     };
     guarded(reply)
         .with("etag", tag)
@@ -26,8 +26,8 @@ pub(super) async fn answer(asked: &HttpRequest, path: &str) -> Reply {
         .with("vary", "accept-encoding")
 }
 
-async fn whole(asked: &HttpRequest, asset: Asset) -> Reply {
-    let encodings = asked.header("accept-encoding").unwrap_or_default();
+async fn whole(request: &HttpRequest, asset: Asset) -> Reply {
+    let encodings = request.header("accept-encoding").unwrap_or_default();
     let takes_gzip = encodings.split(',').any(|encoding| {
         let (name, weight) = encoding.split_once(';').unwrap_or((encoding, ""));
         name.trim() == "gzip" && !matches!(weight.trim(), "q=0" | "q=0.0")

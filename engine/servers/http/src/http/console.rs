@@ -23,7 +23,7 @@ use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::shard::Shard;
 
 use super::api::{ConnectWorker, SeenGroups};
-use super::looks::Samples;
+use super::samples::Samples;
 use super::sessions::Sessions;
 
 /// Maximum age of the topic order by size or rate. It is long so that the order stays stable while
@@ -66,9 +66,9 @@ pub(super) struct Console {
     pub(super) connect: ConnectWorker,
     readers: MemoryBudget,
     watchers: MemoryBudget,
-    glance: RefCell<Option<(Index, Rc<ClusterSummary>)>>,
+    summary: RefCell<Option<(Index, Rc<ClusterSummary>)>>,
     order: RefCell<Option<(Instant, Rc<TopicRates>)>>,
-    lately: RefCell<Option<(Instant, Rc<Brokers>)>>,
+    recent_brokers: RefCell<Option<(Instant, Rc<Brokers>)>>,
     /// Total CPU time that console requests have used on this shard.
     cost: Cell<Duration>,
 }
@@ -78,7 +78,7 @@ pub(super) struct Console {
 pub(super) struct TopicRates {
     pub(super) of: HashMap<TopicId, (Sum, Option<[f64; 2]>)>,
     /// Brokers that did not respond.
-    pub(super) unheard: Vec<FailedBroker>,
+    pub(super) failed_brokers: Vec<FailedBroker>,
 }
 
 /// The status reports of all brokers.
@@ -87,7 +87,7 @@ pub(super) struct Brokers {
     pub(super) now: Rc<HashMap<BrokerId, AboutBroker>>,
     /// An earlier sample and its age.
     pub(super) earlier: Option<(Duration, Rc<HashMap<BrokerId, AboutBroker>>)>,
-    pub(super) unheard: Vec<FailedBroker>,
+    pub(super) failed_brokers: Vec<FailedBroker>,
 }
 
 impl Console {
@@ -104,9 +104,9 @@ impl Console {
             connect: ConnectWorker::default(),
             readers: MemoryBudget::new(READERS, WAITING),
             watchers: MemoryBudget::new(WATCHERS, WAITING),
-            glance: RefCell::default(),
+            summary: RefCell::default(),
             order: RefCell::default(),
-            lately: RefCell::default(),
+            recent_brokers: RefCell::default(),
             cost: Cell::default(),
         })
     }
@@ -115,9 +115,9 @@ impl Console {
     pub(super) async fn counting<T>(&self, answer: impl Future<Output = T>) -> T {
         let mut answer = pin!(answer);
         poll_fn(|cx| {
-            let begun = millrace_runtime::now();
+            let started_at = millrace_runtime::now();
             let polled = answer.as_mut().poll(cx);
-            self.spent(millrace_runtime::elapsed(begun));
+            self.spent(millrace_runtime::elapsed(started_at));
             match polled {
                 Poll::Ready(answer) => Poll::Ready(answer),
                 Poll::Pending => Poll::Pending,
@@ -146,41 +146,42 @@ impl Console {
     }
 
     /// Returns the cluster summary, which is recomputed when the metadata has changed.
-    pub(super) async fn glance(&self) -> Rc<ClusterSummary> {
+    pub(super) async fn cluster_summary(&self) -> Rc<ClusterSummary> {
         let cluster = self.shard.metadata().cluster().clone();
-        if let Some((applied, known)) = &*self.glance.borrow()
+        if let Some((applied, known)) = &*self.summary.borrow()
             && *applied == cluster.applied()
         {
             return Rc::clone(known);
         }
-        let glance = Rc::new(observe::glance(&self.shard, &cluster).await);
-        self.glance
-            .replace(Some((cluster.applied(), Rc::clone(&glance))));
-        glance
+        let summary = Rc::new(observe::cluster_summary(&self.shard, &cluster).await);
+        self.summary
+            .replace(Some((cluster.applied(), Rc::clone(&summary))));
+        summary
     }
 
     /// Returns the status reports of all brokers. They are cached briefly, so that open pages share
     /// them.
     pub(super) async fn all_brokers(&self, caller: &Caller<'_>) -> Result<Rc<Brokers>, Refusal> {
-        if let Some((since, known)) = &*self.lately.borrow()
+        if let Some((since, known)) = &*self.recent_brokers.borrow()
             && millrace_runtime::elapsed(*since) < BROKERS_AGE
         {
             return Ok(Rc::clone(known));
         }
         let (cluster_queries, here) = (&self.cluster_queries, self.shard.broker());
         let others = cluster_queries.others();
-        let (heard, unheard) = cluster_queries
-            .ask_all(caller, others, &ClusterQuery::Broker)
+        let (responses, failed_brokers) = cluster_queries
+            .call_all(caller, others, &ClusterQuery::Broker)
             .await;
         let own = (here, cluster_queries.own().await?);
-        let all: Rc<HashMap<_, _>> = Rc::new(heard.into_iter().chain([own]).collect());
+        let all: Rc<HashMap<_, _>> = Rc::new(responses.into_iter().chain([own]).collect());
         let now = millrace_runtime::now();
         let brokers = Rc::new(Brokers {
             earlier: self.brokers.compare(now, WINDOW, Rc::clone(&all)),
             now: all,
-            unheard,
+            failed_brokers,
         });
-        self.lately.replace(Some((now, Rc::clone(&brokers))));
+        self.recent_brokers
+            .replace(Some((now, Rc::clone(&brokers))));
         Ok(brokers)
     }
 
@@ -206,12 +207,15 @@ impl Console {
         }
         let cluster_queries = &self.cluster_queries;
         let others = cluster_queries.others();
-        let (heard, unheard) = cluster_queries
-            .ask_all(caller, others, &ClusterQuery::Topics)
+        let (responses, failed_brokers) = cluster_queries
+            .call_all(caller, others, &ClusterQuery::Topics)
             .await;
         let mut sums = figures::by_topic(&self.shard).await?;
         let mut pace = self.shard.pace();
-        for AboutTopic(topic, sum) in heard.into_iter().flat_map(|(_, told): (_, Vec<_>)| told) {
+        for AboutTopic(topic, sum) in responses
+            .into_iter()
+            .flat_map(|(_, response): (_, Vec<_>)| response)
+        {
             pace.step().await;
             sums.entry(topic).or_default().add(sum.bytes, sum.taken);
         }
@@ -231,7 +235,7 @@ impl Console {
         });
         let mut of = HashMap::with_capacity_and_hasher(sums.len(), Default::default());
         pace.for_each(rates, |rate| of.extend([rate])).await;
-        let rates = Rc::new(TopicRates { of, unheard });
+        let rates = Rc::new(TopicRates { of, failed_brokers });
         self.order.replace(Some((now, Rc::clone(&rates))));
         Ok(rates)
     }

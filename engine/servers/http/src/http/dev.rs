@@ -68,19 +68,19 @@ pub(super) fn routes() -> impl Iterator<Item = String> {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(switchboard: &Switchboard, asked: &HttpRequest) -> Reply {
-    let method = if asked.method == Method::POST {
+pub(super) async fn answer(switchboard: &Switchboard, request: &HttpRequest) -> Reply {
+    let method = if request.method == Method::POST {
         "POST"
     } else {
         "GET"
     };
     let mut routes = ROUTES.into_iter();
-    let route = routes.find(|(known, path, _)| *known == method && *path == asked.path);
+    let route = routes.find(|(known, path, _)| *known == method && *path == request.path);
     match route.map(|(.., endpoint)| endpoint) {
         Some(Endpoint::Clock) => clock(),
-        Some(Endpoint::AdvanceClock) => advance(switchboard, &asked.body).await,
+        Some(Endpoint::AdvanceClock) => advance(switchboard, &request.body).await,
         Some(Endpoint::Faults) => json(StatusCode::OK, &faults::left()),
-        Some(Endpoint::PlantFault) => plant(&asked.body),
+        Some(Endpoint::PlantFault) => plant(&request.body),
         None => refused(
             StatusCode::NOT_FOUND,
             "the available paths are /dev/clock and /dev/fault",

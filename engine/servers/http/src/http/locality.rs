@@ -22,20 +22,20 @@ const FORWARDED: [&str; 8] = [
 const FORWARDED_PREFIX: &str = "x-forwarded-";
 
 /// Returns whether the client connects from loopback, and no header shows a proxy.
-pub(super) fn is_near(asked: &HttpRequest) -> bool {
+pub(super) fn is_near(request: &HttpRequest) -> bool {
     let is_of_proxy = |name: &str| name.starts_with(FORWARDED_PREFIX) || FORWARDED.contains(&name);
-    asked.from.is_some_and(|from| from.is_loopback()) && !asked.header_names().any(is_of_proxy)
+    request.from.is_some_and(|from| from.is_loopback()) && !request.header_names().any(is_of_proxy)
 }
 
 /// Returns whether the client is near and has also addressed the broker as the local machine. A
 /// name in `console.hosts` does not count, because it is usually that of a proxy.
-pub(super) fn is_local(asked: &HttpRequest) -> bool {
-    is_near(asked) && is_local_host(host(asked))
+pub(super) fn is_local(request: &HttpRequest) -> bool {
+    is_near(request) && is_local_host(host(request))
 }
 
 /// Returns the `Host` header without its port.
-pub(super) fn host(asked: &HttpRequest) -> &str {
-    without_port(asked.header("host").unwrap_or_default())
+pub(super) fn host(request: &HttpRequest) -> &str {
+    without_port(request.header("host").unwrap_or_default())
 }
 
 /// Strips the port from a host.

@@ -53,23 +53,23 @@ impl Login {
     /// Authenticates a request. Returns `None` if it has no credentials.
     pub(super) async fn of(
         console: &Console,
-        asked: &HttpRequest,
+        request: &HttpRequest,
         address: IpAddr,
     ) -> Result<Option<Self>, Problem> {
         let shard = &console.shard;
-        let login = match asked.authorization.as_ref().map(Authorization::parse) {
+        let login = match request.authorization.as_ref().map(Authorization::parse) {
             Some(Some(Authorization::Basic { name, password })) => {
                 Self::by_password(console, address, &name, &password, "Basic").await?
             }
             Some(Some(Authorization::Bearer(token))) => {
-                Self::by_token(shard, asked, address, &token).await?
+                Self::by_token(shard, request, address, &token).await?
             }
             Some(None) => {
                 return Err(unauthenticated(
                     "HTTP Basic or Bearer authentication is required",
                 ));
             }
-            None => match (Self::by_session(console, asked), &asked.certificate) {
+            None => match (Self::by_session(console, request), &request.certificate) {
                 (None, Some(certificate)) => Self::by_certificate(shard, address, certificate)?,
                 (login, _) => return Ok(login),
             },
@@ -109,7 +109,7 @@ impl Login {
                 sleep(REFUSAL_DELAY).await;
                 Err(unauthenticated("invalid user name or password"))
             }
-            Err(NoLogin::Unjudged(error)) => {
+            Err(NoLogin::Unverified(error)) => {
                 millrace_log::warn!(%error, "a password cannot be checked now");
                 Err(unavailable("the password cannot be checked now"))
             }
@@ -119,12 +119,12 @@ impl Login {
     /// Authenticates a user by an OAuth token of the configured issuer.
     pub(super) async fn by_token(
         shard: &Shard,
-        asked: &HttpRequest,
+        request: &HttpRequest,
         address: IpAddr,
         token: &Secret,
     ) -> Result<Self, Problem> {
         const MECHANISM: &str = "OAUTHBEARER";
-        if !asked.is_encrypted && !address.is_loopback() {
+        if !request.is_encrypted && !address.is_loopback() {
             let why = "tokens are accepted only over HTTPS or from the broker's own machine";
             return Err(unauthenticated(why));
         }
@@ -142,12 +142,12 @@ impl Login {
                 sleep(REFUSAL_DELAY).await;
                 Err(unauthenticated("invalid token").challenging(INVALID_TOKEN))
             }
-            Err(NoLogin::Unjudged(_)) => Err(unavailable("the token cannot be checked now")),
+            Err(NoLogin::Unverified(_)) => Err(unavailable("the token cannot be checked now")),
         }
     }
 
-    fn by_session(console: &Console, asked: &HttpRequest) -> Option<Self> {
-        let token = sessions::token(&console.shard, asked)?;
+    fn by_session(console: &Console, request: &HttpRequest) -> Option<Self> {
+        let token = sessions::token(&console.shard, request)?;
         let user = console.sessions.user(&console.shard, token)?;
         let proof = Proof::Session(token.to_owned());
         Some(Self { user, proof })

@@ -10,7 +10,7 @@
 //! | `logins` | authentication by password, token, session or certificate |
 //! | `locality` | whether a client is on the broker's own machine |
 //! | `console` | the console's state between requests |
-//! | `looks`, `sessions` | samples for rates; login sessions |
+//! | `samples`, `sessions` | samples for rates; login sessions |
 //!
 //! **Invariant:** only the health probes are served before the broker knows its users and ACLs, or
 //! without TLS on an HTTPS port.
@@ -22,8 +22,8 @@ mod console;
 mod dev;
 mod locality;
 mod logins;
-mod looks;
 mod pages;
+mod samples;
 mod sessions;
 mod visitors;
 
@@ -68,55 +68,57 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboa
     let serving = Rc::clone(shard);
     shard.spawn(async move {
         let identity = move || serving.certificates().of_http();
-        let handler = async move |asked: HttpRequest| reply(&console, dev.as_deref(), asked).await;
+        let handler =
+            async move |request: HttpRequest| reply(&console, dev.as_deref(), request).await;
         if let Err(error) = http::serve(listener, limits, identity, handler).await {
             millrace_log::error!(%error, "cannot serve HTTP");
         }
     });
 }
 
-async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, asked: HttpRequest) -> Reply {
+async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRequest) -> Reply {
     let shard = &console.shard;
-    let is_api = asked.path.starts_with(api::ROOT);
-    match check_port(shard, &asked) {
+    let is_api = request.path.starts_with(api::ROOT);
+    match check_port(shard, &request) {
         Err(problem) if is_api => return problem.into(),
         Err(problem) => return problem.as_text(),
         Ok(()) => {}
     }
     if is_api {
-        return console.counting(api::answer(console, asked)).await;
+        return console.counting(api::answer(console, request)).await;
     }
-    if let Some(path) = asked.path.strip_prefix(CONSOLE) {
-        return match api::check_host(shard, &asked) {
-            Ok(()) => assets::answer(&asked, path).await,
+    if let Some(path) = request.path.strip_prefix(CONSOLE) {
+        return match api::check_host(shard, &request) {
+            Ok(()) => assets::answer(&request, path).await,
             Err(problem) => problem.as_text(),
         };
     }
-    let Some(dev) = dev.filter(|_| asked.path.starts_with(dev::ROOT)) else {
-        return pages::answer(console, &asked).await;
+    let Some(dev) = dev.filter(|_| request.path.starts_with(dev::ROOT)) else {
+        return pages::answer(console, &request).await;
     };
-    let guarded = api::check_host(shard, &asked).and_then(|()| api::check_origin(shard, &asked));
+    let guarded =
+        api::check_host(shard, &request).and_then(|()| api::check_origin(shard, &request));
     if let Err(problem) = guarded {
         return problem.as_text();
     }
-    match visitors::admit(console, &asked).await {
-        Ok(_) => dev::answer(dev, &asked).await,
+    match visitors::admit(console, &request).await {
+        Ok(_) => dev::answer(dev, &request).await,
         Err(refusal) => refusal,
     }
 }
 
 /// Rejects requests that the port does not serve for any user.
-fn check_port(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
-    if pages::is_probe(&asked.path) {
+fn check_port(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
+    if pages::is_probe(&request.path) {
         return Ok(());
     }
-    if lacks_tls(shard, asked) {
+    if lacks_tls(shard, request) {
         let message = "this port requires HTTPS, except for /healthz and /readyz";
         return Err(Problem::query(message).hinting("use an https:// URL"));
     }
     // The handshake neither rejects a broker's certificate nor applies a changed setting.
     let client_auth = shard.config().https().map(|https| https.client_auth);
-    if asked.certificate.is_none() && client_auth == Some(ClientAuth::Required) {
+    if request.certificate.is_none() && client_auth == Some(ClientAuth::Required) {
         return Err(logins::unauthenticated("a client certificate is required"));
     }
     if !is_secured(shard) {
@@ -132,6 +134,6 @@ fn check_port(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
 }
 
 /// Returns whether a request came in plaintext to an HTTPS port.
-fn lacks_tls(shard: &Shard, asked: &HttpRequest) -> bool {
-    !asked.is_encrypted && shard.config().https().is_some()
+fn lacks_tls(shard: &Shard, request: &HttpRequest) -> bool {
+    !request.is_encrypted && shard.config().https().is_some()
 }

@@ -114,29 +114,29 @@ fn handler(path: &str) -> Option<Handler> {
 }
 
 /// Handles a request that is not for the console or its API.
-pub(super) async fn answer(console: &Console, asked: &HttpRequest) -> Reply {
-    let (shard, path) = (&console.shard, asked.path.as_str());
+pub(super) async fn answer(console: &Console, request: &HttpRequest) -> Reply {
+    let (shard, path) = (&console.shard, request.path.as_str());
     let handler = handler(path);
     let is_public = is_probe(path) || handler == Some(Handler::Index);
     let admitted = match is_public {
         true => Ok(None),
-        false => visitors::admit(console, asked).await,
+        false => visitors::admit(console, request).await,
     };
     let visitor = match admitted {
         Ok(visitor) => visitor,
         Err(refusal) => return refusal,
     };
     match handler {
-        Some(Handler::Index) if asked.accept.contains("text/html") => to_console(),
+        Some(Handler::Index) if request.accept.contains("text/html") => to_console(),
         Some(Handler::Index) if path == "/" => index(shard),
         Some(Handler::Health) => health(shard).await,
-        Some(Handler::Readiness) => readiness(console, asked).await,
-        Some(Handler::Metrics) => metrics(shard, asked).await,
+        Some(Handler::Readiness) => readiness(console, request).await,
+        Some(Handler::Metrics) => metrics(shard, request).await,
         Some(Handler::Observed) => {
             observed(
                 console,
                 visitor.as_ref(),
-                &format!("{path}?{}", asked.query),
+                &format!("{path}?{}", request.query),
             )
             .await
         }
@@ -144,8 +144,8 @@ pub(super) async fn answer(console: &Console, asked: &HttpRequest) -> Reply {
     }
 }
 
-async fn metrics(shard: &Rc<Shard>, asked: &HttpRequest) -> Reply {
-    let format = Exposition::accepted(&asked.accept);
+async fn metrics(shard: &Rc<Shard>, request: &HttpRequest) -> Reply {
+    let format = Exposition::accepted(&request.accept);
     match observe::metrics(shard, format).await {
         Ok(text) => Reply::new(StatusCode::OK, format.content_type(), text),
         Err(refusal) => unavailable(refusal.message),
@@ -154,15 +154,15 @@ async fn metrics(shard: &Rc<Shard>, asked: &HttpRequest) -> Reply {
 
 /// Reports readiness to every client, and names partitions and files only to clients that may see
 /// `/troubles`.
-async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
+async fn readiness(console: &Console, request: &HttpRequest) -> Reply {
     let shard = &console.shard;
-    let asks = |what: &str| asked.query.split('&').any(|word| word == what);
-    let mut readiness = observe::readiness(shard, asks("verbose")).await;
-    if readiness.not_ready.is_none() && asks("in-sync") {
+    let has_parameter = |what: &str| request.query.split('&').any(|word| word == what);
+    let mut readiness = observe::readiness(shard, has_parameter("verbose")).await;
+    if readiness.not_ready.is_none() && has_parameter("in-sync") {
         readiness.not_ready = observe::not_in_sync(shard).await;
     }
     let has_names = !readiness.troubles.is_empty() || !readiness.certificates.is_empty();
-    if has_names && let Some(visitor) = admitted(console, asked).await {
+    if has_names && let Some(visitor) = admitted(console, request).await {
         readiness
             .troubles
             .retain(|it| may_describe(shard, visitor.as_ref(), &it.topic));
@@ -178,11 +178,11 @@ async fn readiness(console: &Console, asked: &HttpRequest) -> Reply {
 }
 
 /// Returns the result of the login if the client may see names on a public page.
-async fn admitted(console: &Console, asked: &HttpRequest) -> Option<Option<HttpClient>> {
-    if !is_secured(&console.shard) || lacks_tls(&console.shard, asked) {
+async fn admitted(console: &Console, request: &HttpRequest) -> Option<Option<HttpClient>> {
+    if !is_secured(&console.shard) || lacks_tls(&console.shard, request) {
         return None;
     }
-    visitors::admit(console, asked).await.ok()
+    visitors::admit(console, request).await.ok()
 }
 
 fn may_describe(shard: &Rc<Shard>, visitor: Option<&HttpClient>, topic: &str) -> bool {
@@ -216,10 +216,10 @@ fn index(shard: &Shard) -> Reply {
     Reply::text(StatusCode::OK, text)
 }
 
-async fn observed(console: &Console, visitor: Option<&HttpClient>, asked: &str) -> Reply {
+async fn observed(console: &Console, visitor: Option<&HttpClient>, target: &str) -> Reply {
     let may_describe = |topic: &str| may_describe(&console.shard, visitor, topic);
-    let told = console.cluster_queries.page(asked, &may_describe).await;
-    let error = match told {
+    let page = console.cluster_queries.page(target, &may_describe).await;
+    let error = match page {
         Ok(Page { content_type, text }) => {
             return Reply::new(StatusCode::OK, content_type, text);
         }
@@ -237,12 +237,12 @@ async fn observed(console: &Console, visitor: Option<&HttpClient>, asked: &str) 
 
 async fn health(shard: &Rc<Shard>) -> Reply {
     for other in shard.all_shards() {
-        let asked = async { shard.ask(other, Message::Ping).await.is_ok() };
+        let ping = async { shard.round_trip(other, Message::Ping).await.is_ok() };
         let timeout = async {
             sleep(HEALTH_TIMEOUT).await;
             false
         };
-        if !or(asked, timeout).await {
+        if !or(ping, timeout).await {
             return unavailable(format!("shard {other} does not answer"));
         }
     }

@@ -46,7 +46,7 @@ pub(super) struct Sessions {
 struct Session {
     user: Principal,
     credential: Credential,
-    begun: Instant,
+    started_at: Instant,
     used: Instant,
 }
 
@@ -127,7 +127,7 @@ impl Sessions {
         let session = Session {
             user,
             credential,
-            begun: now,
+            started_at: now,
             used: now,
         };
         let mut known = self.known.borrow_mut();
@@ -171,7 +171,7 @@ impl Session {
 
     fn is_alive(&self) -> bool {
         millrace_runtime::elapsed(self.used) < IDLE
-            && millrace_runtime::elapsed(self.begun) < LONGEST
+            && millrace_runtime::elapsed(self.started_at) < LONGEST
     }
 }
 
@@ -188,17 +188,17 @@ fn cookie_name(shard: &Shard) -> String {
 
 /// Builds the session cookie. It has no `Path`, so that it applies to the API under any proxy
 /// prefix.
-pub(super) fn cookie(shard: &Shard, asked: &HttpRequest, token: &str) -> String {
+pub(super) fn cookie(shard: &Shard, request: &HttpRequest, token: &str) -> String {
     let name = cookie_name(shard);
-    let is_private = asked.is_encrypted || asked.header("x-forwarded-proto") == Some("https");
+    let is_private = request.is_encrypted || request.header("x-forwarded-proto") == Some("https");
     let secure = if is_private { "; Secure" } else { "" };
     format!("{name}={token}; HttpOnly; SameSite=Strict{secure}")
 }
 
 /// Returns the session token in a request's cookies.
-pub(super) fn token<'a>(shard: &Shard, asked: &'a HttpRequest) -> Option<&'a str> {
+pub(super) fn token<'a>(shard: &Shard, request: &'a HttpRequest) -> Option<&'a str> {
     let name = cookie_name(shard);
-    let cookies = asked.header("cookie")?.split(';');
+    let cookies = request.header("cookie")?.split(';');
     let mut pairs = cookies.filter_map(|cookie| cookie.trim().split_once('='));
     pairs.find_map(|(known, token)| (known == name).then_some(token))
 }

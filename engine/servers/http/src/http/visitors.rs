@@ -38,14 +38,14 @@ pub(super) struct HttpClient {
 
 impl HttpClient {
     /// Identifies the client of a request.
-    pub(super) async fn of(console: &Console, asked: &HttpRequest) -> Result<Self, Problem> {
-        let address = asked.from;
+    pub(super) async fn of(console: &Console, request: &HttpRequest) -> Result<Self, Problem> {
+        let address = request.from;
         let address = address.ok_or_else(|| unauthenticated("the connection has ended"))?;
         Ok(Self {
-            login: Login::of(console, asked, address).await?,
+            login: Login::of(console, request, address).await?,
             address,
             rules: console.shard.access().rules(),
-            is_near: locality::is_near(asked),
+            is_near: locality::is_near(request),
         })
     }
 
@@ -86,7 +86,7 @@ impl HttpClient {
 
     pub(super) fn caller<'a>(&'a self, shard: &'a Shard) -> Caller<'a> {
         Caller {
-            who: self
+            identity: self
                 .user()
                 .map_or(CallerIdentity::Anonymous, CallerIdentity::User),
             client_id: None,
@@ -101,7 +101,7 @@ impl HttpClient {
 
 /// Returns whether the cluster requires logins or enforces ACLs.
 pub(super) fn is_restricted(shard: &Shard) -> bool {
-    shard.access().asks_for_logins() || shard.access().rules().is_some()
+    shard.access().requires_logins() || shard.access().rules().is_some()
 }
 
 /// Checks that the client may see the pages that name topics and clients. Returns the client if
@@ -111,23 +111,28 @@ pub(super) fn is_restricted(shard: &Shard) -> bool {
 /// Access is denied. The error is the response to send.
 pub(super) async fn admit(
     console: &Console,
-    asked: &HttpRequest,
+    request: &HttpRequest,
 ) -> Result<Option<HttpClient>, Reply> {
     match is_restricted(&console.shard) {
-        true => check_page(console, asked).await.map_err(|it| it.as_text()),
+        true => check_page(console, request)
+            .await
+            .map_err(|it| it.as_text()),
         false => Ok(None),
     }
 }
 
-async fn check_page(console: &Console, asked: &HttpRequest) -> Result<Option<HttpClient>, Problem> {
+async fn check_page(
+    console: &Console,
+    request: &HttpRequest,
+) -> Result<Option<HttpClient>, Problem> {
     let shard = &console.shard;
-    let visitor = HttpClient::of(console, asked).await?;
+    let visitor = HttpClient::of(console, request).await?;
     let caller = visitor.caller(shard);
     if visitor.login.is_some() {
         caller.may(Operation::Describe, Resource::CLUSTER)?;
         return Ok(Some(visitor));
     }
-    let is_local = locality::is_local(asked);
+    let is_local = locality::is_local(request);
     if is_local && shard.access().trusts_local_callers() {
         return Ok(None);
     }
@@ -135,7 +140,7 @@ async fn check_page(console: &Console, asked: &HttpRequest) -> Result<Option<Htt
         |address| Caller { address, ..caller }.can(Operation::Describe, Resource::CLUSTER);
     // An ACL for the loopback address does not admit the clients of a local proxy.
     let is_relayed = visitor.address.is_loopback() && !is_local;
-    let is_allowed = !shard.access().asks_for_logins()
+    let is_allowed = !shard.access().requires_logins()
         && can_from(visitor.address)
         && (!is_relayed || can_from(Ipv4Addr::UNSPECIFIED.into()));
     match is_allowed {

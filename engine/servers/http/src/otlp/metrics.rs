@@ -18,23 +18,23 @@ const DELTA: u8 = 1;
 pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
     let (mut metrics, mut family, mut help) = (Vec::new(), Family::default(), "");
     for line in page.lines() {
-        if let Some(said) = line.strip_prefix("# HELP ") {
+        if let Some(rest) = line.strip_prefix("# HELP ") {
             // `# HELP` precedes `# TYPE`.
-            help = said.split_once(' ').map_or("", |(_, text)| text);
-        } else if let Some(said) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = said.split_once(' ').unwrap_or((said, ""));
+            help = rest.split_once(' ').map_or("", |(_, text)| text);
+        } else if let Some(rest) = line.strip_prefix("# TYPE ") {
+            let (name, kind) = rest.split_once(' ').unwrap_or((rest, ""));
             let next = Family {
                 name: name.to_owned(),
                 kind: kind.to_owned(),
                 help: help.to_owned(),
                 ..Family::default()
             };
-            metrics.extend(std::mem::replace(&mut family, next).told(started, now));
+            metrics.extend(std::mem::replace(&mut family, next).to_json(started, now));
         } else if let Some(sample) = Sample::read(line) {
             family.take(sample);
         }
     }
-    metrics.extend(family.told(started, now));
+    metrics.extend(family.to_json(started, now));
     metrics
 }
 
@@ -163,7 +163,7 @@ impl Family {
         }
     }
 
-    fn told(self, started: &str, now: &str) -> Option<Value> {
+    fn to_json(self, started: &str, now: &str) -> Option<Value> {
         if self.samples.is_empty() && self.histograms.is_empty() {
             return None;
         }

@@ -80,7 +80,7 @@ async fn gather(shard: &Rc<Shard>) -> Result<Gathered, ()> {
     let metrics = observe::metrics(shard, Exposition::Prometheus).await;
     let queries = ClusterQueries::new(shard);
     let slow = queries.page(SLOW_BATCHES, &|_| true).await.map_err(drop)?;
-    let clients = observe::told_by_clients(shard).await;
+    let clients = observe::pushed_client_metrics(shard).await;
     Ok(Gathered {
         cluster_id: shard.cluster_id().to_owned(),
         metrics: metrics.map_err(drop)?,

@@ -84,14 +84,14 @@ mod tests {
             ..SlowEntry::default()
         };
         let spans = of(&batch);
-        let told = |span: &Value, name: &str| span[name].as_str().unwrap_or_default().to_owned();
+        let field = |span: &Value, name: &str| span[name].as_str().unwrap_or_default().to_owned();
         let all: Vec<_> = spans
             .iter()
             .map(|span| {
                 (
-                    told(span, "name"),
-                    told(span, "startTimeUnixNano"),
-                    told(span, "endTimeUnixNano"),
+                    field(span, "name"),
+                    field(span, "startTimeUnixNano"),
+                    field(span, "endTimeUnixNano"),
                 )
             })
             .collect();
@@ -105,11 +105,11 @@ mod tests {
         let expected =
             expected.map(|(name, from, to)| (name.to_owned(), from.to_owned(), to.to_owned()));
         assert_eq!(all, expected);
-        assert_eq!(told(&spans[1], "parentSpanId"), told(&spans[0], "spanId"));
+        assert_eq!(field(&spans[1], "parentSpanId"), field(&spans[0], "spanId"));
         assert_eq!(
             (
-                told(&spans[0], "traceId").len(),
-                told(&spans[0], "spanId").len()
+                field(&spans[0], "traceId").len(),
+                field(&spans[0], "spanId").len()
             ),
             (32, 16)
         );

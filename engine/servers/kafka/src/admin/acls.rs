@@ -15,7 +15,7 @@ use millrace_security::rules::{created_acl, deleted_filter, described_filter};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
 
-use super::told;
+use super::code_and_message;
 use crate::context::RequestContext;
 
 /// Handles DescribeAcls. The ACLs are grouped by resource.
@@ -71,7 +71,7 @@ pub(crate) async fn create_acls(
     let added = rules::exchange(shard, &context.caller(), Vec::new(), legal).await;
     let added = added.map(drop);
     let results = wanted.into_iter().map(|wanted| {
-        let (error_code, error_message) = told(wanted.and_then(|_| added.clone()));
+        let (error_code, error_message) = code_and_message(wanted.and_then(|_| added.clone()));
         AclCreationResult {
             error_code,
             error_message,
@@ -108,7 +108,7 @@ pub(crate) async fn delete_acls(
             Ok(acls) => (acls.unwrap_or_default(), Ok(())),
             Err(refusal) => (Vec::new(), Err(refusal)),
         };
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = code_and_message(outcome);
         DeleteAclsFilterResult {
             error_code,
             error_message,

@@ -25,7 +25,7 @@ use millrace_security::rules;
 
 use super::batches::{CHANGES_PER_BATCH, in_batches};
 use super::configs::{ResourceType, check_broker, subject};
-use super::{doubles, told};
+use super::{code_and_message, doubles};
 use crate::context::RequestContext;
 
 /// Handles AlterConfigs.
@@ -48,7 +48,7 @@ pub(crate) async fn alter_configs(
                 replace(shard, context, kind, name, configs, request.validate_only).await
             }
         };
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         AlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -87,7 +87,7 @@ pub(crate) async fn incremental_alter_configs(
                 alter(shard, context, kind, name, configs, request.validate_only).await
             }
         };
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         IncrementalAlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -117,17 +117,17 @@ async fn replace(
     context: &RequestContext,
     kind: i8,
     name: &str,
-    asked: Vec<ConfigChange<'_>>,
+    requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    check_form(&asked)?;
+    check_form(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let message = "logger levels can only be changed with IncrementalAlterConfigs";
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
     let resource = Resource::of(shard, subject);
-    let wanted = asked.iter();
+    let wanted = requested_changes.iter();
     let wanted = wanted.map(|(name, _, value)| ((*name).to_owned(), value.map(str::to_owned)));
     let wanted: Vec<Change> = wanted.collect();
     let present = resource.own().into_keys();
@@ -142,21 +142,21 @@ async fn alter(
     context: &RequestContext,
     kind: i8,
     name: &str,
-    asked: Vec<ConfigChange<'_>>,
+    requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    check_form(&asked)?;
+    check_form(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let caller = context.caller();
         caller.may(Operation::AlterConfigs, rules::Resource::CLUSTER)?;
         check_broker(shard, name)?;
-        return alter_loggers(&asked, validate_only);
+        return alter_loggers(&requested_changes, validate_only);
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
     let resource = Resource::of(shard, subject);
     let mut own = None;
-    let mut changes = Vec::with_capacity(asked.len());
-    for (name, operation, value) in asked {
+    let mut changes = Vec::with_capacity(requested_changes.len());
+    for (name, operation, value) in requested_changes {
         let value = match (operation, value) {
             (SET, value) => value.map(str::to_owned),
             (DELETE, _) => None,
@@ -193,9 +193,12 @@ async fn change(
 }
 
 /// Changes log levels of this process only. They are neither persisted nor sent to other brokers.
-fn alter_loggers(asked: &[ConfigChange<'_>], validate_only: bool) -> Result<(), Refusal> {
-    let mut changes = Vec::with_capacity(asked.len());
-    for &(name, operation, value) in asked {
+fn alter_loggers(
+    requested_changes: &[ConfigChange<'_>],
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let mut changes = Vec::with_capacity(requested_changes.len());
+    for &(name, operation, value) in requested_changes {
         changes.push(match operation {
             SET => (name, value),
             DELETE => (name, None),
@@ -215,13 +218,13 @@ fn alter_loggers(asked: &[ConfigChange<'_>], validate_only: bool) -> Result<(), 
 }
 
 /// Rejects duplicate names and null values, which Kafka rejects for every resource type.
-fn check_form(asked: &[ConfigChange<'_>]) -> Result<(), Refusal> {
+fn check_form(changes: &[ConfigChange<'_>]) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
-    if let Some((name, ..)) = asked.iter().find(|(name, ..)| !names.insert(*name)) {
+    if let Some((name, ..)) = changes.iter().find(|(name, ..)| !names.insert(*name)) {
         return refuse(format!("`{name}` is in the request twice"));
     }
-    let without = asked
+    let without = changes
         .iter()
         .filter(|(_, operation, value)| *operation != DELETE && value.is_none());
     let without: Vec<&str> = without.map(|(name, ..)| *name).collect();
@@ -267,13 +270,13 @@ mod tests {
             check_form(&[("a", SET, Some("1")), ("b", DELETE, None)]),
             Ok(())
         );
-        for asked in [
+        for changes in [
             [("a", SET, None), ("b", SET, Some("1"))],
             [("a", APPEND, None), ("b", SET, Some("1"))],
             [("a", SET, Some("1")), ("a", DELETE, None)],
         ] {
-            let refusal = check_form(&asked).unwrap_err();
-            assert_eq!(refusal.code, ErrorCode::InvalidRequest, "{asked:?}");
+            let refusal = check_form(&changes).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::InvalidRequest, "{changes:?}");
         }
     }
 

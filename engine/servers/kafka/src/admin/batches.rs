@@ -3,7 +3,7 @@
 //! The changes of a batch are submitted together, so they share one write to the metadata log and
 //! one new image for the shards.
 
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_shard::join::all;
 
 use crate::context::RequestContext;
@@ -29,7 +29,7 @@ pub(super) async fn in_batches<T, F: Future<Output = T>>(
     changes: impl IntoIterator<Item = (u32, F)>,
     batch_len: usize,
 ) -> Vec<T> {
-    let (mut results, mut stint) = (Vec::new(), Stint::default());
+    let (mut results, mut time_slice) = (Vec::new(), TimeSlice::default());
     let mut changes = changes.into_iter().peekable();
     while changes.peek().is_some() {
         let (mut batch, mut partitions) = (Vec::new(), 0_u32);
@@ -40,8 +40,8 @@ pub(super) async fn in_batches<T, F: Future<Output = T>>(
             partitions = partitions.saturating_add(count);
             batch.push(change);
         }
-        results.extend(stint.awaiting(all(batch, batch_len)).await);
-        stint.go_on().await;
+        results.extend(time_slice.awaiting(all(batch, batch_len)).await);
+        time_slice.go_on().await;
     }
     results
 }

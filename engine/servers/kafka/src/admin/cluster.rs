@@ -29,7 +29,7 @@ const ENDPOINT_CONTROLLERS: i8 = 2;
 
 /// Maximum partitions in one DescribeTopicPartitions response (Kafka's
 /// `max.request.partition.size.limit`). The client requests the rest with a cursor.
-const MAX_PARTITIONS_AN_ANSWER: usize = 2_000;
+const MAX_PARTITIONS_PER_RESPONSE: usize = 2_000;
 
 /// Handles DescribeCluster.
 pub(crate) async fn describe_cluster(
@@ -63,20 +63,20 @@ pub(crate) async fn describe_cluster(
     };
     // This broker is listed even if it is fenced. Report that only to clients that asked for fenced
     // brokers: the field does not exist before version 2.
-    let tells_fenced = request.include_fenced_brokers;
+    let includes_fenced = request.include_fenced_brokers;
     let brokers = brokers.into_iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.id,
         host: broker.host,
         port: broker.port,
         rack: broker.rack,
-        is_fenced: broker.is_fenced && tells_fenced,
+        is_fenced: broker.is_fenced && includes_fenced,
     });
     DescribeClusterResponse {
         endpoint_type: ENDPOINT_BROKERS,
         cluster_id: cluster_id(shard),
         controller_id: controller_id(shard),
         brokers: brokers.collect(),
-        cluster_authorized_operations: operations::told(
+        cluster_authorized_operations: operations::authorized_operations(
             &context.caller(),
             Resource::CLUSTER,
             request.include_cluster_authorized_operations,
@@ -103,7 +103,7 @@ pub(crate) async fn describe_topic_partitions(
         shard,
         caller: &caller,
         without_listener: WithoutListener::of(shard, context),
-        room: limit.clamp(1, MAX_PARTITIONS_AN_ANSWER),
+        room: limit.clamp(1, MAX_PARTITIONS_PER_RESPONSE),
         topics: Vec::new(),
         next: None,
     };

@@ -26,7 +26,7 @@ use millrace_runtime::collections::HashSet;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 
-use super::told;
+use super::code_and_message;
 use crate::cluster::node_id;
 use crate::context::RequestContext;
 use crate::distinct::distinct;
@@ -180,7 +180,7 @@ pub(crate) async fn describe_configs(
             Ok(configs) => (configs, Ok(())),
             Err(refusal) => (Vec::new(), Err(refusal)),
         };
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         DescribeConfigsResult {
             error_code,
             error_message,
@@ -312,8 +312,7 @@ fn broker_configs(
         let value = chain.first().map(|layer| layer.value.clone());
         let setting = match catalogue::broker(&name) {
             Some(setting) => Described {
-                read_only: setting.row.change == Change::ReadOnly
-                    || setting.row.heeded_as.is_some(),
+                read_only: setting.row.change == Change::ReadOnly || setting.row.alias_of.is_some(),
                 ..Described::of(setting, wants)
             },
             None => Described {

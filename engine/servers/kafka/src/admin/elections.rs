@@ -13,7 +13,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, ElectionKind, Partition};
 use millrace_shard::shard::Shard;
 
-use super::told;
+use super::code_and_message;
 use crate::context::RequestContext;
 
 /// The election types of the request.
@@ -70,7 +70,7 @@ pub(crate) async fn elect_leaders(
         if names_all && is_needless {
             continue;
         }
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         let result = ElectionPartitionResult {
             partition_id: partition,
             error_code,

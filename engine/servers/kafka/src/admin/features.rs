@@ -20,7 +20,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, QUEUES, TRANSACTIONS};
 use millrace_shard::shard::Shard;
 
-use super::told;
+use super::code_and_message;
 use crate::context::RequestContext;
 
 /// The name under which Kafka's tools see the feature level.
@@ -147,10 +147,10 @@ pub(crate) async fn update_features(
     let failed = results.iter().find_map(|result| result.as_ref().err());
     // Later versions have only the top-level error field.
     let top = failed.filter(|_| context.version >= FIRST_WITHOUT_RESULTS);
-    let (error_code, error_message) = told(top.cloned().map_or(Ok(()), Err));
+    let (error_code, error_message) = code_and_message(top.cloned().map_or(Ok(()), Err));
     let results = request.feature_updates.into_iter().zip(results);
     let results = results.map(|(update, result)| {
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         UpdatableFeatureResult {
             feature: update.feature,
             error_code,
@@ -255,7 +255,7 @@ mod tests {
 
     fn cluster() -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::Found {
+        let found = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: 2,
         };
@@ -278,19 +278,19 @@ mod tests {
         assert_eq!(wanted(FEATURE, 3), Ok(3));
         assert_eq!(wanted(FEATURE, 1), Err(ErrorCode::FeatureUpdateFailed));
         assert_eq!(wanted(FEATURE, 0), Err(ErrorCode::InvalidUpdateVersion));
-        let kafkas = wanted("kraft.version", 1);
-        assert_eq!(kafkas, Err(ErrorCode::InvalidUpdateVersion));
+        let kraft_version = wanted("kraft.version", 1);
+        assert_eq!(kraft_version, Err(ErrorCode::InvalidUpdateVersion));
     }
 
     #[test]
     fn the_metadata_version_is_reported_and_fixed() {
-        let told = with_features(&cluster(), 4, ApiVersionsResponse::default());
-        let finalized = &told.finalized_features[2];
+        let response = with_features(&cluster(), 4, ApiVersionsResponse::default());
+        let finalized = &response.finalized_features[2];
         assert_eq!(
             (&*finalized.name, finalized.max_version_level),
             ("metadata.version", 25)
         );
-        assert_eq!(told.supported_features[2].name, "metadata.version");
+        assert_eq!(response.supported_features[2].name, "metadata.version");
         let update = |max_version_level| {
             let update = FeatureUpdateKey {
                 feature: METADATA_VERSION.to_owned(),
@@ -306,21 +306,21 @@ mod tests {
     #[test]
     fn older_clients_see_no_minimum_level_of_zero() {
         for (api_version, least) in [(3, 1), (4, 0)] {
-            let told = with_features(&cluster(), api_version, ApiVersionsResponse::default());
-            let levels = told.supported_features.iter().map(|it| it.min_version);
+            let response = with_features(&cluster(), api_version, ApiVersionsResponse::default());
+            let levels = response.supported_features.iter().map(|it| it.min_version);
             assert_eq!(levels.min(), Some(least));
         }
     }
 
     #[test]
     fn nothing_is_finalized_before_the_cluster_is_founded() {
-        let told = with_features(&Cluster::default(), 4, ApiVersionsResponse::default());
-        assert_eq!(told.finalized_features_epoch, -1);
-        assert!(told.finalized_features.is_empty());
-        let told = with_features(&cluster(), 4, ApiVersionsResponse::default());
-        assert_eq!(told.finalized_features_epoch, 3);
-        assert_eq!(told.finalized_features[0].max_version_level, 2);
-        assert_eq!(told.finalized_features[1].name, TRANSACTION_VERSION);
-        assert_eq!(told.finalized_features[1].max_version_level, 2);
+        let response = with_features(&Cluster::default(), 4, ApiVersionsResponse::default());
+        assert_eq!(response.finalized_features_epoch, -1);
+        assert!(response.finalized_features.is_empty());
+        let response = with_features(&cluster(), 4, ApiVersionsResponse::default());
+        assert_eq!(response.finalized_features_epoch, 3);
+        assert_eq!(response.finalized_features[0].max_version_level, 2);
+        assert_eq!(response.finalized_features[1].name, TRANSACTION_VERSION);
+        assert_eq!(response.finalized_features[1].max_version_level, 2);
     }
 }

@@ -134,12 +134,12 @@ async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsBy
             }
         }
         Some(topics) => {
-            for asked in topics {
+            for requested in topics {
                 pace.step().await;
-                let Some(topic) = cluster.topic_named(&asked.topic) else {
+                let Some(topic) = cluster.topic_named(&requested.topic) else {
                     continue;
                 };
-                let named = asked.partitions.iter();
+                let named = requested.partitions.iter();
                 let named = named.filter_map(|index| u32::try_from(*index).ok());
                 pace.for_each(named, |partition| add(topic, partition))
                     .await;

@@ -48,7 +48,7 @@ pub(super) use users::{alter_users, deny_alter_users, describe_users};
 pub(super) use voters::{add_voter, remove_voter};
 
 /// Converts a result to an error code and message.
-fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {
+fn code_and_message(result: Result<(), Refusal>) -> (i16, Option<String>) {
     match result {
         Ok(()) => (ErrorCode::None as i16, None),
         Err(refusal) => (refusal.code as i16, Some(refusal.message)),

@@ -13,7 +13,7 @@ use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
 use super::batches::{in_batches, topics_per_batch};
-use super::{assignments, doubles, told};
+use super::{assignments, code_and_message, doubles};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -35,7 +35,7 @@ pub(crate) async fn create_partitions(
             )),
             false => grow(shard, context, topic, request.validate_only).await,
         };
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         CreatePartitionsTopicResult {
             name: topic.name.clone(),
             error_code,

@@ -15,7 +15,7 @@ use millrace_replication::quorum::{MemberReport, QuorumReport};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
-use super::told;
+use super::code_and_message;
 use crate::cluster::{address_of, signed_id};
 use crate::context::RequestContext;
 
@@ -35,7 +35,7 @@ pub(crate) async fn describe_quorum(
     let report = match cluster::quorum(shard, &context.caller()).await {
         Ok(report) => report,
         Err(refusal) => {
-            let (error_code, error_message) = told(Err(retriable(refusal)));
+            let (error_code, error_message) = code_and_message(Err(retriable(refusal)));
             return DescribeQuorumResponse {
                 error_code,
                 error_message,
@@ -116,15 +116,17 @@ pub(super) fn retriable(refusal: Refusal) -> Refusal {
 
 fn state(member: &MemberReport, now: i64) -> QuorumReplicaState {
     let silent = i64::try_from(member.silent_ms).unwrap_or(i64::MAX);
-    let heard = now.checked_sub(silent).filter(|heard| *heard > 0);
-    let heard = heard.unwrap_or(-1);
+    let last_contact = now
+        .checked_sub(silent)
+        .filter(|last_contact| *last_contact > 0);
+    let last_contact = last_contact.unwrap_or(-1);
     QuorumReplicaState {
         replica_id: signed_id(Some(member.id)),
         log_end_offset: signed(member.matched),
-        last_fetch_timestamp: heard,
+        last_fetch_timestamp: last_contact,
         // The time at which a lagging member was last caught up is not recorded.
         last_caught_up_timestamp: match member.is_caught_up {
-            true => heard,
+            true => last_contact,
             false => -1,
         },
         ..QuorumReplicaState::default()
@@ -181,7 +183,7 @@ pub(crate) async fn unregister_broker(
             format!("no broker has the id {}", request.broker_id),
         )),
     };
-    let (error_code, error_message) = told(unregistered);
+    let (error_code, error_message) = code_and_message(unregistered);
     UnregisterBrokerResponse {
         error_code,
         error_message,
@@ -202,19 +204,28 @@ mod tests {
             is_caught_up,
             silent_ms,
         };
-        let told = state(&member(30, true), 1_000);
+        let replica_state = state(&member(30, true), 1_000);
         assert_eq!(
-            (told.last_fetch_timestamp, told.last_caught_up_timestamp),
+            (
+                replica_state.last_fetch_timestamp,
+                replica_state.last_caught_up_timestamp
+            ),
             (970, 970)
         );
-        let told = state(&member(30, false), 1_000);
+        let replica_state = state(&member(30, false), 1_000);
         assert_eq!(
-            (told.last_fetch_timestamp, told.last_caught_up_timestamp),
+            (
+                replica_state.last_fetch_timestamp,
+                replica_state.last_caught_up_timestamp
+            ),
             (970, -1)
         );
-        let told = state(&member(u64::MAX, false), 1_000);
+        let replica_state = state(&member(u64::MAX, false), 1_000);
         assert_eq!(
-            (told.last_fetch_timestamp, told.last_caught_up_timestamp),
+            (
+                replica_state.last_fetch_timestamp,
+                replica_state.last_caught_up_timestamp
+            ),
             (-1, -1)
         );
     }

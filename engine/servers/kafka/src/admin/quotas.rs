@@ -8,10 +8,10 @@ use millrace_kafka::{
 };
 use millrace_operations::operations::{Intent, quotas};
 use millrace_replication::Refusal;
-use millrace_security::quota::{QuotaFilter, altered_quotas, told_entity};
+use millrace_security::quota::{QuotaFilter, altered_quotas, entity_to_wire};
 use millrace_shard::shard::Shard;
 
-use super::told;
+use super::code_and_message;
 use crate::context::RequestContext;
 
 /// Handles DescribeClientQuotas.
@@ -39,7 +39,7 @@ pub(crate) async fn describe_client_quotas(
             value: value.amount.get(),
         });
         QuotaEntry {
-            entity: told_entity(&entity),
+            entity: entity_to_wire(&entity),
             values: values.collect(),
         }
     });
@@ -65,7 +65,7 @@ pub(crate) async fn alter_client_quotas(
             }
             Err(refusal) => Err(refusal),
         };
-        let (error_code, error_message) = told(altered);
+        let (error_code, error_message) = code_and_message(altered);
         entries.push(AlterQuotaResult {
             error_code,
             error_message,

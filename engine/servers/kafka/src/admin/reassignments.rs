@@ -17,7 +17,7 @@ use millrace_replication::cluster::{ClusterTopic, Partition};
 use millrace_shard::join::all;
 use millrace_shard::shard::Shard;
 
-use super::{assignments, told};
+use super::{assignments, code_and_message};
 use crate::cluster::signed_ids;
 use crate::context::RequestContext;
 
@@ -58,7 +58,7 @@ pub(crate) async fn alter_partition_reassignments(
     let mut results = results.into_iter();
     let mut response = |partition: ReassignablePartition| {
         let (error_code, error_message) =
-            told(results.next().expect("there is one result per partition"));
+            code_and_message(results.next().expect("there is one result per partition"));
         ReassignablePartitionResponse {
             partition_index: partition.partition_index,
             error_code,
@@ -129,10 +129,10 @@ pub(crate) async fn list_partition_reassignments(
                 pace.steps(topic.partitions.len()).await;
             }
         }
-        Some(asked) => {
-            for asked in asked {
-                let topic = cluster.topic_named(&asked.name);
-                let which: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
+        Some(requested) => {
+            for requested in requested {
+                let topic = cluster.topic_named(&requested.name);
+                let which: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
                 topics.extend(topic.and_then(|topic| ongoing(topic, Some(&which))));
                 pace.steps(topic.map_or(1, |it| it.partitions.len())).await;
             }

@@ -21,7 +21,7 @@ use millrace_security::rules::Resource;
 
 use super::batches::{in_batches, topics_per_batch};
 use super::configs::topic_entries;
-use super::{assignments, doubles, told};
+use super::{assignments, code_and_message, doubles};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -104,7 +104,7 @@ async fn create(
     context.admit_change(intent, CREATE_KNOWS_QUOTA)?;
     let created = topics::create(shard, &caller, wanted, intent).await?;
     context.has_changed(intent, CREATE_KNOWS_QUOTA, created.partitions);
-    let tells_settings = caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name));
+    let includes_settings = caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name));
     let is_override = |name: &str| is_override.contains(name);
     let configs = layers.map(|layers| topic_entries(layers, &created.settings, is_override));
     let configs = configs
@@ -127,11 +127,11 @@ async fn create(
         },
         num_partitions: i32::try_from(created.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(created.replication).unwrap_or(i16::MAX),
-        topic_config_error_code: match tells_settings {
+        topic_config_error_code: match includes_settings {
             true => ErrorCode::None as i16,
             false => ErrorCode::TopicAuthorizationFailed as i16,
         },
-        configs: tells_settings.then(|| configs.collect()),
+        configs: includes_settings.then(|| configs.collect()),
         ..CreatableTopicResult::default()
     })
 }
@@ -216,10 +216,10 @@ pub(crate) async fn delete_topics(
         });
     let wanted: Vec<DeleteTopicState> = named.chain(request.topics).collect();
     // A topic given once by name and once by id is also a duplicate.
-    let said = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    let key_of = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     let meant = |topic: &DeleteTopicState| {
-        let known = asked(topic).and_then(|asked| names::find(shard, asked));
-        known.map(|known| known.id).map_err(|_| said(topic))
+        let known = topic_ref(topic).and_then(|requested| names::find(shard, requested));
+        known.map(|known| known.id).map_err(|_| key_of(topic))
     };
     let doubles = doubles(wanted.iter().map(meant));
     let result = async |topic: DeleteTopicState, partitions: u32| {
@@ -228,8 +228,8 @@ pub(crate) async fn delete_topics(
                 ErrorCode::InvalidRequest,
                 "the topic is in the request twice",
             )),
-            false => match asked(&topic) {
-                Ok(asked) => delete(shard, context, asked, partitions).await,
+            false => match topic_ref(&topic) {
+                Ok(requested) => delete(shard, context, requested, partitions).await,
                 Err(refusal) => Err(refusal),
             },
         };
@@ -237,7 +237,7 @@ pub(crate) async fn delete_topics(
             Ok((name, id)) => (Some(name.clone()), *id),
             Err(_) => (topic.name, topic.topic_id),
         };
-        let (error_code, error_message) = told(result.map(drop));
+        let (error_code, error_message) = code_and_message(result.map(drop));
         DeletableTopicResult {
             name,
             topic_id,
@@ -245,8 +245,8 @@ pub(crate) async fn delete_topics(
             error_message,
         }
     };
-    let changes = distinct(wanted, said).map(|topic| {
-        let known = asked(&topic).and_then(|asked| names::find(shard, asked));
+    let changes = distinct(wanted, key_of).map(|topic| {
+        let known = topic_ref(&topic).and_then(|requested| names::find(shard, requested));
         let partitions = known.map_or(1, |known| known.partitions);
         (partitions, result(topic, partitions))
     });
@@ -260,17 +260,17 @@ pub(crate) async fn delete_topics(
 async fn delete(
     shard: &Shard,
     context: &RequestContext,
-    asked: TopicRef<'_>,
+    topic_ref: TopicRef<'_>,
     partitions: u32,
 ) -> Result<(String, TopicId), Refusal> {
     context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
-    let deleted = topics::delete(shard, &context.caller(), asked).await?;
+    let deleted = topics::delete(shard, &context.caller(), topic_ref).await?;
     context.has_changed(Intent::Make, DELETE_KNOWS_QUOTA, partitions);
     Ok(deleted)
 }
 
 /// Returns the topic's name or id. Exactly one must be given.
-fn asked(topic: &DeleteTopicState) -> Result<TopicRef<'_>, Refusal> {
+fn topic_ref(topic: &DeleteTopicState) -> Result<TopicRef<'_>, Refusal> {
     let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     match &topic.name {
         Some(_) if topic.topic_id != TopicId::default() => {

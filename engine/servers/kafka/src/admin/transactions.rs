@@ -72,9 +72,9 @@ pub(crate) async fn describe_transactions(
         let describe = Request::Describe {
             transactional_id: transactional_id.clone(),
         };
-        let described = transactions::ask_here(shard, &context.caller(), describe).await;
+        let described = transactions::call_local(shard, &context.caller(), describe).await;
         transaction_states.push(match described {
-            Response::Described(described) => told(described),
+            Response::Described(described) => to_response(described),
             other => DescribedTransaction {
                 error_code: match other {
                     // Returned by a broker that has never had a transaction.
@@ -95,7 +95,7 @@ pub(crate) async fn describe_transactions(
     }
 }
 
-fn told(described: Described) -> DescribedTransaction {
+fn to_response(described: Described) -> DescribedTransaction {
     DescribedTransaction {
         error_code: ErrorCode::None as i16,
         transaction_state: described.state.name().to_owned(),

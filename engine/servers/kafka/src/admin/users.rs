@@ -11,10 +11,10 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_operations::operations::users::{self, Login};
 use millrace_replication::Refusal;
-use millrace_security::credentials::judge;
+use millrace_security::credentials::validate;
 use millrace_shard::shard::Shard;
 
-use super::{doubles, told};
+use super::{code_and_message, doubles};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -59,7 +59,7 @@ pub(crate) async fn describe_users(
             user,
             error_code: code as i16,
             error_message: why.map(str::to_owned),
-            credential_infos: logins.map(told_login).collect(),
+            credential_infos: logins.map(credential_to_wire).collect(),
         }
     });
     DescribeUserScramCredentialsResponse {
@@ -69,7 +69,7 @@ pub(crate) async fn describe_users(
     }
 }
 
-fn told_login(login: Login) -> ScramCredentialInfo {
+fn credential_to_wire(login: Login) -> ScramCredentialInfo {
     ScramCredentialInfo {
         mechanism: login.mechanism.number(),
         iterations: i32::try_from(login.iterations).unwrap_or(i32::MAX),
@@ -83,12 +83,12 @@ pub(crate) async fn alter_users(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut results = Vec::new();
-    for (user, changes) in judge(&request) {
+    for (user, changes) in validate(&request) {
         let altered = match changes {
             Ok(changes) => users::alter(shard, &context.caller(), &user, changes).await,
             Err(refusal) => Err(refusal),
         };
-        let (error_code, error_message) = told(altered);
+        let (error_code, error_message) = code_and_message(altered);
         results.push(AlterUserScramCredentialsResult {
             user,
             error_code,

@@ -15,8 +15,8 @@ use millrace_replication::cluster::VoterChange;
 use millrace_replication::quorum::QuorumReport;
 use millrace_shard::shard::Shard;
 
+use super::code_and_message;
 use super::quorum::{nodes, retriable};
-use super::told;
 use crate::cluster::cluster_id;
 use crate::context::RequestContext;
 
@@ -52,7 +52,7 @@ pub(crate) async fn add_voter(
         }
         cluster::change_voters(shard, &context.caller(), VoterChange::Add(broker)).await
     };
-    let (error_code, error_message) = told(added.await.map_err(retriable));
+    let (error_code, error_message) = code_and_message(added.await.map_err(retriable));
     AddRaftVoterResponse {
         error_code,
         error_message,
@@ -79,7 +79,7 @@ pub(crate) async fn remove_voter(
         }
         cluster::change_voters(shard, &context.caller(), VoterChange::Remove(broker)).await
     };
-    let (error_code, error_message) = told(removed.await.map_err(retriable));
+    let (error_code, error_message) = code_and_message(removed.await.map_err(retriable));
     RemoveRaftVoterResponse {
         error_code,
         error_message,

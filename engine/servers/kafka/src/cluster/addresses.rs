@@ -157,10 +157,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_told_the_address_that_it_has_reached() {
-        let told = |local: &str| reached_host(local.parse().unwrap());
-        assert_eq!(told("10.0.0.1:9092"), "10.0.0.1");
-        assert_eq!(told("[::ffff:10.0.0.1]:1"), "10.0.0.1");
-        assert_eq!(told("[::1]:9092"), "::1");
+    fn a_client_receives_the_address_that_it_connected_to() {
+        let host_for = |local: &str| reached_host(local.parse().unwrap());
+        assert_eq!(host_for("10.0.0.1:9092"), "10.0.0.1");
+        assert_eq!(host_for("[::ffff:10.0.0.1]:1"), "10.0.0.1");
+        assert_eq!(host_for("[::1]:9092"), "::1");
     }
 }

@@ -7,7 +7,7 @@ use millrace_kafka::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use millrace_model::{ErrorCode, LogId, TopicId, is_internal_topic};
-use millrace_operations::operations::names::{KAFKAS_METADATA, is_legal};
+use millrace_operations::operations::names::{KAFKA_METADATA, is_legal};
 use millrace_operations::operations::topics::{self, NewTopic};
 use millrace_operations::operations::{Caller, Intent};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation, Partition};
@@ -39,16 +39,16 @@ pub(crate) async fn metadata(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    shard.doubts_resolved().await;
+    shard.suspicions_resolved().await;
     let caller = context.caller();
-    let tells_operations = request.include_topic_authorized_operations;
-    let asks_for_all = match &request.topics {
+    let includes_operations = request.include_topic_authorized_operations;
+    let requests_all = match &request.topics {
         None => true,
         // Version 0 has no null: an empty list means all topics.
         Some(topics) => topics.is_empty() && context.version == 0,
     };
     let _turn;
-    let topics = if asks_for_all {
+    let topics = if requests_all {
         _turn = shard
             .service::<KafkaShard>()
             .listings()
@@ -57,15 +57,19 @@ pub(crate) async fn metadata(
         all(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;
-        let asked = request.topics.unwrap_or_default();
-        named(shard, context, asked, may_create).await
+        let requested = request.topics.unwrap_or_default();
+        named(shard, context, requested, may_create).await
     };
     let without_listener = WithoutListener::of(shard, context);
     let for_caller = |mut topic: MetadataResponseTopic| {
         hide_brokers(&without_listener, context.version, &mut topic);
         let name = Resource::topic(topic.name.as_deref().unwrap_or_default());
         MetadataResponseTopic {
-            topic_authorized_operations: operations::told(&caller, name, tells_operations),
+            topic_authorized_operations: operations::authorized_operations(
+                &caller,
+                name,
+                includes_operations,
+            ),
             ..topic
         }
     };
@@ -82,7 +86,7 @@ pub(crate) async fn metadata(
         cluster_id: Some(cluster_id(shard)),
         controller_id: controller_id(shard),
         topics,
-        cluster_authorized_operations: operations::told(
+        cluster_authorized_operations: operations::authorized_operations(
             &caller,
             Resource::CLUSTER,
             request.include_cluster_authorized_operations,
@@ -122,12 +126,12 @@ async fn all(shard: &Shard, caller: &Caller<'_>) -> Vec<MetadataResponseTopic> {
 async fn named(
     shard: &Rc<Shard>,
     context: &RequestContext,
-    asked: Vec<MetadataRequestTopic>,
+    requested: Vec<MetadataRequestTopic>,
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
     let mut left_to_create = if may_create { MAX_CREATED } else { 0 };
-    let (mut topics, mut pace) = (Vec::with_capacity(asked.len()), shard.pace());
-    for topic in distinct(asked, |topic| (topic.name.clone(), topic.topic_id)) {
+    let (mut topics, mut pace) = (Vec::with_capacity(requested.len()), shard.pace());
+    for topic in distinct(requested, |topic| (topic.name.clone(), topic.topic_id)) {
         let topic = match topic.name {
             Some(name) if topic.topic_id == TopicId::default() => {
                 by_name(shard, context, name, may_create, &mut left_to_create).await
@@ -175,7 +179,7 @@ async fn by_name(
     if !is_legal(&name) {
         return refused(name, ErrorCode::InvalidTopicException);
     }
-    if !may_create || is_internal_topic(&name) || name == KAFKAS_METADATA {
+    if !may_create || is_internal_topic(&name) || name == KAFKA_METADATA {
         return refused(name, ErrorCode::UnknownTopicOrPartition);
     }
     let Some(left) = left_to_create.checked_sub(1) else {

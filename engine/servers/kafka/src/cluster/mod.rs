@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_clients_software_is_held_to_kafkas_rule() {
+    fn client_software_names_follow_the_kafka_rule() {
         for name in ["librdkafka", "apache-kafka-java", "3.9.0", "a", "2.0.2-RC1"] {
             assert!(is_software(name), "{name}");
         }

@@ -10,7 +10,7 @@ use std::time::Instant;
 use millrace_kafka::Request;
 use millrace_latency::ConnectionEntry;
 use millrace_model::Timestamp;
-use millrace_net::{Stint, TcpConnection};
+use millrace_net::{TcpConnection, TimeSlice};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Connected;
@@ -24,7 +24,7 @@ const MAX_NAME_CHARS: usize = 256;
 /// The statistics and client identity of one connection.
 pub(super) struct ConnectionStats {
     since: Timestamp,
-    begun: Instant,
+    started_at: Instant,
     /// When the last request was fully received.
     last: Instant,
     requests: u64,
@@ -41,7 +41,7 @@ impl Default for ConnectionStats {
         let now = millrace_runtime::now();
         Self {
             since: clock::timestamp(),
-            begun: now,
+            started_at: now,
             last: now,
             requests: 0,
             client_id: None,
@@ -53,10 +53,15 @@ impl Default for ConnectionStats {
 }
 
 impl ConnectionStats {
-    /// Records a request that was fully received at `whole`.
-    pub(super) fn note(&mut self, client_id: Option<&str>, request: &Request, whole: Instant) {
+    /// Records a request that was fully received at `received_at`.
+    pub(super) fn note(
+        &mut self,
+        client_id: Option<&str>,
+        request: &Request,
+        received_at: Instant,
+    ) {
         self.requests += 1;
-        self.last = whole;
+        self.last = received_at;
         if self.client_id.is_none() {
             self.client_id = client_id.map(short);
         }
@@ -113,18 +118,18 @@ fn short(text: &str) -> String {
 
 /// Lists the Kafka connections of a shard.
 pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
-    let (mut told, mut stint) = (Vec::new(), Stint::default());
+    let (mut entries, mut time_slice) = (Vec::new(), TimeSlice::default());
     for connection in shard.service::<KafkaShard>().connections().all() {
         if let Some(connection) = connection.upgrade() {
-            told.push(connection.told());
+            entries.push(connection.describe());
         }
-        stint.go_on().await;
+        time_slice.go_on().await;
     }
-    told
+    entries
 }
 
 impl Connection {
-    fn told(&self) -> Connected {
+    fn describe(&self) -> Connected {
         let (handoff, now) = (self.handoff.borrow(), millrace_runtime::now());
         let account = &handoff.account;
         let (software, software_version) = account.software.as_deref().cloned().unzip();
@@ -145,7 +150,7 @@ impl Connection {
                 round_trip_us: path.round_trip.as_micros() as u64,
                 unsent_bytes: path.unsent_bytes,
                 since_ms: account.since.0,
-                age_seconds: seconds(account.begun),
+                age_seconds: seconds(account.started_at),
                 idle_seconds: seconds(account.last),
                 requests: account.requests,
                 answered: account.requests.saturating_sub(in_flight),
@@ -166,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_told_for_as_long_as_its_member_speaks_for_it() {
+    fn a_group_is_reported_while_its_member_is_active() {
         let mut account = ConnectionStats::default();
         let mut after = |request: Request| {
             account.note(Some("c"), &request, Instant::now());

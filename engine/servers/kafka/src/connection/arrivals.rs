@@ -90,7 +90,7 @@ mod tests {
     use futures_lite::future::{block_on, poll_once};
 
     #[test]
-    fn a_request_hears_of_those_behind_it_only() {
+    fn a_request_is_notified_only_of_later_requests() {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.note();
         let behind = arrivals.behind();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_behind_a_fetch_does_not_hurry_it() {
+    fn a_fetch_behind_a_fetch_does_not_end_its_wait() {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.note_fetch();
         let behind = arrivals.behind();

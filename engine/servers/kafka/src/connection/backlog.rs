@@ -72,10 +72,10 @@ mod tests {
     /// Returns the second in which a connection that is read at this rate is closed, if that happens
     /// within ten minutes. `queued` is the number of unread bytes, where it is known.
     fn closed_after(bytes_per_second: u64, queued: Option<u64>) -> Option<u64> {
-        let (mut backlog, begun) = (Backlog::default(), Instant::now());
+        let (mut backlog, started_at) = (Backlog::default(), Instant::now());
         (0..600).find(|second| {
             let (now, consumed) = (
-                begun + Duration::from_secs(*second),
+                started_at + Duration::from_secs(*second),
                 second * bytes_per_second,
             );
             if queued == Some(0) {

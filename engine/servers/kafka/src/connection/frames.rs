@@ -16,7 +16,7 @@ use std::time::Instant;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_lite::future::or;
 use millrace_kafka::ApiKey;
-use millrace_net::{Room, Stint, TcpConnection};
+use millrace_net::{Room, TcpConnection, TimeSlice};
 use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
@@ -40,17 +40,17 @@ const FIRST_PIECE: usize = 72 << 10;
 
 /// Maximum size of a request that has no records and is not stored as one. The largest known case
 /// is a sessionless Fetch for 200,000 partitions.
-const LONGEST_WITHOUT_RECORDS: usize = 16 << 20;
+const MAX_LEN_WITHOUT_RECORDS: usize = 16 << 20;
 
 /// Maximum size of a group member's request, which is not charged to any budget while it waits for
 /// other members. Kafka cannot store a group whose member metadata exceeds 1 MiB in total.
-const LONGEST_OF_A_MEMBER: usize = 2 << 20;
+const MAX_MEMBER_REQUEST_LEN: usize = 2 << 20;
 
 /// Address space reserved for a frame before it arrives. A longer frame grows in place.
 const RESERVED: usize = 1 << 20;
 
 /// Maximum request size before authentication. Only a token with many groups exceeds 4 KiB.
-const LONGEST_OF_A_STRANGER: usize = 64 << 10;
+const MAX_UNAUTHENTICATED_LEN: usize = 64 << 10;
 
 /// Size of the length prefix.
 const PREFIX_LEN: usize = 4;
@@ -62,7 +62,7 @@ pub(super) enum Sender {
     Known,
     /// A client that has yet to authenticate. Its frames must be short, and only received bytes
     /// take memory.
-    Stranger,
+    Unauthenticated,
 }
 
 /// The bytes of a complete request.
@@ -73,9 +73,9 @@ pub(super) struct Frame {
     /// When it reached the machine.
     pub(super) arrived_at: Instant,
     /// When its first bytes were seen.
-    pub(super) begun: Instant,
+    pub(super) started_at: Instant,
     /// When its last byte arrived.
-    pub(super) whole: Instant,
+    pub(super) received_at: Instant,
 }
 
 /// Memory of a frame, held until its request is answered.
@@ -133,7 +133,7 @@ pub(super) struct Frames<'a> {
     is_drained: bool,
     /// When the previous frame reached the machine.
     last_arrival: Option<Instant>,
-    stint: Stint,
+    time_slice: TimeSlice,
 }
 
 impl<'a> Frames<'a> {
@@ -152,7 +152,7 @@ impl<'a> Frames<'a> {
             pending,
             is_drained: false,
             last_arrival: None,
-            stint: Stint::default(),
+            time_slice: TimeSlice::default(),
         }
     }
 
@@ -185,7 +185,7 @@ impl<'a> Frames<'a> {
 
     /// Returns the next frame, or `None` at the end of the stream.
     pub(super) async fn next(&mut self, sender: Sender) -> Result<Option<Frame>, ReadEnd> {
-        self.stint.go_on().await;
+        self.time_slice.go_on().await;
         while self.pending.len() < PREFIX_LEN {
             match self.pending.is_empty() {
                 // Free the buffer: an idle connection holds no memory.
@@ -207,26 +207,26 @@ impl<'a> Frames<'a> {
             self.is_drained = false;
             return Box::pin(self.next(sender)).await;
         }
-        let begun = millrace_runtime::now();
+        let started_at = millrace_runtime::now();
         let len = self.take_prefix(sender)?;
-        let arrived_at = self.arrival(len, begun);
+        let arrived_at = self.arrival(len, started_at);
         self.last_arrival = Some(arrived_at);
-        while sender == Sender::Stranger && self.pending.len() < len {
+        while sender == Sender::Unauthenticated && self.pending.len() < len {
             if self.read_pending().await? == 0 {
                 return Err(ReadEnd::CutShort);
             }
         }
         let (bytes, memory) = self.body(len).await?;
         self.watch.done();
-        self.socket.heard(len);
+        self.socket.note_read(len);
         let received = (PREFIX_LEN + len) as u64;
         self.shard.metrics().add(Counter::KafkaBytesIn, received);
         Ok(Some(Frame {
             bytes,
             memory,
             arrived_at,
-            begun,
-            whole: millrace_runtime::now(),
+            started_at,
+            received_at: millrace_runtime::now(),
         }))
     }
 
@@ -265,7 +265,7 @@ impl<'a> Frames<'a> {
         let limit = self.shard.config().socket_request_max_bytes.as_usize();
         let limit = match sender {
             Sender::Known => limit,
-            Sender::Stranger => limit.min(LONGEST_OF_A_STRANGER),
+            Sender::Unauthenticated => limit.min(MAX_UNAUTHENTICATED_LEN),
         };
         match usize::try_from(stated) {
             Ok(len) if len <= limit => Ok(len),
@@ -396,7 +396,7 @@ impl<'a> Frames<'a> {
             if let Some(read) = read {
                 self.is_drained = read < len + ahead;
                 self.watch.moved(read);
-                self.stint.go_on().await;
+                self.time_slice.go_on().await;
                 return Ok(read);
             }
             if body.is_none() && self.pending.is_empty() {
@@ -413,22 +413,22 @@ impl<'a> Frames<'a> {
                 self.watch.stalled().await;
                 Err(ReadEnd::Stalled)
             };
-            self.stint.awaiting(or(readable, stalled)).await?;
+            self.time_slice.awaiting(or(readable, stalled)).await?;
         }
     }
 }
 
 /// Rejects a frame that is too long for its API. The API key is in the first two bytes.
-fn check_length(begun: &[u8], len: usize) -> Result<(), ReadEnd> {
-    let [high, low, ..] = begun else {
+fn check_length(prefix: &[u8], len: usize) -> Result<(), ReadEnd> {
+    let [high, low, ..] = prefix else {
         return Ok(());
     };
     let api = i16::from_be_bytes([*high, *low]);
     let longest = match ApiKey::from_key(api) {
         // These carry records, or the assignments of a whole group.
         Some(ApiKey::Produce | ApiKey::SyncGroup) => len,
-        Some(api) if speaks_for_itself(api) => LONGEST_OF_A_MEMBER,
-        _ => LONGEST_WITHOUT_RECORDS,
+        Some(api) if speaks_for_itself(api) => MAX_MEMBER_REQUEST_LEN,
+        _ => MAX_LEN_WITHOUT_RECORDS,
     };
     match len <= longest {
         true => Ok(()),

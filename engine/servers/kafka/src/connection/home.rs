@@ -162,11 +162,11 @@ fn owners(
     id: TopicId,
     partitions: impl Iterator<Item = i32>,
 ) -> impl Iterator<Item = Option<ShardId>> {
-    let asked = match name.is_empty() {
+    let topic_ref = match name.is_empty() {
         true => TopicRef::Id(id),
         false => TopicRef::Name(name),
     };
-    let topic = names::find(shard, asked).ok();
+    let topic = names::find(shard, topic_ref).ok();
     partitions.map(move |index| {
         let log = topic.as_ref()?.partition(index).ok()?;
         Some(shard.owner(log))
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_owns_all_that_is_asked_for() {
+    fn an_owner_owns_all_requested_partitions() {
         assert_eq!(only_of(&[]), None);
         assert_eq!(only_of(&[Some(1)]), Some(1));
         assert_eq!(only_of(&[Some(1), Some(1)]), Some(1));

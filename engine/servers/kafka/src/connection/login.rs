@@ -72,9 +72,9 @@ pub(super) struct Login {
     /// The user name that the client claims during login.
     claimed: String,
     /// When the first bytes arrived from a client that must log in.
-    heard: Option<Instant>,
+    first_bytes_at: Option<Instant>,
     /// The origin of the session's monotonic clock.
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Default for Login {
@@ -83,8 +83,8 @@ impl Default for Login {
             session: None,
             tls: None,
             claimed: String::new(),
-            heard: None,
-            begun: millrace_runtime::now(),
+            first_bytes_at: None,
+            started_at: millrace_runtime::now(),
         }
     }
 }
@@ -114,9 +114,16 @@ impl Login {
         self.session.as_ref().is_some_and(Session::expects_unframed)
     }
 
-    /// Decides from a request's first bytes whether it is served. `asks` is whether authentication
-    /// is required; `begins` is whether the request is a SaslHandshake that may start a login.
-    fn admit(&mut self, frame: &[u8], at: Instant, asks: bool, begins: bool) -> Admission {
+    /// Decides from a request's first bytes whether it is served. `requires_login` is whether
+    /// authentication is required; `begins` is whether the request is a SaslHandshake that may
+    /// start a login.
+    fn admit(
+        &mut self,
+        frame: &[u8],
+        at: Instant,
+        requires_login: bool,
+        begins: bool,
+    ) -> Admission {
         if self.expects_unframed() {
             return Admission::Login;
         }
@@ -131,7 +138,7 @@ impl Login {
         if begins {
             self.session.take_if(is_known);
         }
-        if self.session.is_none() && !asks && !begins {
+        if self.session.is_none() && !requires_login && !begins {
             return Admission::Serve;
         }
         let now = self.now(at);
@@ -140,7 +147,7 @@ impl Login {
     }
 
     fn now(&self, at: Instant) -> Now {
-        let steady = at.saturating_duration_since(self.begun).as_millis();
+        let steady = at.saturating_duration_since(self.started_at).as_millis();
         Now {
             steady_ms: u64::try_from(steady).unwrap_or(u64::MAX),
             unix_ms: clock::timestamp().0,
@@ -154,36 +161,36 @@ impl Connection {
         &self,
         frames: &mut Frames<'_>,
     ) -> Result<Option<Frame>, ReadEnd> {
-        if !self.is_strangers() {
+        if !self.is_unauthenticated() {
             return frames.next(Sender::Known).await;
         }
-        let heard = self.handoff.borrow().login.heard;
-        let heard = match heard {
-            Some(heard) => heard,
+        let first_bytes_at = self.handoff.borrow().login.first_bytes_at;
+        let first_bytes_at = match first_bytes_at {
+            Some(first_bytes_at) => first_bytes_at,
             None => {
                 frames.first_bytes().await?;
                 let now = millrace_runtime::now();
-                self.handoff.borrow_mut().login.heard = Some(now);
+                self.handoff.borrow_mut().login.first_bytes_at = Some(now);
                 now
             }
         };
-        let left = LOGIN_TIME.saturating_sub(millrace_runtime::elapsed(heard));
+        let left = LOGIN_TIME.saturating_sub(millrace_runtime::elapsed(first_bytes_at));
         let late = async {
             sleep(left).await;
             Err(ReadEnd::NoLogin)
         };
-        or(frames.next(Sender::Stranger), late).await
+        or(frames.next(Sender::Unauthenticated), late).await
     }
 
     /// Returns whether the client must still authenticate.
-    pub(super) fn is_strangers(&self) -> bool {
+    pub(super) fn is_unauthenticated(&self) -> bool {
         self.requires_login() && self.handoff.borrow().login.user().is_none()
     }
 
     /// Returns whether the connection must be closed: its user or token has been removed, or logins have
     /// become mandatory while a Fetch of an anonymous client is waiting.
     pub(crate) fn is_revoked(&self, users: &Cluster) -> bool {
-        if self.fetches.get() > 0 && self.is_strangers() {
+        if self.fetches.get() > 0 && self.is_unauthenticated() {
             return true;
         }
         let listener = self.listener();
@@ -196,22 +203,22 @@ impl Connection {
         session.is_some_and(|session| session.is_revoked(users, is_jaas_user))
     }
 
-    /// Decides whether a request received at `whole` is served. Call this before decoding it.
-    pub(super) fn admit(&self, frame: &[u8], whole: Instant) -> Admission {
+    /// Decides whether a request received at `received_at` is served. Call this before decoding it.
+    pub(super) fn admit(&self, frame: &[u8], received_at: Instant) -> Admission {
         let begins_tls = self.handoff.borrow().login.tls.is_none() && self.socket.has_tls();
         if begins_tls && self.accept_tls().is_break() {
             return Admission::Close(WhyClosed::NoLogin);
         }
-        let asks = self.requires_login();
+        let requires_login = self.requires_login();
         let is_handshake = frame.starts_with(&ApiKey::SaslHandshake.key().to_be_bytes());
         let begins = is_handshake && self.takes_sasl();
         let login = &mut self.handoff.borrow_mut().login;
-        login.admit(frame, whole, asks, begins)
+        login.admit(frame, received_at, requires_login, begins)
     }
 
     fn requires_login(&self) -> bool {
         let access = self.shard.access();
-        access.asks_for_logins() && access.requires_login_on(&self.listener())
+        access.requires_logins() && access.requires_login_on(&self.listener())
     }
 
     /// Returns whether a SaslHandshake may start a login.
@@ -256,7 +263,7 @@ impl Connection {
                 // On the default port, the client can still log in by SASL.
                 match listener.protocol {
                     ListenerProtocol::Adaptive
-                        if !is_required || self.shard.access().asks_for_logins() =>
+                        if !is_required || self.shard.access().requires_logins() =>
                     {
                         ControlFlow::Continue(())
                     }
@@ -356,18 +363,18 @@ impl Connection {
     /// Waits for the keys of the configured issuer. Returns whether a token can be judged.
     async fn wait_for_keys(&self) -> bool {
         let logins = self.shard.service::<Logins>();
-        let can_judge = || logins.take_tokens() || !self.shard.access().setup().has_issuer;
-        if !can_judge() {
+        let can_verify = || logins.take_tokens() || !self.shard.access().setup().has_issuer;
+        if !can_verify() {
             or(logins.keys_changed(), sleep(KEYS_TIME)).await;
         }
-        can_judge()
+        can_verify()
     }
 
     async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateAnswer> {
         let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
         let mechanism = self.attempted();
-        let progress = logins.judge(&self.shard, Some(&*self.listener()), |by| {
+        let progress = logins.with_verifiers(&self.shard, Some(&*self.listener()), |by| {
             let login = &mut self.handoff.borrow_mut().login;
             let now = login.now(millrace_runtime::now());
             let session = login.session.get_or_insert_default();
@@ -383,7 +390,7 @@ impl Connection {
                 if let Some(id) = checked.proven_token() {
                     logins.await_token(&self.shard, id).await;
                 }
-                logins.judge(&self.shard, Some(&*self.listener()), |by| {
+                logins.with_verifiers(&self.shard, Some(&*self.listener()), |by| {
                     let login = &mut self.handoff.borrow_mut().login;
                     let now = login.now(millrace_runtime::now());
                     let session = login.session.get_or_insert_default();

@@ -372,14 +372,14 @@ impl Connection {
             bytes,
             memory,
             arrived_at,
-            begun,
-            whole,
+            started_at,
+            received_at,
         } = frame;
         if self.shard.condition().outdated.is_some() {
             // No error code makes a client ask another broker for metadata; a lost connection does.
             return ControlFlow::Break(StopReason::Close);
         }
-        match self.admit(&bytes, whole) {
+        match self.admit(&bytes, received_at) {
             Admission::Serve | Admission::IllegalState { closes: false } => {}
             admission => return self.log_in(admission, bytes).await,
         }
@@ -415,7 +415,7 @@ impl Connection {
         self.handoff
             .borrow_mut()
             .account
-            .note(client_id, &request, whole);
+            .note(client_id, &request, received_at);
         let is_fetch = returns_records(header.api);
         match header.api == ApiKey::Fetch {
             true => self.arrivals.note_fetch(),
@@ -464,8 +464,8 @@ impl Connection {
             local: self.socket.local(),
             version: header.version,
             arrived_at,
-            begun,
-            whole,
+            started_at,
+            received_at,
             is_patient,
             behind: self.arrivals.behind(),
             sampler: Rc::clone(&self.sampler),
@@ -497,7 +497,7 @@ impl Connection {
                 .await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &charged {
-                connection.tell_wait(api, charge, &mut reply);
+                connection.apply_throttle(api, charge, &mut reply);
             }
             let reply = large::encode(version, correlation_id, reply).await;
             let len = connection.finish_request(api, version, correlation_id, place, &reply);
@@ -525,7 +525,7 @@ impl Connection {
     }
 
     /// Sets the throttle time of a response and mutes the connection.
-    fn tell_wait(&self, api: ApiKey, charge: &Charge, reply: &mut Reply) {
+    fn apply_throttle(&self, api: ApiKey, charge: &Charge, reply: &mut Reply) {
         let wait = self.mute(api, charge);
         if let Reply::Response(response) = reply
             && !wait.is_zero()

@@ -156,7 +156,7 @@ impl Connection {
     fn finish_produce(&self, mut reply: Reply, to: &Recipient) {
         let api = ApiKey::Produce;
         if let Some(charge) = &to.context.charge {
-            self.tell_wait(api, charge, &mut reply);
+            self.apply_throttle(api, charge, &mut reply);
         }
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();

@@ -68,7 +68,7 @@ impl Connection {
         len: usize,
     ) -> Option<Rc<Charge>> {
         // An unauthenticated client is neither charged nor throttled.
-        if !self.shard.quotas().exist() || self.is_strangers() {
+        if !self.shard.quotas().exist() || self.is_unauthenticated() {
             return None;
         }
         let quotas = self.quotas_of(client_id.unwrap_or_default())?;
@@ -108,7 +108,7 @@ impl Connection {
     /// The connection is broken, or its client is about to time out: see [`Backlog`].
     pub(super) async fn unmuted(&self, frames: &mut Frames<'_>) -> Result<(), ReadEnd> {
         let throttle = &self.throttle;
-        if !self.shard.quotas().exist() || self.is_strangers() {
+        if !self.shard.quotas().exist() || self.is_unauthenticated() {
             throttle.end_waits();
             throttle.backlog.borrow_mut().clear();
             return Ok(());
@@ -176,7 +176,7 @@ impl Connection {
     }
 
     async fn pause(&self, time: Duration) {
-        let begun = millrace_runtime::now();
+        let started_at = millrace_runtime::now();
         let changed = async {
             self.shard.quotas().changed().await;
         };
@@ -184,7 +184,7 @@ impl Connection {
             sleep(time).await;
         };
         or(changed, over).await;
-        let muted = millrace_runtime::elapsed(begun).as_millis();
+        let muted = millrace_runtime::elapsed(started_at).as_millis();
         let muted = u64::try_from(muted).unwrap_or(u64::MAX);
         self.shard.metrics().add(Counter::KafkaMutedMillis, muted);
     }

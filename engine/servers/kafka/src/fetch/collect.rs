@@ -156,7 +156,7 @@ impl<'a> FetchState<'a> {
             view,
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
-            until: context.whole + Duration::from_millis(wait).min(MAX_WAIT),
+            until: context.received_at + Duration::from_millis(wait).min(MAX_WAIT),
         }
     }
 
@@ -245,7 +245,9 @@ impl<'a> FetchState<'a> {
     /// As in Kafka, `remote.fetch.max.wait.ms` replaces the client's limit, but it delays no records.
     fn deadline(&self) -> Instant {
         match self.loading > 0 && self.held == 0 {
-            true => self.context.whole + self.shard.tier_settings().fetch_max_wait.min(MAX_WAIT),
+            true => {
+                self.context.received_at + self.shard.tier_settings().fetch_max_wait.min(MAX_WAIT)
+            }
             false => self.until,
         }
     }
@@ -492,7 +494,7 @@ impl<'a> FetchState<'a> {
             _ => {
                 let caller = self.context.caller();
                 let topic =
-                    names::find_for(self.shard, &caller, Operation::Read, slot.topic.asked());
+                    names::find_for(self.shard, &caller, Operation::Read, slot.topic.topic_ref());
                 last.insert((slot.topic.clone(), topic.map_err(|it| it.code)?))
             }
         };

@@ -68,8 +68,8 @@ pub(super) async fn fetch(
 ) -> FetchResponse {
     let by_id = context.version >= FIRST_WITH_IDS;
     let sessions = shard.service::<KafkaShard>().fetch_sessions();
-    let mut asked = match sessions.open(shard.id(), &context.last_fetch, &request, by_id) {
-        Ok(asked) => asked,
+    let mut plan = match sessions.open(shard.id(), &context.last_fetch, &request, by_id) {
+        Ok(plan) => plan,
         Err(code) => {
             return FetchResponse {
                 error_code: code as i16,
@@ -81,10 +81,10 @@ pub(super) async fn fetch(
     request.topics = Vec::new();
     request.forgotten_topics_data = Vec::new();
     let response = match &context.charge {
-        Some(charge) if charge.withholds_records() => withheld(sessions, &asked),
-        _ => serve(shard, context, &request, &mut asked).await,
+        Some(charge) if charge.withholds_records() => withheld(sessions, &plan),
+        _ => serve(shard, context, &request, &mut plan).await,
     };
-    sessions.keep(&context.last_fetch, asked);
+    sessions.keep(&context.last_fetch, plan);
     response
 }
 
@@ -92,9 +92,9 @@ async fn serve(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: &FetchRequest,
-    asked: &mut FetchPlan,
+    plan: &mut FetchPlan,
 ) -> FetchResponse {
-    let (subscription, isolation) = (&mut asked.subscription, isolation(request.isolation_level));
+    let (subscription, isolation) = (&mut plan.subscription, isolation(request.isolation_level));
     let view = ConsumerView {
         reader: reader_id(context.peer.ip(), context.client_id.as_deref()),
         reads: match context.version >= FIRST_WITH_RACK {
@@ -107,14 +107,14 @@ async fn serve(
     let mut found = FetchState::new(shard, context, request, subscription, view)
         .run()
         .await;
-    if !asked.is_incremental {
+    if !plan.is_incremental {
         subscription.add_idle_results(&mut found);
         found.sort_unstable_by_key(|it| subscription.slot(it.at).order);
     }
     revoked::withhold(shard, context, subscription, &mut found);
     found.retain_mut(|one| {
         one.code = known_code(one.code, context.version);
-        subscription.report(one) || !asked.is_incremental
+        subscription.report(one) || !plan.is_incremental
     });
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let responses = by_topic(subscription, found, isolation, &mut leaders);
@@ -126,7 +126,7 @@ async fn serve(
         rack: broker.rack,
     });
     FetchResponse {
-        session_id: asked.session,
+        session_id: plan.session,
         responses,
         node_endpoints: endpoints.collect(),
         ..Default::default()
@@ -135,13 +135,13 @@ async fn serve(
 
 /// Returns the empty response for a client that is over its fetch quota (KIP-219). If the request
 /// was to create a session, the client creates it with its next request.
-fn withheld(sessions: &Sessions, asked: &FetchPlan) -> FetchResponse {
-    if !asked.is_incremental {
-        sessions.close(asked.session);
+fn withheld(sessions: &Sessions, plan: &FetchPlan) -> FetchResponse {
+    if !plan.is_incremental {
+        sessions.close(plan.session);
         return FetchResponse::default();
     }
     FetchResponse {
-        session_id: asked.session,
+        session_id: plan.session,
         ..FetchResponse::default()
     }
 }
@@ -176,7 +176,7 @@ fn location(shard: &Shard, context: &RequestContext, rack: &str) -> Option<Consu
 
 /// Groups consecutive partitions of the same topic into one response element.
 fn by_topic(
-    asked: &Subscription,
+    subscription: &Subscription,
     found: Vec<PartitionResult>,
     isolation: Isolation,
     leaders: &mut Leaders<'_>,
@@ -185,13 +185,13 @@ fn by_topic(
     let mut last: Option<&TopicKey> = None;
     let mut rest = found.into_iter();
     while let Some(found) = rest.next() {
-        let item = asked.slot(found.at);
+        let item = subscription.slot(found.at);
         if last != Some(&item.topic) {
             last = Some(&item.topic);
             let same = rest
                 .as_slice()
                 .iter()
-                .take_while(|it| asked.slot(it.at).topic == item.topic);
+                .take_while(|it| subscription.slot(it.at).topic == item.topic);
             let partitions = Vec::with_capacity(1 + same.count());
             topics.push(match &item.topic {
                 TopicKey::Name(name) => FetchableTopicResponse {
@@ -208,7 +208,7 @@ fn by_topic(
         }
         let topic = topics.last_mut().expect("an element was just pushed");
         let index = item.wanted.partition;
-        let leader = leaders.instead(found.code, item.topic.asked(), index);
+        let leader = leaders.instead(found.code, item.topic.topic_ref(), index);
         let leader = leader.map(|leader| FetchLeaderIdAndEpoch {
             leader_id: leader.id,
             leader_epoch: leader.epoch,
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_clients_are_told_of_a_failed_disk_in_words_that_they_know() {
+    fn old_clients_get_a_known_error_code_for_a_failed_disk() {
         let code = |version| known_code(ErrorCode::KafkaStorageError, version);
         assert_eq!(code(5), ErrorCode::NotLeaderOrFollower);
         assert_eq!(code(6), ErrorCode::KafkaStorageError);

@@ -13,7 +13,7 @@ use crate::context::RequestContext;
 pub(super) fn withhold(
     shard: &Shard,
     context: &RequestContext,
-    asked: &Subscription,
+    subscription: &Subscription,
     found: &mut [PartitionResult],
 ) {
     if shard.access().has_rules(context.rules.as_ref()) {
@@ -25,7 +25,7 @@ pub(super) fn withhold(
         ..context.caller()
     };
     for result in found {
-        let topic = asked.slot(result.at).topic.asked();
+        let topic = subscription.slot(result.at).topic.topic_ref();
         if let Err(refusal) = names::find_for(shard, &caller, Operation::Read, topic) {
             *result = PartitionResult::refused(result.at, refusal.code);
         }

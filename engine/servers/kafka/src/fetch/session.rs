@@ -296,10 +296,10 @@ mod tests {
         id
     }
 
-    fn order(asked: &mut FetchPlan) -> Vec<(i32, i64)> {
+    fn order(plan: &mut FetchPlan) -> Vec<(i32, i64)> {
         let mut due = Vec::new();
-        asked.subscription.take_due(&mut due);
-        let wanted = due.iter().map(|at| &asked.subscription.slot(*at).wanted);
+        plan.subscription.take_due(&mut due);
+        let wanted = due.iter().map(|at| &plan.subscription.slot(*at).wanted);
         wanted.map(|w| (w.partition, w.fetch_offset)).collect()
     }
 
@@ -313,9 +313,9 @@ mod tests {
         assert_ne!(id, 0);
         let mut second = open(&sessions, &request(id, 1, &[(0, 6)])).unwrap();
         assert_eq!(order(&mut second), [(1, 5), (2, 5), (0, 6)]);
-        let news = [found(1, 9, ""), found(2, 10, ""), found(0, 9, "y")];
+        let updates = [found(1, 9, ""), found(2, 10, ""), found(0, 9, "y")];
         assert_eq!(
-            news.map(|it| second.subscription.report(&it)),
+            updates.map(|it| second.subscription.report(&it)),
             [false, true, true]
         );
         keep(&sessions, second);

@@ -391,7 +391,7 @@ impl TopicKey {
         }
     }
 
-    pub(super) fn asked(&self) -> TopicRef<'_> {
+    pub(super) fn topic_ref(&self) -> TopicRef<'_> {
         match self {
             Self::Name(name) => TopicRef::Name(name),
             Self::Id(id) => TopicRef::Id(*id),

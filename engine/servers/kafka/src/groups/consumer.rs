@@ -12,7 +12,7 @@ use millrace_model::ErrorCode;
 use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
-use super::{ask_group, failure};
+use super::{call_group, failure};
 
 /// The first version in which members generate their own ids.
 const FIRST_WITH_OWN_IDS: i16 = 1;
@@ -49,8 +49,8 @@ pub(in super::super) async fn consumer_group_heartbeat(
         owned,
         rights: None,
     };
-    let asked = ask_group(shard, context, Request::ConsumerHeartbeat(heartbeat));
-    match asked.await {
+    let pending = call_group(shard, context, Request::ConsumerHeartbeat(heartbeat));
+    match pending.await {
         Response::ConsumerHeartbeat {
             member,
             member_epoch,

@@ -13,7 +13,7 @@ use millrace_model::TopicId;
 use millrace_shard::shard::Shard;
 
 use super::consumer::numbers;
-use super::{ask_group, failure, operations};
+use super::{call_group, failure, operations};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -34,7 +34,7 @@ macro_rules! handler {
             for group_id in distinct(request.group_ids, String::clone) {
                 let (group, only) = (group_id.clone(), Some($kind));
                 let mut entry = $entry::default();
-                match ask_group(shard, context, Request::Describe { group, only }).await {
+                match call_group(shard, context, Request::Describe { group, only }).await {
                     Response::Described(group) => {
                         entry.group_state = group.state.name().into();
                         entry.group_epoch = group.epoch;

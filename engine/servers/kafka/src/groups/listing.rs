@@ -14,7 +14,7 @@ use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;
-use super::{ask_group, failure, operations};
+use super::{call_group, failure, operations};
 
 /// Handles DescribeGroups. Groups that are not classic are reported as not found.
 pub(in super::super) async fn describe_groups(
@@ -29,12 +29,12 @@ pub(in super::super) async fn describe_groups(
             group: group.clone(),
             only: Some(GroupType::Classic),
         };
-        let mut entry = match ask_group(shard, context, describe).await {
+        let mut entry = match call_group(shard, context, describe).await {
             Response::Described(group) => described_group(group),
             other => undescribed(group, failure(other), context.version),
         };
-        let is_asked_for = request.include_authorized_operations;
-        entry.authorized_operations = operations(context, &entry.group_id, is_asked_for);
+        let is_requested = request.include_authorized_operations;
+        entry.authorized_operations = operations(context, &entry.group_id, is_requested);
         pace.steps(1 + entry.members.len()).await;
         described.push(entry);
     }
@@ -92,7 +92,7 @@ pub(in super::super) async fn list_groups(
     context: &RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    let listed = match ask_group(shard, context, Request::List).await {
+    let listed = match call_group(shard, context, Request::List).await {
         Response::Listed(listed) => listed,
         other => {
             return ListGroupsResponse {
@@ -149,7 +149,7 @@ pub(in super::super) async fn delete_groups(
         let delete = Request::Delete {
             group: group_id.clone(),
         };
-        let code = match ask_group(shard, context, delete).await {
+        let code = match call_group(shard, context, delete).await {
             Response::Done => ErrorCode::None,
             other => failure(other).code,
         };

@@ -16,7 +16,7 @@ use millrace_operations::operations::groups;
 use millrace_shard::shard::Shard;
 
 use super::super::context::RequestContext;
-use super::{ask_group, failure};
+use super::{call_group, failure};
 
 /// Handles JoinGroup. Responds when the generation is complete.
 pub(in super::super) async fn join_group(
@@ -44,8 +44,8 @@ pub(in super::super) async fn join_group(
         can_skip_assignment: version >= 9,
         reason: request.reason,
     };
-    let asked = ask_group(shard, context, Request::Join(join));
-    match asked.await {
+    let pending = call_group(shard, context, Request::Join(join));
+    match pending.await {
         Response::Joined(joined) => joined_response(joined, version),
         Response::MemberIdRequired { member } => {
             refused_join(ErrorCode::MemberIdRequired, member, version)
@@ -107,8 +107,8 @@ pub(in super::super) async fn sync_group(
             .map(|to| (to.member_id, to.assignment))
             .collect(),
     };
-    let asked = ask_group(shard, context, Request::Sync(sync));
-    match asked.await {
+    let pending = call_group(shard, context, Request::Sync(sync));
+    match pending.await {
         Response::Synced {
             protocol_type,
             protocol_name,
@@ -161,18 +161,18 @@ pub(in super::super) async fn heartbeat(
     };
     let (caller, request) = (context.caller(), Request::Heartbeat(heartbeat));
     let answer = match context.is_patient {
-        false => groups::ask(shard, &caller, request).await,
+        false => groups::call(shard, &caller, request).await,
         true => {
             let behind = &context.behind;
             let (came, ended) = (behind.clone().came(), behind.clone().ended());
-            let asked = groups::ask_until(shard, &caller, request, came);
+            let pending = groups::call_until(shard, &caller, request, came);
             // Withdraw the request if the client disconnects: it may not tolerate the wait, and the
             // coordinator needs to know.
             let hung_up = async {
                 ended.await;
                 Response::Done
             };
-            or(asked, hung_up).await
+            or(pending, hung_up).await
         }
     };
     let code = match answer {
@@ -212,8 +212,8 @@ pub(in super::super) async fn leave_group(
         group: request.group_id,
         members: members.clone(),
     };
-    let asked = ask_group(shard, context, Request::Leave(leave));
-    let (code, members) = match asked.await {
+    let pending = call_group(shard, context, Request::Leave(leave));
+    let (code, members) = match pending.await {
         Response::Left(codes) if is_single => (
             codes.first().copied().unwrap_or(ErrorCode::None),
             Vec::new(),

@@ -70,16 +70,16 @@ pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
 }
 
 /// Sends a request to the coordinator of its group.
-async fn ask_group(
+async fn call_group(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: groups::Request,
 ) -> Response {
-    millrace_operations::operations::groups::ask(shard, &context.caller(), request).await
+    millrace_operations::operations::groups::call(shard, &context.caller(), request).await
 }
 
-fn operations(context: &RequestContext, group: &str, asked_for: bool) -> i32 {
-    operations::told(&context.caller(), Resource::group(group), asked_for)
+fn operations(context: &RequestContext, group: &str, is_requested: bool) -> i32 {
+    operations::authorized_operations(&context.caller(), Resource::group(group), is_requested)
 }
 
 /// Extracts the failure from a response. Any other response type is a bug in the broker.

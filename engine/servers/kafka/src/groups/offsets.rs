@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{
-    AlterOffsets, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets, Request, Response,
-    SaidOffset,
+    AlterOffsets, ClientOffset, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets,
+    Request, Response,
 };
 use millrace_kafka::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -25,7 +25,7 @@ use millrace_shard::shard::pace::beside;
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;
 use super::super::guard::{self, Verdict};
-use super::{ask_group, exists, failure};
+use super::{call_group, exists, failure};
 
 /// Wire value for an unknown offset or epoch.
 const NONE: i32 = -1;
@@ -51,7 +51,7 @@ pub(in super::super) async fn offset_commit(
         for partition in topic.partitions {
             let partition_index = partition.partition_index;
             let committed = CommittedOffset {
-                offset: SaidOffset(partition.committed_offset),
+                offset: ClientOffset(partition.committed_offset),
                 leader_epoch: epoch(partition.committed_leader_epoch),
                 metadata: partition.committed_metadata.unwrap_or_default(),
             };
@@ -137,8 +137,8 @@ async fn commit_codes(
     commit: CommitOffset,
     count: usize,
 ) -> Vec<ErrorCode> {
-    let asked = ask_group(shard, context, Request::Commit(commit));
-    match asked.await {
+    let pending = call_group(shard, context, Request::Commit(commit));
+    match pending.await {
         Response::Committed(codes) => codes,
         other => match failure(other).code {
             // Clients of earlier versions do not know member epochs.
@@ -162,7 +162,7 @@ pub(in super::super) async fn offset_fetch(
             .topics
             .map(|topics| topics.into_iter().map(named).collect());
         let fetch = fetch(request.group_id, None, NONE, topics, require_stable);
-        let (fetched, version) = (ask(shard, context, fetch).await, context.version);
+        let (fetched, version) = (call(shard, context, fetch).await, context.version);
         let items = fetched.as_ref().map_or(0, Vec::len);
         return beside(items, move || single_response(fetched, version)).await;
     }
@@ -250,7 +250,7 @@ async fn fetch_group(
         partitions: offsets.into_iter().map(batched_partition).collect(),
         ..Default::default()
     };
-    match ask(shard, context, fetch).await {
+    match call(shard, context, fetch).await {
         Ok(offsets) => OffsetFetchResponseGroup {
             group_id,
             topics: beside(offsets.len(), move || by_topic(offsets, topic)).await,
@@ -269,12 +269,12 @@ type Topics = Vec<(String, Vec<u32>)>;
 /// The committed offsets, or the error together with the requested partitions.
 type Fetched = Result<Vec<DescribedOffset>, (ErrorCode, Topics)>;
 
-async fn ask(shard: &Rc<Shard>, context: &RequestContext, fetch: FetchOffsets) -> Fetched {
-    let asked_for = fetch.partitions.clone().unwrap_or_default();
-    let asked = ask_group(shard, context, Request::FetchOffsets(fetch));
-    match asked.await {
+async fn call(shard: &Rc<Shard>, context: &RequestContext, fetch: FetchOffsets) -> Fetched {
+    let requested = fetch.partitions.clone().unwrap_or_default();
+    let pending = call_group(shard, context, Request::FetchOffsets(fetch));
+    match pending.await {
         Response::Offsets(offsets) => Ok(offsets),
-        other => Err((failure(other).code, asked_for)),
+        other => Err((failure(other).code, requested)),
     }
 }
 
@@ -401,7 +401,7 @@ pub(in super::super) async fn offset_delete(
         group: request.group_id,
         partitions: partitions.clone(),
     };
-    let codes = match ask_group(shard, context, delete).await {
+    let codes = match call_group(shard, context, delete).await {
         Response::OffsetsDeleted(codes) => codes,
         other => {
             return OffsetDeleteResponse {

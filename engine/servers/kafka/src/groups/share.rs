@@ -11,7 +11,7 @@ use millrace_kafka::{
 use millrace_shard::shard::Shard;
 
 use super::consumer::numbers;
-use super::{ask_group, failure};
+use super::{call_group, failure};
 use crate::context::RequestContext;
 
 /// Handles ShareGroupHeartbeat.
@@ -27,7 +27,7 @@ pub(crate) async fn share_group_heartbeat(
         rack: request.rack_id,
         subscribed_topics: request.subscribed_topic_names,
     };
-    match ask_group(shard, context, Request::ShareHeartbeat(heartbeat)).await {
+    match call_group(shard, context, Request::ShareHeartbeat(heartbeat)).await {
         Response::ConsumerHeartbeat {
             member,
             member_epoch,

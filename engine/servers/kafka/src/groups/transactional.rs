@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace_groups::{CommitOffset, CommittedOffset, Response, SaidOffset, TransactionalCommit};
+use millrace_groups::{ClientOffset, CommitOffset, CommittedOffset, Response, TransactionalCommit};
 use millrace_kafka::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -39,7 +39,7 @@ pub(in super::super) async fn txn_offset_commit(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let committed = CommittedOffset {
-                offset: SaidOffset(partition.committed_offset),
+                offset: ClientOffset(partition.committed_offset),
                 leader_epoch: epoch(partition.committed_leader_epoch),
                 metadata: partition.committed_metadata.unwrap_or_default(),
             };

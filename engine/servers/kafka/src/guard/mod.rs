@@ -10,11 +10,11 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `whole` | authorization of requests that need a cluster permission |
+//! | `cluster_wide` | authorization of requests that need a cluster permission |
 //! | `items` | checks of the topics, groups and transactional ids in a request |
 
+mod cluster_wide;
 mod items;
-mod whole;
 
 use std::rc::Rc;
 
@@ -26,12 +26,12 @@ use super::connection::Memory;
 use super::context::RequestContext;
 use super::dispatch::{self, Reply};
 
+pub(super) use cluster_wide::authorize_cluster;
+#[cfg(test)]
+pub(super) use cluster_wide::cluster_permission;
 pub(super) use items::{
     TOPIC_DENIED, each, may_read_group, may_write_transaction, take, take_topics,
 };
-pub(super) use whole::authorize_cluster;
-#[cfg(test)]
-pub(super) use whole::cluster_permission;
 
 /// The result of authorizing a request. An error rejects the whole request, with a response or by
 /// closing the connection.

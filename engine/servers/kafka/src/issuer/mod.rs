@@ -41,7 +41,7 @@ impl Issuer {
 
 /// Requests a key refresh because a token refers to an unknown key.
 pub(super) fn miss_key(shard: &Rc<Shard>) {
-    let asking = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     let miss = async move |shard: Rc<Shard>| {
         shard
             .service::<KafkaShard>()
@@ -51,7 +51,7 @@ pub(super) fn miss_key(shard: &Rc<Shard>) {
     };
     shard.spawn(async move {
         // A shard that has ended needs no keys.
-        let _ = asking.on(ShardId(0), miss).await;
+        let _ = task_shard.on(ShardId(0), miss).await;
     });
 }
 
@@ -112,8 +112,9 @@ async fn apply(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: Option<&Loa
 
 /// Fetches an issuer's keys whenever a refresh is due.
 async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Option<LoadedKeys>) {
-    let begun = millrace_runtime::now();
-    let now = || u64::try_from(millrace_runtime::elapsed(begun).as_millis()).unwrap_or(u64::MAX);
+    let started_at = millrace_runtime::now();
+    let now =
+        || u64::try_from(millrace_runtime::elapsed(started_at).as_millis()).unwrap_or(u64::MAX);
     let url = document::describe(&settings.keys);
     let mut refresh = KeyRefresh::new(0, settings.intervals);
     // The last error that was logged, and when.

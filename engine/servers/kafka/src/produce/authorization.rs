@@ -22,11 +22,11 @@ pub(crate) fn authorize(
     let id = request.transactional_id.as_deref();
     let allowed = id.map_or(Ok(()), |id| guard::may_write_transaction(caller, id));
     let may_write = |topic: &TopicProduceData| {
-        let asked = match topic.topic_id == TopicId::default() {
+        let topic_ref = match topic.topic_id == TopicId::default() {
             true => TopicRef::Name(&topic.name),
             false => TopicRef::Id(topic.topic_id),
         };
-        let found = names::find_for(shard, caller, Operation::Write, asked);
+        let found = names::find_for(shard, caller, Operation::Write, topic_ref);
         // The handler reports unknown topics with their own error code.
         found.map_or_else(
             |it| it.code != ErrorCode::TopicAuthorizationFailed,

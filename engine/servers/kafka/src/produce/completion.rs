@@ -32,7 +32,7 @@ pub(crate) struct PendingProduce {
 /// A request that has all its results or has timed out.
 pub(crate) struct CompletedProduce {
     produce: PendingProduce,
-    fates: PerBatch<Option<AppendResult>>,
+    results: PerBatch<Option<AppendResult>>,
 }
 
 impl PendingProduce {
@@ -43,7 +43,7 @@ impl PendingProduce {
             forwarded.collect_into(&self.results);
         }
         CompletedProduce {
-            fates: self.results.take(),
+            results: self.results.take(),
             produce: self,
         }
     }
@@ -52,28 +52,32 @@ impl PendingProduce {
 impl CompletedProduce {
     /// Returns whether [`Self::check_errors`] must run before [`Self::reply`].
     pub(crate) fn has_errors_to_check(&self) -> bool {
-        let mut known = self.fates.iter().flatten();
-        known.any(|fate| lacks_message(fate) || is_final_by_the_log(fate.code))
+        let mut known = self.results.iter().flatten();
+        known.any(|result| lacks_message(result) || is_final_by_the_log(result.code))
     }
 
     /// Has the owning shards explain storage errors and confirm fatal ones.
     pub(crate) async fn check_errors(&mut self, shard: &Rc<Shard>) {
-        explain(shard, &mut self.fates, &self.produce.placed).await;
-        doubt(shard, &mut self.fates, &self.produce.placed).await;
+        explain(shard, &mut self.results, &self.produce.placed).await;
+        confirm_fatal_errors(shard, &mut self.results, &self.produce.placed).await;
     }
 
     /// Builds the reply and records the latency. With `acks=0`, an error closes the connection.
     pub(crate) fn reply(self, shard: &Shard, context: &RequestContext) -> Reply {
-        let Self { produce, fates } = self;
-        let codes = || fates.iter().map(|fate| fate.as_ref().map(|fate| fate.code));
+        let Self { produce, results } = self;
+        let codes = || {
+            results
+                .iter()
+                .map(|result| result.as_ref().map(|result| result.code))
+        };
         if codes().any(|code| code == Some(ErrorCode::InvalidRecord)) {
-            context.sampler.begin_anew();
+            context.sampler.restart_validation();
         }
         if let Some(last) = produce.results.last() {
             account(shard, context, &produce.placed, last);
         }
         if produce.request.acks != 0 {
-            let response = response(shard, context, produce.request, fates, &produce.placed);
+            let response = response(shard, context, produce.request, results, &produce.placed);
             return Reply::Response(response.into());
         }
         if codes().all(|code| code == Some(ErrorCode::None)) {
@@ -86,15 +90,15 @@ impl CompletedProduce {
 }
 
 /// Adds a message to storage errors, which carry only a code. Clients log it.
-async fn explain(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
-    for (fate, placed) in fates.iter_mut().zip(placed) {
-        let (Some(fate), Some(log)) = (fate, placed.log) else {
+async fn explain(shard: &Rc<Shard>, results: &mut [Option<AppendResult>], placed: &[Placed]) {
+    for (result, placed) in results.iter_mut().zip(placed) {
+        let (Some(result), Some(log)) = (result, placed.log) else {
             continue;
         };
-        if lacks_message(fate) {
-            let ask = move |owner: Rc<Shard>| async move { owner.trouble_of(log) };
-            let told = shard.on(shard.owner(log), ask).await;
-            fate.message = told.ok().flatten();
+        if lacks_message(result) {
+            let query = move |owner: Rc<Shard>| async move { owner.problem_of(log) };
+            let problem = shard.on(shard.owner(log), query).await;
+            result.message = problem.ok().flatten();
         }
     }
 }
@@ -102,12 +106,16 @@ async fn explain(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: 
 /// Confirms leadership before reporting an error that is fatal to the producer and based on the
 /// log's state. The log of a deposed leader lacks the batches sent to the new leader, so the
 /// producer is redirected instead.
-async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
-    for (fate, placed) in fates.iter_mut().zip(placed) {
-        let (Some(fate), Some(log)) = (fate, placed.log) else {
+async fn confirm_fatal_errors(
+    shard: &Rc<Shard>,
+    results: &mut [Option<AppendResult>],
+    placed: &[Placed],
+) {
+    for (result, placed) in results.iter_mut().zip(placed) {
+        let (Some(result), Some(log)) = (result, placed.log) else {
             continue;
         };
-        if !is_final_by_the_log(fate.code) {
+        if !is_final_by_the_log(result.code) {
             continue;
         }
         let still_leads = async move |owner: Rc<Shard>| match owner.partition(log).await {
@@ -116,7 +124,7 @@ async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[
         };
         if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
             let message = "another broker now leads the partition";
-            *fate = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
+            *result = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
         }
     }
 }
@@ -131,6 +139,6 @@ const fn is_final_by_the_log(code: ErrorCode) -> bool {
     )
 }
 
-fn lacks_message(fate: &AppendResult) -> bool {
-    fate.code == ErrorCode::KafkaStorageError && fate.message.is_none()
+fn lacks_message(result: &AppendResult) -> bool {
+    result.code == ErrorCode::KafkaStorageError && result.message.is_none()
 }

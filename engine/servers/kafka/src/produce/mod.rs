@@ -9,8 +9,8 @@
 //! against the budget of the receiving shard. It is also held while any of its batches is queued,
 //! even if the client no longer waits for the response.
 
+mod append_results;
 mod authorization;
-mod batch_fates;
 mod completion;
 mod countdown;
 mod forwarding;
@@ -53,9 +53,9 @@ use super::connection::Memory;
 use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::KafkaShard;
+use append_results::SlowestBatch;
+pub(crate) use append_results::{AppendResult, AppendResults, ResultSink};
 pub(super) use authorization::authorize;
-use batch_fates::SlowestBatch;
-pub(crate) use batch_fates::{AppendResult, AppendResults, ResultSink};
 pub(crate) use completion::{CompletedProduce, PendingProduce};
 use forwarding::ForwardedRequest;
 pub(crate) use forwarding::Forwarder;
@@ -81,10 +81,10 @@ pub(super) fn start(
     let memory = Rc::new(memory);
     let arrival = Arrival {
         reception: Reception {
-            socket_nanos: nanos(context.begun - context.arrived_at),
-            receive_nanos: nanos(context.whole - context.begun),
+            socket_nanos: nanos(context.started_at - context.arrived_at),
+            receive_nanos: nanos(context.received_at - context.started_at),
         },
-        whole: context.whole,
+        received_at: context.received_at,
         acks: match request.acks {
             -1 => partition::Acks::All,
             _ => partition::Acks::Leader,
@@ -101,23 +101,23 @@ pub(super) fn start(
     let refused = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
     let batches = count(&request);
-    let batch_fates = Rc::new(AppendResults::new(batches));
+    let append_results = Rc::new(AppendResults::new(batches));
     let mut plan = Plan::new(shard, batches);
     let terms = match &refused {
         None => Ok(transaction.as_ref()),
         Some(refusal) => Err(refusal),
     };
-    plan.fill(shard, context, &request, &batch_fates, terms);
-    let forwarded = plan.begin(shard, arrival, &batch_fates, &memory);
+    plan.fill(shard, context, &request, &append_results, terms);
+    let forwarded = plan.begin(shard, arrival, &append_results, &memory);
     // Drop the request's references: appended batches are copied, and pending ones hold their own.
     let topics = request.topic_data.iter_mut();
     topics
         .flat_map(|topic| &mut topic.partition_data)
         .for_each(|data| data.records = None);
     PendingProduce {
-        results: batch_fates,
+        results: append_results,
         deadline: match arrival.acks {
-            partition::Acks::All => Some(context.whole + timeout(&request)),
+            partition::Acks::All => Some(context.received_at + timeout(&request)),
             // No timeout: the client would resend batches that may be stored in the meantime.
             partition::Acks::Leader => None,
         },
@@ -189,12 +189,12 @@ impl Plan {
         shard: &Rc<Shard>,
         context: &RequestContext,
         request: &ProduceRequest,
-        batch_fates: &AppendResults,
+        append_results: &AppendResults,
         terms: Result<Option<&InTransaction>, &Refusal>,
     ) {
         let (caller, cluster) = (context.caller(), shard.metadata().cluster());
         for topic in &request.topic_data {
-            let named = names::find_in(&cluster, asked(context, topic));
+            let named = names::find_in(&cluster, topic_ref(context, topic));
             for partition in &topic.partition_data {
                 let place = LaneSlot(self.placed.len() as u64);
                 let mut takes_append_time = false;
@@ -231,7 +231,7 @@ impl Plan {
                     Err(refusal) => {
                         unplaced::note_refused(shard, topic, partition, refusal.code);
                         shard.metrics().refused(refusal.code);
-                        batch_fates.refuse(place, refusal);
+                        append_results.refuse(place, refusal);
                     }
                 }
             }
@@ -253,18 +253,18 @@ impl Plan {
         &mut self,
         shard: &Rc<Shard>,
         arrival: Arrival,
-        batch_fates: &Rc<AppendResults>,
+        append_results: &Rc<AppendResults>,
         memory: &Rc<Memory>,
     ) -> Option<Arc<ForwardedRequest>> {
         // Forwarding comes first, so that its task runs before those that the appends wake.
         let foreign = std::mem::take(&mut self.elsewhere);
         let forwarded = (!foreign.is_empty()).then(|| {
             let forwarder = shard.service::<KafkaShard>().forwarder();
-            forwarder.forward(shard, foreign, arrival, batch_fates, memory)
+            forwarder.forward(shard, foreign, arrival, append_results, memory)
         });
         for Forward { place, placed } in std::mem::take(&mut self.here).into_items() {
             let memory = Some(Rc::clone(memory));
-            append_one(shard, placed, arrival, memory, batch_fates, place);
+            append_one(shard, placed, arrival, memory, append_results, place);
         }
         forwarded
     }
@@ -299,10 +299,10 @@ fn append_one(
     placed: PlacedBatch,
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
-    batch_fates: &Rc<impl ResultSink + 'static>,
+    append_results: &Rc<impl ResultSink + 'static>,
     place: LaneSlot,
 ) {
-    let batch_fates = Rc::clone(batch_fates);
+    let append_results = Rc::clone(append_results);
     let one = Append {
         log: placed.log,
         batch: placed.batch,
@@ -311,7 +311,7 @@ fn append_one(
         guard: None,
         behind: placed.behind,
         arrival,
-        batch_fates,
+        append_results,
         place,
         growth: None,
         _memory: memory,
@@ -319,7 +319,7 @@ fn append_one(
     append(shard, one);
 }
 
-fn asked<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> TopicRef<'a> {
+fn topic_ref<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> TopicRef<'a> {
     match context.version {
         ..13 => TopicRef::Name(&topic.name),
         _ => TopicRef::Id(topic.topic_id),
@@ -379,21 +379,23 @@ fn response(
     shard: &Shard,
     context: &RequestContext,
     request: ProduceRequest,
-    fates: PerBatch<Option<AppendResult>>,
+    results: PerBatch<Option<AppendResult>>,
     placed: &[Placed],
 ) -> ProduceResponse {
     let append_times = placed.iter().map(|placed| placed.takes_append_time);
     let is_in_transaction = request.transactional_id.is_some();
-    let mut fates = fates.into_items().zip(append_times);
+    let mut results = results.into_items().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let mut partition = |topic: TopicRef<'_>, index: i32| {
-        let (mut fate, takes_append_time) = fates
+        let (mut result, takes_append_time) = results
             .next()
             .expect("every partition has a slot in the response");
-        if let Some(fate) = fate.as_mut().filter(|_| is_in_transaction) {
-            fate.code = code_for(Api::Produce, context.version, fate.code);
+        if let Some(result) = result.as_mut().filter(|_| is_in_transaction) {
+            result.code = code_for(Api::Produce, context.version, result.code);
         }
-        let code = fate.as_ref().map_or(ErrorCode::None, |fate| fate.code);
+        let code = result
+            .as_ref()
+            .map_or(ErrorCode::None, |result| result.code);
         let leader = match code {
             ErrorCode::None => leaders.next(topic, index),
             code => leaders.instead(code, topic, index),
@@ -404,12 +406,12 @@ fn response(
         });
         PartitionProduceResponse {
             current_leader: leader.unwrap_or_default(),
-            ..partition_response(index, fate, takes_append_time)
+            ..partition_response(index, result, takes_append_time)
         }
     };
     let topic = |topic: TopicProduceData| {
         let indexes = topic.partition_data.iter().map(|data| data.index);
-        let partitions = indexes.map(|index| partition(asked(context, &topic), index));
+        let partitions = indexes.map(|index| partition(topic_ref(context, &topic), index));
         TopicProduceResponse {
             partition_responses: partitions.collect(),
             name: topic.name,
@@ -433,7 +435,7 @@ fn response(
 
 fn partition_response(
     index: i32,
-    fate: Option<AppendResult>,
+    result: Option<AppendResult>,
     takes_append_time: bool,
 ) -> PartitionProduceResponse {
     let refused = |code: ErrorCode, message| PartitionProduceResponse {
@@ -445,23 +447,23 @@ fn partition_response(
         error_message: message,
         ..Default::default()
     };
-    match fate {
+    match result {
         None => refused(
             ErrorCode::RequestTimedOut,
             Some("the batch was not stored in time; it may be stored later".to_owned()),
         ),
-        Some(fate) if fate.code != ErrorCode::None => PartitionProduceResponse {
-            record_errors: fate.records.into_iter().map(record_error).collect(),
-            ..refused(as_kafka_says(fate.code), fate.message)
+        Some(result) if result.code != ErrorCode::None => PartitionProduceResponse {
+            record_errors: result.records.into_iter().map(record_error).collect(),
+            ..refused(to_kafka_code(result.code), result.message)
         },
-        Some(fate) => PartitionProduceResponse {
+        Some(result) => PartitionProduceResponse {
             index,
-            base_offset: signed(fate.base_offset),
+            base_offset: signed(result.base_offset),
             log_append_time_ms: match takes_append_time {
-                true => fate.append_timestamp,
+                true => result.append_timestamp,
                 false => -1,
             },
-            log_start_offset: signed(fate.log_start),
+            log_start_offset: signed(result.log_start),
             ..Default::default()
         },
     }
@@ -470,7 +472,7 @@ fn partition_response(
 /// Maps error codes to those that Kafka returns. The log recognizes a duplicate that is older than
 /// the cached batches and reports that to native clients, but Kafka clients expect an out-of-order
 /// error.
-fn as_kafka_says(code: ErrorCode) -> ErrorCode {
+fn to_kafka_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::DuplicateSequenceNumber => ErrorCode::OutOfOrderSequenceNumber,
         code => code,

@@ -24,7 +24,7 @@ pub(super) async fn requested(context: &RequestContext, max_wait_ms: i32) {
         context.behind.clone().came(),
         context.behind.clone().ended(),
     );
-    or(interrupted, Sleep::until(context.whole + wait)).await;
+    or(interrupted, Sleep::until(context.received_at + wait)).await;
 }
 
 /// Resolves after [`SHORT_WAIT`] if the client fetches from one broker at a time, and another
@@ -37,7 +37,7 @@ pub(super) async fn shortened(
 ) {
     // librdkafka is recognized by its version, because its bindings have many names.
     if context.version == 1 || matches!(mode, AcquireMode::RecordLimit) {
-        Sleep::until(context.whole + SHORT_WAIT).await;
+        Sleep::until(context.received_at + SHORT_WAIT).await;
         if has_other_leaders(shard, session) {
             return;
         }

@@ -61,7 +61,7 @@ struct PushedMetrics {
     interval: Duration,
     /// Whether the client has requested its subscription since the last push. It may then push at
     /// once.
-    has_asked: bool,
+    has_requested: bool,
     client: ClientEntry,
 }
 
@@ -69,11 +69,13 @@ impl Telemetry {
     /// Returns the clients that have pushed metrics recently.
     pub(super) fn clients(&self) -> Vec<ClientEntry> {
         let mut all = self.0.borrow_mut();
-        all.retain(|_, told| elapsed(told.at) < told.interval * INTERVALS);
-        let told = all.values().filter(|told| !told.client.metrics.is_empty());
-        let with_age = told.map(|told| ClientEntry {
-            age_seconds: elapsed(told.at).as_secs_f64(),
-            ..told.client.clone()
+        all.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+        let pushed = all
+            .values()
+            .filter(|pushed| !pushed.client.metrics.is_empty());
+        let with_age = pushed.map(|pushed| ClientEntry {
+            age_seconds: elapsed(pushed.at).as_secs_f64(),
+            ..pushed.client.clone()
         });
         with_age.collect()
     }
@@ -81,32 +83,32 @@ impl Telemetry {
     /// Returns whether a client is pushing before its interval has passed.
     fn is_too_early(&self, id: ClientInstanceId) -> bool {
         let all = self.0.borrow();
-        let told = all.get(&id).filter(|told| !told.has_asked);
+        let pushed = all.get(&id).filter(|pushed| !pushed.has_requested);
         // Allow for client jitter and clock differences.
-        told.is_some_and(|told| elapsed(told.at) < told.interval / 2)
+        pushed.is_some_and(|pushed| elapsed(pushed.at) < pushed.interval / 2)
     }
 
-    fn asked(&self, id: ClientInstanceId) {
-        if let Some(told) = self.0.borrow_mut().get_mut(&id) {
-            told.has_asked = true;
+    fn note_subscription_request(&self, id: ClientInstanceId) {
+        if let Some(pushed) = self.0.borrow_mut().get_mut(&id) {
+            pushed.has_requested = true;
         }
     }
 
     fn keep(&self, id: ClientInstanceId, client: ClientEntry, interval: Duration) {
         let mut all = self.0.borrow_mut();
-        all.retain(|_, told| elapsed(told.at) < told.interval * INTERVALS);
-        let told = PushedMetrics {
+        all.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+        let pushed = PushedMetrics {
             at: now(),
             interval,
-            has_asked: false,
+            has_requested: false,
             client,
         };
-        all.insert(id, told);
+        all.insert(id, pushed);
         // An entry without metrics also takes memory.
-        let size = |told: &PushedMetrics| told.client.metrics.len() + 1;
+        let size = |pushed: &PushedMetrics| pushed.client.metrics.len() + 1;
         let mut numbers: usize = all.values().map(size).sum();
         while numbers > MAX_NUMBERS {
-            let oldest = all.iter().min_by_key(|(_, told)| told.at);
+            let oldest = all.iter().min_by_key(|(_, pushed)| pushed.at);
             let Some(id) = oldest.map(|(id, _)| *id) else {
                 break;
             };
@@ -135,7 +137,10 @@ pub(super) async fn subscriptions(
         },
     };
     let wanted = wanted(shard, context, id);
-    shard.service::<KafkaShard>().telemetry().asked(id);
+    shard
+        .service::<KafkaShard>()
+        .telemetry()
+        .note_subscription_request(id);
     let accepted = [
         Compression::Zstd,
         Compression::Lz4,
@@ -258,7 +263,7 @@ mod tests {
         }
         assert_eq!(telemetry.clients().len(), 2);
         assert!(telemetry.is_too_early(ClientInstanceId([3; 16])));
-        telemetry.asked(ClientInstanceId([3; 16]));
+        telemetry.note_subscription_request(ClientInstanceId([3; 16]));
         assert!(!telemetry.is_too_early(ClientInstanceId([3; 16])));
         assert!(!telemetry.is_too_early(ClientInstanceId([0; 16])));
     }

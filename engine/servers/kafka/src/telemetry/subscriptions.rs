@@ -12,7 +12,7 @@ use regex::Regex;
 
 /// The interval in milliseconds at which a client without a subscription polls again: Kafka's
 /// default.
-const ASKS_AGAIN_MS: i32 = 300_000;
+const SUBSCRIPTION_POLL_MS: i32 = 300_000;
 
 /// The wildcard for all metrics.
 const ALL: &str = "*";
@@ -44,7 +44,7 @@ impl RequestedMetrics {
     }
 
     fn sum<'a>(all: impl Iterator<Item = &'a [Override]>, client: &Subject<'_>) -> Self {
-        let (mut metrics, mut interval_ms) = (Vec::new(), ASKS_AGAIN_MS);
+        let (mut metrics, mut interval_ms) = (Vec::new(), SUBSCRIPTION_POLL_MS);
         for subscription in all {
             let value = |name: &str| {
                 let entry = subscription.iter().find(|entry| entry.name == name);
@@ -56,7 +56,7 @@ impl RequestedMetrics {
                 continue;
             }
             let interval = value("interval.ms").and_then(|text| text.parse().ok());
-            let interval = interval.unwrap_or(ASKS_AGAIN_MS);
+            let interval = interval.unwrap_or(SUBSCRIPTION_POLL_MS);
             interval_ms = match metrics.is_empty() {
                 true => interval,
                 false => interval.min(interval_ms),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_asked_for_what_all_subscriptions_about_it_want() {
+    fn a_client_gets_the_union_of_its_matching_subscriptions() {
         let client = Subject {
             id: ClientInstanceId([0x1f; 16]),
             client_id: Some("billing-7"),
@@ -166,15 +166,15 @@ mod tests {
         let of_others = subscription(&[("metrics", "*"), ("match", "client_id=billing")]);
         let broken = subscription(&[("metrics", "*"), ("match", "client_id=(")]);
         let all = [java, slower.clone(), of_others, broken];
-        let told = wanted(&all);
+        let merged = wanted(&all);
         assert_eq!(
-            (told.metrics.join(","), told.interval_ms),
+            (merged.metrics.join(","), merged.interval_ms),
             ("a,b,c".to_owned(), 1000)
         );
         assert_eq!(wanted(&[slower]).interval_ms, 600_000);
         let nothing = wanted(&all[2..]);
         assert_eq!((nothing.metrics.len(), nothing.interval_ms), (0, 300_000));
-        assert_ne!(told.id(), nothing.id());
+        assert_ne!(merged.id(), nothing.id());
         let exactly =
             "client_instance_id=1f1f1f1f-1f1f-1f1f-1f1f-1f1f1f1f1f1f,client_source_port=4711";
         let everything = subscription(&[("metrics", "x,*"), ("match", exactly)]);

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, LogId};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
@@ -52,7 +52,7 @@ struct ForwardedFrame {
     /// Time taken to receive it.
     reception: Reception,
     /// When its last byte arrived.
-    whole: Instant,
+    received_at: Instant,
 }
 
 /// A message from the owner.
@@ -106,7 +106,7 @@ impl ProduceLink {
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
             reception: frame.reception,
-            whole: frame.whole,
+            received_at: frame.received_at,
         };
         state
             .in_transit
@@ -201,14 +201,14 @@ async fn append_all(
     link: &OwnerEnd,
 ) {
     let client = ValidationSampler::default();
-    let (mut stint, mut taken) = (Stint::default(), 0);
-    while let Some(frame) = stint.awaiting(link.receive()).await {
+    let (mut time_slice, mut taken) = (TimeSlice::default(), 0);
+    while let Some(frame) = time_slice.awaiting(link.receive()).await {
         let len = frame.len();
         taken += len;
         if taken >= WINDOW / 2 {
             link.send(Report::Taken(std::mem::take(&mut taken)));
         }
-        stint.go_on().await;
+        time_slice.go_on().await;
         let mut chunks = frame.chunks;
         lane.room().await;
         partition.room(len).await;
@@ -231,7 +231,7 @@ async fn append_all(
             // here could deadlock two shards that forward to each other.
             memory: None,
             reception: frame.reception,
-            whole: frame.whole,
+            received_at: frame.received_at,
             turn: millrace_runtime::now(),
             completion: Rc::clone(lane) as _,
             place,

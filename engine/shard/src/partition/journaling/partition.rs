@@ -15,7 +15,7 @@ use crate::partition::dirty::Retained;
 /// A log's journal membership.
 #[derive(Default)]
 pub(in crate::partition) struct Member {
-    standing: Cell<JournalMembership>,
+    membership: Cell<JournalMembership>,
     /// Whether the log is in the destaging queue.
     is_in_line: Cell<bool>,
     /// The durable end offset when the log entered that queue.
@@ -29,7 +29,7 @@ pub(in crate::partition) struct Member {
 impl Member {
     /// Makes the log join the journal of its new directory when it needs it.
     pub(in crate::partition) fn change_journal(&self) {
-        self.standing.set(JournalMembership::Outside);
+        self.membership.set(JournalMembership::Outside);
         self.is_in_line.set(false);
     }
 
@@ -84,7 +84,7 @@ impl Partition {
         if !journaling.takes(new, pending) {
             return false;
         }
-        match self.member.standing.get() {
+        match self.member.membership.get() {
             JournalMembership::Inside if self.log.join_journal() => {
                 let retained = self.me.upgrade().map(|me| self.context.dirty.retain(me));
                 self.member.waiting.set(retained);
@@ -137,10 +137,10 @@ impl Partition {
         };
         let others = async {
             // Meanwhile another task may write the log, or the log may join the journal.
-            let standing = self.member.standing.get();
+            let membership = self.member.membership.get();
             let is_as_before = || {
-                let has_come = self.member.standing.get() == JournalMembership::Inside;
-                standing == JournalMembership::Inside || !has_come
+                let has_come = self.member.membership.get() == JournalMembership::Inside;
+                membership == JournalMembership::Inside || !has_come
             };
             while self.log.has_volatile() && !self.log.is_latched() && is_as_before() {
                 let changed = self.log.changed();
@@ -156,7 +156,7 @@ impl Partition {
     /// meanwhile. Creating its first segment would take about as long as joining.
     pub(in crate::partition) fn joins_first(&self) -> bool {
         self.is_new()
-            && (self.member.standing.get() == JournalMembership::Joining
+            && (self.member.membership.get() == JournalMembership::Joining
                 || self.directory().journaling.file_wait().is_some())
     }
 
@@ -164,7 +164,7 @@ impl Partition {
     pub(in crate::partition) async fn joined(&self) {
         while self.joins_first() {
             let journaling = &self.directory().journaling;
-            if self.member.standing.get() == JournalMembership::Joining {
+            if self.member.membership.get() == JournalMembership::Joining {
                 self.log.changed().await;
             } else if let Some(left) = journaling.file_wait() {
                 or(
@@ -185,14 +185,14 @@ impl Partition {
         let Some(partition) = self.me.upgrade() else {
             return;
         };
-        self.member.standing.set(JournalMembership::Joining);
+        self.member.membership.set(JournalMembership::Joining);
         let beginning = async move {
             let directory = partition.directory();
             let queued = &directory.journaling.queued_joins;
             queued.set(queued.get() + 1);
             let turn = directory.journaling.joins.acquire(1).await;
             queued.set(queued.get() - 1);
-            let standing = match partition.log.use_journal().await {
+            let membership = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
                     millrace_log::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
@@ -201,7 +201,7 @@ impl Partition {
             };
             drop(turn);
             if Rc::ptr_eq(&directory, &partition.directory()) {
-                partition.member.standing.set(standing);
+                partition.member.membership.set(membership);
             }
             // Wake a writer that waits for a permit, because it can now use the journal.
             partition.log.notify();

@@ -26,7 +26,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// An offset that readers wait for.
 pub(super) struct Demand {
-    pub(super) asked: Cell<Instant>,
+    pub(super) requested_at: Cell<Instant>,
     pub(super) failure: Failures,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Failure {
 
 impl Demand {
     pub(super) fn is_abandoned(&self) -> bool {
-        elapsed(self.asked.get()) >= ABANDONED
+        elapsed(self.requested_at.get()) >= ABANDONED
     }
 }
 
@@ -60,8 +60,9 @@ impl Failures {
         self.0.take();
     }
 
-    /// Records the failure of an attempt that started at `begun`. Returns the pause before the next.
-    pub(super) fn add(&self, log: &RemoteLog, error: TierError, begun: Instant) -> Duration {
+    /// Records the failure of an attempt that started at `started_at`. Returns the pause before the
+    /// next.
+    pub(super) fn add(&self, log: &RemoteLog, error: TierError, started_at: Instant) -> Duration {
         log.shard.failed_loads.update(|it| it + 1);
         let is_of_object = !matches!(error, TierError::Bucket(_));
         if is_of_object {
@@ -79,7 +80,7 @@ impl Failures {
             None => Failure {
                 error,
                 since: clock::timestamp(),
-                first: begun,
+                first: started_at,
                 pause: MIN_PAUSE,
                 is_reported: false,
             },
@@ -115,7 +116,7 @@ impl RemoteLog {
     /// Keeps the load at `from` alive, and returns whether there is one.
     pub(super) fn renew_demand(&self, from: Offset) -> Result<bool, ReadError> {
         if let Some(demand) = self.demands.borrow().get(&from) {
-            demand.asked.set(now());
+            demand.requested_at.set(now());
             return demand.failure.check().map(|()| true);
         }
         Ok(self.range_at(from).is_some_and(|it| !it.is_loaded())
@@ -129,7 +130,7 @@ impl RemoteLog {
         }
         self.shard.misses.update(|it| it + 1);
         let demand = Rc::new(Demand {
-            asked: Cell::new(now()),
+            requested_at: Cell::new(now()),
             failure: Failures::default(),
         });
         self.demands.borrow_mut().insert(from, Rc::clone(&demand));
@@ -147,9 +148,9 @@ impl RemoteLog {
         let is_wanted =
             || !demand.is_abandoned() && self.partition().is_ok_and(|it| it.is_remote(from));
         while is_wanted() {
-            let mut begun = now();
+            let mut started_at = now();
             let Some(error) = self
-                .attempt(demand, from, max_bytes, &mut begun)
+                .attempt(demand, from, max_bytes, &mut started_at)
                 .await
                 .err()
             else {
@@ -158,23 +159,24 @@ impl RemoteLog {
             if !self.partition().is_ok_and(|it| it.is_remote(from)) {
                 return;
             }
-            let pause = demand.failure.add(self, error, begun);
+            let pause = demand.failure.add(self, error, started_at);
             self.shard.memory.admit();
             self.wake();
             sleep(pause).await;
-            while demand.asked.get() < begun && is_wanted() {
+            while demand.requested_at.get() < started_at && is_wanted() {
                 sleep(MAX_PAUSE / 4).await;
             }
         }
     }
 
-    /// Advances `begun` past a wait for memory, which does not count as a failure of the store.
+    /// Advances `started_at` past a wait for memory, which does not count as a failure of the
+    /// store.
     async fn attempt(
         &self,
         demand: &Rc<Demand>,
         from: Offset,
         max_bytes: usize,
-        begun: &mut Instant,
+        started_at: &mut Instant,
     ) -> Result<(), TierError> {
         let (memory, mut granted) = (&self.shard.memory, None::<Charge>);
         let range = loop {
@@ -197,7 +199,7 @@ impl RemoteLog {
             }
             drop(plan);
             granted = memory.acquire(demand, bytes).await;
-            *begun = now();
+            *started_at = now();
             if granted.is_none() {
                 return Ok(());
             }

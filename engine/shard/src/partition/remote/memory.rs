@@ -244,7 +244,7 @@ impl Memory {
         let (waiters, now) = (self.waiters.borrow(), millrace_runtime::now());
         let at = waiters
             .iter()
-            .position(|it| now < it.demand.asked.get() + WANTED)?;
+            .position(|it| now < it.demand.requested_at.get() + WANTED)?;
         Some((at, Rc::clone(&waiters[at])))
     }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::Offset;
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_runtime::{elapsed, now};
 use millrace_storage::AbortedTransaction;
 use millrace_tier::{
@@ -168,7 +168,8 @@ impl RemoteLog {
     }
 
     async fn download(&self, plan: &Plan) -> Result<Contents, TierError> {
-        let (begun, key, positions) = (now(), plan.entry.key(self.id), plan.span.bytes.clone());
+        let (started_at, key, positions) =
+            (now(), plan.entry.key(self.id), plan.span.bytes.clone());
         self.shard
             .stores()
             .quota(positions.end - positions.start)
@@ -190,9 +191,10 @@ impl RemoteLog {
             None => Rc::new(ObjectIndex::decode(&bytes, self.id, &plan.entry).map_err(damaged)?),
         };
         let partition = self.partition()?;
-        let (mut blocks, mut next, mut stint) = (Vec::<Run>::new(), plan.from, Stint::default());
+        let (mut blocks, mut next, mut time_slice) =
+            (Vec::<Run>::new(), plan.from, TimeSlice::default());
         while next < plan.span.offsets.end {
-            stint.go_on().await;
+            time_slice.go_on().await;
             let block = index
                 .span(Seek::Offset(next), 0)
                 .expect("an index covers the offsets of its entry");
@@ -219,7 +221,7 @@ impl RemoteLog {
         partition
             .context
             .metrics
-            .record(Stage::Remote, self.id.topic, nanos(elapsed(begun)));
+            .record(Stage::Remote, self.id.topic, nanos(elapsed(started_at)));
         Ok(Contents {
             blocks,
             aborted,

@@ -207,10 +207,10 @@ impl Partition {
     ) -> Result<T, ReadError> {
         let failures = Failures::default();
         loop {
-            let (remote, begun) = (self.remote(), now());
+            let (remote, started_at) = (self.remote(), now());
             let pause = match self.unless_closed(lookup(remote)).await? {
                 Ok(found) => return Ok(found),
-                Err(error) => failures.add(remote, error, begun),
+                Err(error) => failures.add(remote, error, started_at),
             };
             failures.check()?;
             self.unless_closed(sleep(pause)).await?;

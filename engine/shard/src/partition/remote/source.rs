@@ -160,7 +160,7 @@ impl Partition {
 
 impl RemoteLog {
     async fn poll(self: Rc<Self>) {
-        let (begun, mut pause) = (now(), self.shard.stores().poll_interval());
+        let (started_at, mut pause) = (now(), self.shard.stores().poll_interval());
         let result = self.reload_head().await;
         self.update_source(|source| {
             match result {
@@ -168,7 +168,7 @@ impl RemoteLog {
                     source.known.set(Some(source.summary()));
                     source.failures.clear();
                 }
-                Err(error) => pause = source.failures.add(&self, error, begun),
+                Err(error) => pause = source.failures.add(&self, error, started_at),
             }
             source.polled.set(Some(now()));
             source.state.set(PollState::Pausing);

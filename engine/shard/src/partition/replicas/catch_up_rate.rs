@@ -48,7 +48,7 @@ const LEAST: u64 = 16 << 20;
 const SHORT: u64 = 100_000;
 
 /// Timeout for collecting shard statistics, after which another task takes over.
-const ASKING: Duration = Duration::from_millis(100);
+const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Retry interval for tasks that must not send until the statistics have been collected.
 const SOON: Duration = Duration::from_millis(1);
@@ -111,7 +111,7 @@ pub(super) struct CatchUpRate {
     sent: u64,
     last_sent: Option<Instant>,
     /// Start time of the outstanding collection of shard statistics.
-    asked: Option<Instant>,
+    collecting_since: Option<Instant>,
 }
 
 impl CatchUpRate {
@@ -123,7 +123,7 @@ impl CatchUpRate {
             rate: ANY,
             sent: 0,
             last_sent: None,
-            asked: None,
+            collecting_since: None,
         }
     }
 
@@ -152,9 +152,13 @@ impl CatchUpRate {
             Phase::Sending { looked, .. } => *looked + LOOK,
         };
         let left = due.saturating_duration_since(now);
-        if left.is_zero() && self.asked.is_none_or(|asked| passed(asked) >= ASKING) {
-            self.asked = Some(now);
-            return Permission::Ask;
+        if left.is_zero()
+            && self
+                .collecting_since
+                .is_none_or(|requested_at| passed(requested_at) >= COLLECTION_TIMEOUT)
+        {
+            self.collecting_since = Some(now);
+            return Permission::CollectStatistics;
         }
         match self.phase {
             Phase::Sending { .. } => Permission::Now,
@@ -162,9 +166,9 @@ impl CatchUpRate {
         }
     }
 
-    /// Processes the statistics that a caller collected after `Permission::Ask`.
+    /// Processes the statistics that a caller collected after `Permission::CollectStatistics`.
     pub(super) fn learn(&mut self, now: Instant, produced: ProducerLoad) {
-        if self.asked.take().is_none() {
+        if self.collecting_since.take().is_none() {
             // Another task has already delivered them.
             return;
         }
@@ -176,7 +180,7 @@ impl CatchUpRate {
             }
             Phase::Quiet { before, .. } => {
                 let waits = produced.waits.since(&before.waits);
-                self.heed(&waits);
+                self.update_baseline(&waits);
                 self.send(now + SENDING, now, produced);
             }
             Phase::Sending {
@@ -212,7 +216,7 @@ impl CatchUpRate {
     }
 
     /// Updates the baseline from the latencies measured during a pause.
-    fn heed(&mut self, waits: &Counts) {
+    fn update_baseline(&mut self, waits: &Counts) {
         let slowest = (!waits.is_empty()).then(|| waits.quantile(0.99));
         self.usual = match (self.usual, slowest) {
             (Some(usual), Some(slowest)) => Some(usual.midpoint(slowest)),
@@ -234,10 +238,10 @@ impl CatchUpRate {
             return;
         };
         let times = u64::from(self.slowdown.get());
-        let bearable = usual.max(SHORT).saturating_mul(times);
+        let tolerated = usual.max(SHORT).saturating_mul(times);
         let rate = match waits.is_empty() {
             true => self.rate * 2,
-            false if waits.quantile(0.99) <= bearable => self.rate / 10 * 11,
+            false if waits.quantile(0.99) <= tolerated => self.rate / 10 * 11,
             // The achieved rate may have been below the limit.
             false => self.rate.min(per_second(self.sent, took)) / 10 * 7,
         };
@@ -292,8 +296,8 @@ mod tests {
 
         /// Sends for `time`, and returns the bytes per second and the producers' p99 latency.
         fn send(&mut self, time: Duration) -> (f64, u64) {
-            let (begun, first, mut sent) = (self.now, self.waits.len(), 0);
-            while self.now - begun < time {
+            let (started_at, first, mut sent) = (self.now, self.waits.len(), 0);
+            while self.now - started_at < time {
                 let (rate, takes) = match self.catch_up_rate.turn(self.now) {
                     Permission::Now => {
                         let rate = (self.catch_up_rate.rate() as f64).min(self.gives);
@@ -302,7 +306,7 @@ mod tests {
                         (rate, Duration::from_secs_f64(RUN as f64 / rate))
                     }
                     Permission::In(wait) => (0.0, wait),
-                    Permission::Ask => {
+                    Permission::CollectStatistics => {
                         let produced = Self::produced(&self.waits);
                         self.catch_up_rate.learn(self.now, produced);
                         continue;
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_produces_all_goes_to_who_catches_up() {
+    fn catch_up_is_unlimited_without_producers() {
         let mut broker = Broker::new(1e9, false);
         let (rate, _) = broker.send(Duration::from_secs(20));
         assert!(rate > 0.95e9, "{rate}");
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_that_come_later_are_heeded() {
+    fn producers_that_start_later_are_considered() {
         let mut broker = Broker::new(1e9, false);
         broker.send(Duration::from_secs(5));
         broker.produces = true;
@@ -362,16 +366,20 @@ mod tests {
     }
 
     #[test]
-    fn one_asks_and_the_others_go_on() {
+    fn one_task_collects_statistics_and_the_others_continue() {
         let mut catch_up_rate = CatchUpRate::new(NonZeroU32::MIN);
         let mut now = Instant::now();
         catch_up_rate.send(now + SENDING, now, ProducerLoad::default());
         now += LOOK;
-        assert_eq!(catch_up_rate.turn(now), Permission::Ask);
+        assert_eq!(catch_up_rate.turn(now), Permission::CollectStatistics);
         assert_eq!(catch_up_rate.turn(now), Permission::Now);
-        now += ASKING;
+        now += COLLECTION_TIMEOUT;
         let message = "who was to ask has gone away, perhaps";
-        assert_eq!(catch_up_rate.turn(now), Permission::Ask, "{message}");
+        assert_eq!(
+            catch_up_rate.turn(now),
+            Permission::CollectStatistics,
+            "{message}"
+        );
         catch_up_rate.learn(now, ProducerLoad::default());
         let rate = catch_up_rate.rate();
         catch_up_rate.learn(now, ProducerLoad::default());

@@ -27,8 +27,8 @@ use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
+use crate::partition::problems::LogProblems;
 use crate::partition::remote::RemoteReads;
-use crate::partition::troubles::Troubles;
 use crate::partition::{OtherReplicas, Partition};
 use crate::refused_sequences::RefusedSequences;
 
@@ -37,7 +37,7 @@ use crate::refused_sequences::RefusedSequences;
 const CATCH_UP_WINDOW: usize = 4 << 20;
 
 /// Collects the producer statistics of all shards of this broker.
-pub(crate) type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
+pub(crate) type CollectProducerLoad = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
 
 /// The arguments for creating a [`ReplicaContext`].
 pub struct ReplicaContextParts {
@@ -52,7 +52,7 @@ pub struct ReplicaContextParts {
     /// The broker-wide throttle for followers that catch up.
     pub throttle: Arc<Throttle>,
     /// Collects the producer statistics of all shards.
-    pub produced: AskProduced,
+    pub produced: CollectProducerLoad,
     /// The shard's metrics.
     pub metrics: ShardMetrics,
     /// The shard's memory budget.
@@ -86,7 +86,7 @@ pub struct ReplicaContext {
     /// Producers whose batches for this shard's partitions were rejected.
     pub refused_sequences: RefusedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
-    pub(super) produced: AskProduced,
+    pub(super) produced: CollectProducerLoad,
     pub(super) feature_level: Box<dyn Fn() -> u16>,
     wake_for: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
@@ -101,14 +101,14 @@ pub struct ReplicaContext {
     pub(crate) dirty: Rc<DirtyList>,
     pub(crate) remote: Rc<RemoteReads>,
     /// The shard's logs that are damaged, have failed or are out of space.
-    pub troubles: Troubles,
+    pub problems: LogProblems,
     pub(crate) follower_waits: FollowerWaits,
     pub(crate) sharing_logs: SharingLogs,
     /// The tiered partitions whose leader recovery is running.
     pub(crate) recoveries: RefCell<BTreeSet<LogId>>,
     /// The time of the first failure and the last error of those that fail.
     pub(crate) failed_recoveries: RefCell<BTreeMap<LogId, (Timestamp, String)>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl ReplicaContext {
@@ -140,12 +140,12 @@ impl ReplicaContext {
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
             remote: Rc::default(),
-            troubles: Troubles::default(),
+            problems: LogProblems::default(),
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),
             recoveries: RefCell::default(),
             failed_recoveries: RefCell::default(),
-            begun: millrace_runtime::now(),
+            started_at: millrace_runtime::now(),
         })
     }
 
@@ -157,7 +157,7 @@ impl ReplicaContext {
             match self.throttle.turn(millrace_runtime::now()) {
                 Permission::Now => return,
                 Permission::In(wait) => sleep(wait).await,
-                Permission::Ask => {
+                Permission::CollectStatistics => {
                     let produced = (self.produced)().await;
                     self.throttle.learn(millrace_runtime::now(), produced);
                 }
@@ -172,7 +172,7 @@ impl ReplicaContext {
 
     /// Returns the state machines' monotonic time in milliseconds.
     pub fn now(&self) -> Timestamp {
-        since(self.begun)
+        since(self.started_at)
     }
 
     /// Returns a partition's display name, `topic-partition`.
@@ -192,8 +192,9 @@ impl ReplicaContext {
 
     /// Schedules a tick of the partition at `at`, on the clock of [`ReplicaContext::now`].
     pub(crate) fn wake_at(&self, at: Timestamp, partition: &Weak<Partition>) {
-        let begun = self.begun;
-        self.wake_times.set(at, partition, move || since(begun));
+        let started_at = self.started_at;
+        self.wake_times
+            .set(at, partition, move || since(started_at));
     }
 
     /// Proposes an in-sync set. The response is delivered to the partition.
@@ -234,13 +235,13 @@ impl ReplicaContext {
         class: StreamClass,
         message: FollowerMessage,
     ) {
-        let said = match self.pullers.get() {
-            Some(pullers) => pullers.say(to, class, partition, log, message),
+        let is_queued = match self.pullers.get() {
+            Some(pullers) => pullers.send(to, class, partition, log, message),
             None => false,
         };
-        if !said && let Some(partition) = partition.upgrade() {
+        if !is_queued && let Some(partition) = partition.upgrade() {
             let lost = FollowerInput::StreamLost(message.session());
-            partition.hear(Input::Follower(lost));
+            partition.handle_input(Input::Follower(lost));
         }
     }
 
@@ -264,7 +265,7 @@ impl ReplicaContext {
     }
 }
 
-fn since(begun: Instant) -> Timestamp {
-    let elapsed: Duration = millrace_runtime::elapsed(begun);
+fn since(started_at: Instant) -> Timestamp {
+    let elapsed: Duration = millrace_runtime::elapsed(started_at);
     Timestamp(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }

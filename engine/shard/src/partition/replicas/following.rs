@@ -6,11 +6,11 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN, TierState};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::partition::{FollowerInput, Input, LeaderMessage, SessionId};
 use millrace_storage::ReplicaRun;
 use millrace_wire::{
-    ChunkQueue, LeaderRecord, LeaderSaid, MessageReader, RecordReader, ReplicaMark, ReplicaOpen,
+    ChunkQueue, LeaderBody, LeaderRecord, MessageReader, RecordReader, ReplicaMark, ReplicaOpen,
     ReplicaOpened, Response, StreamKind, encode,
 };
 
@@ -116,13 +116,13 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
 
 /// Reads the response to the opening message and returns the bytes received after it.
 async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, Why> {
-    const STRANGE: Why = "the leader's response is invalid";
+    const INVALID_RESPONSE: Why = "the leader's response is invalid";
     let mut reader = MessageReader::default();
     let preface = loop {
         match reader.preface() {
             Ok(Some(preface)) => break preface,
             Ok(None) => reader.push(chunk_soon(incoming).await.map_err(|_| ENDED)?),
-            Err(_) => return Err(STRANGE),
+            Err(_) => return Err(INVALID_RESPONSE),
         }
     };
     let leader = puller.leader;
@@ -145,7 +145,7 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
             Ok(Some(Ok(()))) => return Ok(reader.into_rest()),
             Ok(Some(Err(why))) => return Err(why),
             Ok(None) => reader.push(chunk_soon(incoming).await.map_err(|_| ENDED)?),
-            Err(_) => return Err(STRANGE),
+            Err(_) => return Err(INVALID_RESPONSE),
         }
     }
 }
@@ -159,15 +159,15 @@ struct Reader<'a, I> {
 
 impl<I: Incoming> Reader<'_, I> {
     async fn read(&mut self) -> Result<(), Why> {
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         loop {
             match self.records.next_record::<LeaderRecord>() {
                 Ok(Some(record)) => {
-                    stint.awaiting(self.hear(record)).await?;
-                    stint.go_on().await;
+                    time_slice.awaiting(self.handle_message(record)).await?;
+                    time_slice.go_on().await;
                 }
                 Ok(None) => {
-                    let chunk = stint.awaiting(self.incoming.chunk()).await;
+                    let chunk = time_slice.awaiting(self.incoming.chunk()).await;
                     self.records.push(chunk.map_err(|_| ENDED)?);
                 }
                 Err(_) => return Err("the leader sent an invalid message"),
@@ -175,29 +175,29 @@ impl<I: Incoming> Reader<'_, I> {
         }
     }
 
-    async fn hear(&mut self, record: LeaderRecord) -> Result<(), Why> {
-        let LeaderRecord { log, session, said } = record;
-        if let LeaderSaid::Frames { len, mark } = said {
+    async fn handle_message(&mut self, record: LeaderRecord) -> Result<(), Why> {
+        let LeaderRecord { log, session, body } = record;
+        if let LeaderBody::Frames { len, mark } = body {
             return self.frames(log, session, len as usize, mark).await;
         }
-        if let LeaderSaid::Tier { len } = said {
+        if let LeaderBody::Tier { len } = body {
             return Box::pin(self.tier(log, session, len as usize)).await;
         }
         if matches!(
-            said,
-            LeaderSaid::Snapshot { .. } | LeaderSaid::TieredStart { .. }
+            body,
+            LeaderBody::Snapshot { .. } | LeaderBody::TieredStart { .. }
         ) {
             let puller = self.puller;
             let extending = async { match puller.keep_subscriptions().await {} };
-            let reading = self.snapshot(log, session, said);
+            let reading = self.snapshot(log, session, body);
             return Box::pin(or(reading, extending)).await;
         }
-        let message = leader_message(said);
+        let message = leader_message(body);
         if let (Some(message), Some((partition, session))) =
             (message, self.puller.in_session(log, session))
         {
-            let heard = FollowerInput::Message { session, message };
-            partition.hear(Input::Follower(heard));
+            let input = FollowerInput::Message { session, message };
+            partition.handle_input(Input::Follower(input));
         }
         Ok(())
     }
@@ -245,10 +245,10 @@ impl<I: Incoming> Reader<'_, I> {
         Ok(())
     }
 
-    /// Reads the state that follows `said`, and restarts the partition's log with it.
-    async fn snapshot(&mut self, log: LogId, session: u64, said: LeaderSaid) -> Result<(), Why> {
-        let (chunks, memory) = self.run(said.run_len()).await?;
-        let snapshot = snapshots::check(said, chunks).await;
+    /// Reads the state that follows `body`, and restarts the partition's log with it.
+    async fn snapshot(&mut self, log: LogId, session: u64, body: LeaderBody) -> Result<(), Why> {
+        let (chunks, memory) = self.run(body.run_len()).await?;
+        let snapshot = snapshots::check(body, chunks).await;
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };
@@ -304,5 +304,5 @@ fn refuse(partition: &Partition, session: SessionId, memory: Permit) {
     drop(memory);
     let message = LeaderMessage::Refused(ErrorCode::CorruptMessage);
     let refused = FollowerInput::Message { session, message };
-    partition.hear(Input::Follower(refused));
+    partition.handle_input(Input::Follower(refused));
 }

@@ -18,7 +18,7 @@ pub fn assignment(partition: &Partition) -> Assignment {
 }
 
 /// Returns the state of each broker that holds a replica.
-pub fn standings(
+pub fn broker_statuses(
     cluster: &Cluster,
     log: LogId,
     partition: &Partition,
@@ -27,12 +27,12 @@ pub fn standings(
         .replicas
         .iter()
         .filter_map(|id| cluster.broker(*id));
-    let standing = |broker: &millrace_replication::cluster::Broker| BrokerStatus {
+    let status_of = |broker: &millrace_replication::cluster::Broker| BrokerStatus {
         broker_epoch: broker.epoch,
         eligible: broker.state == BrokerState::Active && !cluster.is_offline(log, broker.id),
         has_disk_fault: cluster.has_disk_fault(log, broker.id),
     };
     brokers
-        .map(|broker| (broker.id, standing(broker)))
+        .map(|broker| (broker.id, status_of(broker)))
         .collect()
 }

@@ -129,7 +129,7 @@ impl Proposals {
             for queued in batch {
                 let outcome = outcomes.pop_front();
                 let outcome = outcome.unwrap_or(Err(ErrorCode::UnknownServerError));
-                tell(&queued, outcome);
+                notify(&queued, outcome);
             }
         }
         self.runs.set(false);
@@ -151,17 +151,17 @@ fn alter(queued: &Queued) -> AlterPartition {
     }
 }
 
-fn tell(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
+fn notify(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
     // Each leadership numbers its proposals from 1, so a late response must not reach the next one.
-    let asked_in = Some(queued.proposal.leader_epoch);
+    let proposed_in = Some(queued.proposal.leader_epoch);
     let partition = queued.partition.upgrade();
     let is_meant = |partition: &Rc<Partition>| {
-        partition.leads_in() == asked_in || is_planted(Planted::LateAnswerCounts)
+        partition.leads_in() == proposed_in || is_planted(Planted::LateAnswerCounts)
     };
     let Some(partition) = partition.filter(is_meant) else {
         return;
     };
-    partition.hear(answered(queued.proposal.id, outcome));
+    partition.handle_input(answered(queued.proposal.id, outcome));
 }
 
 fn answered(id: ProposalId, outcome: Result<PartitionOutcome, ErrorCode>) -> Input {

@@ -13,7 +13,7 @@ use millrace_model::{BrokerId, LogId, ShardId};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{FollowerInput, FollowerMessage, Input, SessionId};
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
-use millrace_wire::{FollowerRecord, FollowerSaid};
+use millrace_wire::{FollowerBody, FollowerRecord};
 
 use super::context::ReplicaContext;
 use super::following::follow;
@@ -96,7 +96,7 @@ impl Pullers {
     }
 
     /// Queues a message for a leader. Returns `false` if the leader is unknown.
-    pub(super) fn say(
+    pub(super) fn send(
         &self,
         leader: BrokerId,
         class: StreamClass,
@@ -144,7 +144,7 @@ impl Puller {
     /// Takes the next record to send. An unsubscribe also removes the partition from `followed`.
     pub(super) fn next_record(&self) -> Option<FollowerRecord> {
         let (log, record) = self.latest_messages.take()?;
-        if record.said == FollowerSaid::Unsubscribe {
+        if record.body == FollowerBody::Unsubscribe {
             let mut followed = self.followed.borrow_mut();
             let ends = |followed: &Followed| followed.session.number <= record.session;
             if followed.get(&log).is_some_and(ends) {
@@ -182,7 +182,7 @@ impl Puller {
         let open = |it: &Followed| Some((it.partition.upgrade()?, it.session));
         let followed: Vec<_> = self.followed.borrow().values().filter_map(open).collect();
         for (partition, session) in followed {
-            partition.hear(Input::Follower(FollowerInput::StreamBusy(session)));
+            partition.handle_input(Input::Follower(FollowerInput::StreamBusy(session)));
         }
     }
 
@@ -192,7 +192,7 @@ impl Puller {
         let followed = std::mem::take(&mut *self.followed.borrow_mut());
         for Followed { partition, session } in followed.into_values() {
             if let Some(partition) = partition.upgrade() {
-                partition.hear(Input::Follower(FollowerInput::StreamLost(session)));
+                partition.handle_input(Input::Follower(FollowerInput::StreamLost(session)));
             }
         }
     }

@@ -22,7 +22,7 @@ use crate::partition::Partition;
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Retry interval if no other replica could lead. An in-sync replica may come back.
-const NOBODY_ELSE: Duration = Duration::from_secs(5);
+const NO_SUCCESSOR_RETRY: Duration = Duration::from_secs(5);
 
 /// Maximum number of partitions in one command, about 30 KiB of the metadata log.
 const PARTITIONS_A_COMMAND: usize = 1000;
@@ -40,7 +40,7 @@ struct PendingResignation {
     /// Time of the next attempt.
     at: Instant,
     /// Whether the lack of another leader has been logged.
-    told: bool,
+    is_logged: bool,
 }
 
 impl Resignations {
@@ -64,7 +64,7 @@ impl Resignations {
             partition: Weak::clone(partition),
             epoch,
             at: millrace_runtime::now(),
-            told: false,
+            is_logged: false,
         };
         self.wanted.borrow_mut().insert(log, wanted);
         if self.runs.replace(true) {
@@ -146,8 +146,8 @@ impl Resignations {
             wanted.at = millrace_runtime::now() + AGAIN;
             return;
         }
-        wanted.at = millrace_runtime::now() + NOBODY_ELSE;
-        if !std::mem::replace(&mut wanted.told, true) {
+        wanted.at = millrace_runtime::now() + NO_SUCCESSOR_RETRY;
+        if !std::mem::replace(&mut wanted.is_logged, true) {
             millrace_log::error!(
                 partition = name,
                 "no other in-sync replica can become leader: writes are rejected until one returns or this broker restarts on a working disk"

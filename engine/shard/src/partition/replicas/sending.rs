@@ -28,7 +28,7 @@ use millrace_replication::partition::{
 };
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::ReadError;
-use millrace_wire::{LeaderRecord, LeaderSaid};
+use millrace_wire::{LeaderBody, LeaderRecord};
 
 use super::backlog::Backlogs;
 use super::context::ReplicaContext;
@@ -37,7 +37,7 @@ use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
 use super::throttle::{LOOK_AGAIN, Permission, Throttled};
 use super::tier_messages::TierMessages;
-use super::translate::{leader_said, wire_mark};
+use super::translate::{leader_body, wire_mark};
 use crate::join::immediately;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
@@ -95,8 +95,8 @@ enum Next {
     Read(Job),
     /// Wait for a change, or at most for this duration.
     Wait(Option<Duration>),
-    /// See [`Permission::Ask`].
-    Ask,
+    /// See [`Permission::CollectStatistics`].
+    CollectStatistics,
 }
 
 /// The runs that were read for a job.
@@ -109,7 +109,7 @@ struct Read {
 pub struct FollowerStream {
     pub(super) follower: BrokerId,
     pub(super) tiers: TierMessages,
-    said: LatestMessages<(SessionId, LeaderSaid)>,
+    messages: LatestMessages<(SessionId, LeaderBody)>,
     /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
     live: RefCell<VecDeque<Job>>,
@@ -129,7 +129,7 @@ impl FollowerStream {
         Rc::new(Self {
             follower,
             tiers: TierMessages::default(),
-            said: LatestMessages::default(),
+            messages: LatestMessages::default(),
             is_urgent: Cell::new(false),
             live: RefCell::default(),
             slow: RefCell::default(),
@@ -141,10 +141,10 @@ impl FollowerStream {
     }
 
     /// Queues a message for the follower.
-    pub fn tell(&self, log: LogId, session: SessionId, message: LeaderMessage) {
-        if let Some(said) = leader_said(&message) {
-            let is_urgent = !matches!(said, LeaderSaid::Watermark(_));
-            self.said.put(log, (session, said));
+    pub fn queue_message(&self, log: LogId, session: SessionId, message: LeaderMessage) {
+        if let Some(body) = leader_body(&message) {
+            let is_urgent = !matches!(body, LeaderBody::Watermark(_));
+            self.messages.put(log, (session, body));
             if is_urgent {
                 self.write_soon();
             }
@@ -154,7 +154,7 @@ impl FollowerStream {
     /// Makes the writer send the queued messages without waiting for frames.
     pub(super) fn write_soon(&self) {
         if !self.is_urgent.replace(true) {
-            self.said.changed().notify();
+            self.messages.changed().notify();
         }
     }
 
@@ -164,7 +164,7 @@ impl FollowerStream {
             None => self.live.borrow_mut().push_back(job),
             Some(queue) => self.defer(queue, job),
         }
-        self.said.changed().notify();
+        self.messages.changed().notify();
     }
 
     fn defer(&self, queue: ReadQueue, job: Job) {
@@ -176,7 +176,7 @@ impl FollowerStream {
             // Confirm the subscription now. Otherwise it could time out before the read ends, and
             // start again at the end of the queue with a larger backlog.
             let message = LeaderMessage::Watermark(job.watermark);
-            self.tell(job.partition.id(), job.session, message);
+            self.queue_message(job.partition.id(), job.session, message);
         }
         self.slow.borrow_mut()[queue as usize].push_back(job);
     }
@@ -230,12 +230,12 @@ impl FollowerStream {
 
     /// Returns whether the stream has ended.
     pub(super) fn has_ended(&self) -> bool {
-        self.said.is_closed()
+        self.messages.is_closed()
     }
 
     /// Ends the stream and notifies all its partitions.
     pub(super) fn end(self: &Rc<Self>) {
-        self.said.close();
+        self.messages.close();
         self.live.borrow_mut().clear();
         self.slow.take();
         self.ready.borrow_mut().take();
@@ -255,8 +255,8 @@ impl FollowerStream {
         let mut held_since = None;
         let mut priority = StreamClass::Live;
         loop {
-            let changed = self.said.changed().notified();
-            if !self.said.is_empty() && !self.has_more_than_watermarks() {
+            let changed = self.messages.changed().notified();
+            if !self.messages.is_empty() && !self.has_more_than_watermarks() {
                 let since = *held_since.get_or_insert_with(millrace_runtime::now);
                 let rest = WATERMARK_HOLD.saturating_sub(millrace_runtime::elapsed(since));
                 if !rest.is_zero() {
@@ -300,7 +300,7 @@ impl FollowerStream {
             outgoing.write(&mut chunks).await?;
             chunks.clear();
             for (partition, sent) in sent.drain(..) {
-                partition.hear(Input::Leader(sent));
+                partition.handle_input(Input::Leader(sent));
             }
         }
     }
@@ -314,7 +314,7 @@ impl FollowerStream {
     pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
         let mut queue = ReadQueue::Throttled;
         loop {
-            let changed = self.said.changed().notified();
+            let changed = self.messages.changed().notified();
             let job = match self.next_slow(context, &mut queue) {
                 Next::Read(job) => job,
                 Next::Wait(None) => {
@@ -328,7 +328,7 @@ impl FollowerStream {
                     or(changed, waiting).await;
                     continue;
                 }
-                Next::Ask => {
+                Next::CollectStatistics => {
                     let produced = (context.produced)().await;
                     context.throttle.learn(millrace_runtime::now(), produced);
                     continue;
@@ -348,7 +348,7 @@ impl FollowerStream {
                     .take_throttled(len, now, || self.throttled(context, &read.job));
             }
             *self.ready.borrow_mut() = Some(read);
-            self.said.changed().notify();
+            self.messages.changed().notify();
         }
     }
 
@@ -379,7 +379,7 @@ impl FollowerStream {
         let mut wait = match context.throttle.turn(now) {
             Permission::Now => None,
             Permission::In(wait) => return Next::Wait(Some(wait.min(LOOK_AGAIN))),
-            Permission::Ask => return Next::Ask,
+            Permission::CollectStatistics => return Next::CollectStatistics,
         };
         let at = jobs.iter().position(|next| {
             let held = context
@@ -435,18 +435,18 @@ impl FollowerStream {
 
     fn put_messages(self: &Rc<Self>, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
         for _ in 0..MESSAGES_A_WRITE {
-            let Some((log, (session, said))) = self.said.take() else {
+            let Some((log, (session, body))) = self.messages.take() else {
                 return;
             };
-            let (said, snapshot) = match said {
-                LeaderSaid::OutOfRange(_) => match self.out_of_range(log, session) {
+            let (body, snapshot) = match body {
+                LeaderBody::OutOfRange(_) => match self.out_of_range(log, session) {
                     Some(message) => message,
                     None => continue,
                 },
-                said => (said, None),
+                body => (body, None),
             };
             let session = session.number;
-            put_record(&LeaderRecord { log, session, said }, records);
+            put_record(&LeaderRecord { log, session, body }, records);
             if let Some(snapshot) = snapshot {
                 chunks.extend([records.split().freeze(), snapshot]);
             }
@@ -459,7 +459,7 @@ impl FollowerStream {
         self: &Rc<Self>,
         log: LogId,
         session: SessionId,
-    ) -> Option<(LeaderSaid, Option<Bytes>)> {
+    ) -> Option<(LeaderBody, Option<Bytes>)> {
         let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
         match partition.filter(|it| it.serves(self.follower, self, session)) {
             Some(partition) if partition.has_remote_tier() => {
@@ -467,7 +467,7 @@ impl FollowerStream {
                 None
             }
             Some(partition) => Some(restart_message(&partition)),
-            None => Some((LeaderSaid::refused(ErrorCode::NotLeaderOrFollower), None)),
+            None => Some((LeaderBody::refused(ErrorCode::NotLeaderOrFollower), None)),
         }
     }
 
@@ -475,7 +475,7 @@ impl FollowerStream {
     fn take_ready(self: &Rc<Self>) -> Option<Read> {
         let ready = self.ready.take()?;
         // Let the background reader start the next read.
-        self.said.changed().notify();
+        self.messages.changed().notify();
         self.is_wanted(&ready.job).then_some(ready)
     }
 
@@ -495,7 +495,7 @@ impl FollowerStream {
                 Some(Err(error)) => self.fail(&job, &error),
                 Some(Ok(_)) | None => self.defer(ReadQueue::Cold, job),
             }
-            self.said.changed().notify();
+            self.messages.changed().notify();
         }
     }
 
@@ -512,7 +512,7 @@ impl FollowerStream {
         let record = LeaderRecord {
             log: job.partition.id(),
             session: job.session.number,
-            said: LeaderSaid::Frames { len, mark },
+            body: LeaderBody::Frames { len, mark },
         };
         put_record(&record, records);
         chunks.push(records.split().freeze());
@@ -533,7 +533,7 @@ impl FollowerStream {
         let partition = job.partition.name();
         millrace_log::warn!(partition, follower = %self.follower, %error, "cannot serve a follower");
         job.partition
-            .hear(Input::Leader(LeaderInput::SendingFailed {
+            .handle_input(Input::Leader(LeaderInput::SendingFailed {
                 to: self.follower,
                 session: job.session,
                 code: error.code(),

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Input, LeaderInput, LeaderMessage, SessionId};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::{
-    ChunkQueue, FollowerRecord, FollowerSaid, RecordReader, ReplicaOpen, ReplicaOpened, Response,
+    ChunkQueue, FollowerBody, FollowerRecord, RecordReader, ReplicaOpen, ReplicaOpened, Response,
     StreamKind, encode,
 };
 
@@ -79,7 +79,7 @@ pub async fn serve_replica_stream(
     });
     let reading = async {
         for first in &open.partitions {
-            reader.hear(first_record(first)).await;
+            reader.handle_message(first_record(first)).await;
         }
         reader.read(&mut incoming, rest).await
     };
@@ -137,21 +137,21 @@ impl<P: FindPartition> Reader<P> {
         rest: ChunkQueue,
     ) -> Result<(), StreamEnded> {
         let mut records = RecordReader::new(rest);
-        let mut stint = Stint::default();
+        let mut time_slice = TimeSlice::default();
         loop {
             // This precedes the follower's progress, after which it would no longer appear to lag.
             if incoming.take_loss_report() {
                 for partition in self.stream.partitions() {
-                    partition.hear(Input::Leader(LeaderInput::LossyLink(self.from)));
-                    stint.go_on().await;
+                    partition.handle_input(Input::Leader(LeaderInput::LossyLink(self.from)));
+                    time_slice.go_on().await;
                 }
             }
             match records.next_record::<FollowerRecord>() {
                 Ok(Some(record)) => {
-                    self.hear(record).await;
-                    stint.go_on().await;
+                    self.handle_message(record).await;
+                    time_slice.go_on().await;
                 }
-                Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
+                Ok(None) => records.push(time_slice.awaiting(incoming.chunk()).await?),
                 Err(error) => {
                     millrace_log::warn!(from = %self.from, %error, "a follower sent an invalid message");
                     return Err(StreamEnded);
@@ -160,13 +160,13 @@ impl<P: FindPartition> Reader<P> {
         }
     }
 
-    async fn hear(self: &Rc<Self>, record: FollowerRecord) {
+    async fn handle_message(self: &Rc<Self>, record: FollowerRecord) {
         let log = record.log;
         if let Some(partition) = self.partitions.open(log) {
             return self.pass_on(&partition, &record);
         }
         let before = self.opening.borrow_mut().insert(log, record);
-        if before.is_some() || !matches!(record.said, FollowerSaid::Subscribe(_)) {
+        if before.is_some() || !matches!(record.body, FollowerBody::Subscribe(_)) {
             if before.is_none() {
                 self.opening.borrow_mut().remove(&log);
             }
@@ -198,7 +198,7 @@ impl<P: FindPartition> Reader<P> {
                     number: record.session,
                 };
                 let refused = LeaderMessage::Refused(refusal.code);
-                self.stream.tell(log, session, refused);
+                self.stream.queue_message(log, session, refused);
             }
         }
     }
@@ -207,10 +207,10 @@ impl<P: FindPartition> Reader<P> {
         if self.stream.has_ended() {
             return;
         }
-        if matches!(record.said, FollowerSaid::Subscribe(_)) {
+        if matches!(record.body, FollowerBody::Subscribe(_)) {
             self.stream.concerns(partition);
         }
         let message = follower_message(self.broker_epoch, record);
-        partition.hear_follower(self.from, &self.stream, message);
+        partition.handle_follower_message(self.from, &self.stream, message);
     }
 }

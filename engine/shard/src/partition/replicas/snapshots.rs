@@ -6,7 +6,7 @@ use millrace_model::Offset;
 use millrace_replication::cluster::QUEUES;
 use millrace_runtime::blocking;
 use millrace_storage::{DecodeError, ProducerSnapshot, TieredStart};
-use millrace_wire::{LeaderSaid, MAX_RUN_LEN};
+use millrace_wire::{LeaderBody, MAX_RUN_LEN};
 
 use crate::partition::Partition;
 
@@ -33,30 +33,30 @@ impl Snapshot {
 }
 
 /// Returns the message that restarts a follower's log, and the bytes that follow it.
-pub(super) fn restart_message(partition: &Partition) -> (LeaderSaid, Option<Bytes>) {
+pub(super) fn restart_message(partition: &Partition) -> (LeaderBody, Option<Bytes>) {
     let stored = partition.log().ends().stored;
     if stored == Offset::ZERO || (partition.context.feature_level)() < QUEUES {
-        return (LeaderSaid::OutOfRange(stored), None);
+        return (LeaderBody::OutOfRange(stored), None);
     }
     let snapshot = partition.log().start_snapshot();
     let Some(snapshot) = snapshot.filter(|it| it.bytes().len() <= MAX_RUN_LEN) else {
         millrace_log::warn!(partition = partition.name(), offset = %stored, "a follower restarts without the producer state of deleted segments");
-        return (LeaderSaid::OutOfRange(stored), None);
+        return (LeaderBody::OutOfRange(stored), None);
     };
-    let said = LeaderSaid::Snapshot {
+    let body = LeaderBody::Snapshot {
         len: u32::try_from(snapshot.bytes().len()).expect("a run is far below 4 GiB"),
         offset: snapshot.offset(),
     };
-    (said, Some(snapshot.bytes().clone()))
+    (body, Some(snapshot.bytes().clone()))
 }
 
-/// Validates the snapshot that follows `said`, on another thread if it is large.
-pub(super) async fn check(said: LeaderSaid, chunks: Vec<Bytes>) -> Result<Snapshot, DecodeError> {
+/// Validates the snapshot that follows `body`, on another thread if it is large.
+pub(super) async fn check(body: LeaderBody, chunks: Vec<Bytes>) -> Result<Snapshot, DecodeError> {
     let bytes = Bytes::from(chunks.concat());
     drop(chunks);
     let is_small = bytes.len() <= ON_SHARD_BYTES;
-    let check = move || match said {
-        LeaderSaid::Snapshot { offset, .. } => {
+    let check = move || match body {
+        LeaderBody::Snapshot { offset, .. } => {
             ProducerSnapshot::check(offset, bytes).map(Snapshot::Deleted)
         }
         _ => TieredStart::check(&bytes).map(|start| Snapshot::Tiered(Box::new(start))),

@@ -47,7 +47,7 @@ pub(super) enum Permission {
     /// Wait for this duration.
     In(Duration),
     /// The caller must first collect the producer statistics and pass them to [`Throttle::learn`].
-    Ask,
+    CollectStatistics,
 }
 
 /// A byte rate limiter. Each read postpones the time at which the next one may start.
@@ -115,37 +115,41 @@ impl Throttle {
         }
     }
 
-    /// Returns the remaining wait, if any, of a replica whose limits `who` returns.
-    pub(super) fn holds(&self, now: Instant, who: impl FnOnce() -> Throttled) -> Option<Duration> {
+    /// Returns the remaining wait, if any, of a replica whose limits `throttled` returns.
+    pub(super) fn holds(
+        &self,
+        now: Instant,
+        throttled: impl FnOnce() -> Throttled,
+    ) -> Option<Duration> {
         let state = self.state();
         if state.rates == ReplicationRates::default() {
             return None;
         }
-        let who = who();
-        let leader = state.leader_next.filter(|_| who.by_leader);
-        let follower = who.by_follower;
+        let throttled = throttled();
+        let leader = state.leader_next.filter(|_| throttled.by_leader);
+        let follower = throttled.by_follower;
         let follower = follower.and_then(|follower| state.followers_next.get(&follower).copied());
         let next = leader.into_iter().chain(follower).max()?;
         let wait = next.saturating_duration_since(now);
         (!wait.is_zero()).then_some(wait.min(LOOK_AGAIN))
     }
 
-    /// Charges `bytes` to the limits that `who` returns.
+    /// Charges `bytes` to the limits that `throttled` returns.
     pub(super) fn take_throttled(
         &self,
         bytes: usize,
         now: Instant,
-        who: impl FnOnce() -> Throttled,
+        throttled: impl FnOnce() -> Throttled,
     ) {
         let mut state = self.state();
         if state.rates == ReplicationRates::default() {
             return;
         }
-        let who = who();
-        if let Some(rate) = state.rates.leader.filter(|_| who.by_leader) {
+        let throttled = throttled();
+        if let Some(rate) = state.rates.leader.filter(|_| throttled.by_leader) {
             state.leader_next = Some(next_after(state.leader_next, bytes, rate, now));
         }
-        if let Some(follower) = who.by_follower
+        if let Some(follower) = throttled.by_follower
             && let Some(&rate) = state.rates.followers.get(&follower)
         {
             let next = state.followers_next.get(&follower).copied();
@@ -167,7 +171,7 @@ impl Throttle {
             Permission::Now if for_bound.is_zero() => Permission::Now,
             Permission::Now => Permission::In(for_bound),
             Permission::In(wait) => Permission::In(wait.max(for_bound)),
-            Permission::Ask => Permission::Ask,
+            Permission::CollectStatistics => Permission::CollectStatistics,
         }
     }
 
@@ -181,12 +185,12 @@ impl Throttle {
     /// Charges `bytes` to the catch-up rate.
     pub(super) fn take(&self, bytes: usize, now: Instant) {
         let mut state = self.state();
-        let bearable = state.catch_up_rate.as_mut().map(|catch_up_rate| {
+        let tolerated = state.catch_up_rate.as_mut().map(|catch_up_rate| {
             catch_up_rate.sent(bytes as u64, now);
             catch_up_rate.rate()
         });
         let bound = state.bytes_per_second.map(NonZeroU64::get);
-        let Some(rate) = bound.into_iter().chain(bearable).min() else {
+        let Some(rate) = bound.into_iter().chain(tolerated).min() else {
             return;
         };
         state.next = Some(next_after(state.next, bytes, rate, now));
@@ -214,7 +218,7 @@ mod tests {
             match throttle.turn(now) {
                 Permission::Now => break,
                 Permission::In(wait) => now += wait,
-                Permission::Ask => throttle.learn(now, ProducerLoad::default()),
+                Permission::CollectStatistics => throttle.learn(now, ProducerLoad::default()),
             }
         }
         throttle.take(bytes, now);
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_bound_nobody_waits() {
+    fn there_is_no_wait_without_a_limit() {
         let throttle = Throttle::new(None, None);
         let now = Instant::now();
         assert_eq!(take(&throttle, usize::MAX, now), now);
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_that_is_taken_away_holds_nobody_back() {
+    fn a_removed_limit_no_longer_throttles() {
         let throttle = Throttle::new(NonZeroU64::new(1), None);
         let start = Instant::now();
         take(&throttle, 1 << 20, start);
@@ -265,14 +269,14 @@ mod tests {
     }
 
     /// Returns the bytes that a continuously fetching replica gets in ten seconds.
-    fn taken(throttle: &Throttle, who: Throttled) -> usize {
+    fn taken(throttle: &Throttle, throttled: Throttled) -> usize {
         let start = Instant::now();
         let (mut now, mut taken) = (start, 0);
         while now - start < Duration::from_secs(10) {
-            match throttle.holds(now, || who) {
+            match throttle.holds(now, || throttled) {
                 Some(wait) => now += wait,
                 None => {
-                    throttle.take_throttled(1000, now, || who);
+                    throttle.take_throttled(1000, now, || throttled);
                     taken += 1000;
                     now += Duration::from_millis(1);
                 }
@@ -298,7 +302,7 @@ mod tests {
             leader: Some(20_000),
             followers: BTreeMap::from([(follower, 10_000)]),
         });
-        let at = |who| taken(&throttle, who) / 1000;
+        let at = |throttled| taken(&throttle, throttled) / 1000;
         assert!((100..110).contains(&at(all)), "the slower side decides");
         assert_eq!(at(none), 10_000);
         throttle.allow(ReplicationRates {

@@ -13,7 +13,7 @@ use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::SessionId;
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ProducerSnapshot;
-use millrace_wire::{LeaderRecord, LeaderSaid, MAX_RUN_LEN};
+use millrace_wire::{LeaderBody, LeaderRecord, MAX_RUN_LEN};
 
 use super::sending::FollowerStream;
 use super::snapshots::restart_message;
@@ -22,7 +22,7 @@ use crate::partition::Partition;
 use crate::planted::{Planted, is_planted};
 
 /// A message and the bytes that follow its record.
-type Message = (LeaderSaid, Option<Bytes>);
+type Message = (LeaderBody, Option<Bytes>);
 
 /// At most one queued message and one read for each partition.
 #[derive(Default)]
@@ -35,9 +35,9 @@ pub(super) struct TierMessages {
 impl TierMessages {
     /// Moves all queued messages to a write.
     pub(super) fn drain(&self, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
-        while let Some((log, (session, (said, run)))) = self.queued.borrow_mut().pop_first() {
+        while let Some((log, (session, (body, run)))) = self.queued.borrow_mut().pop_first() {
             let session = session.number;
-            put_record(&LeaderRecord { log, session, said }, records);
+            put_record(&LeaderRecord { log, session, body }, records);
             if let Some(run) = run {
                 chunks.extend([records.split().freeze(), run]);
             }
@@ -55,7 +55,7 @@ impl FollowerStream {
             .chain([u8::from(is_held)])
             .collect();
         let len = run.len() as u32;
-        self.queue(log, session, (LeaderSaid::Tier { len }, Some(run)));
+        self.queue(log, session, (LeaderBody::Tier { len }, Some(run)));
     }
 
     /// Restarts the follower's log. The state is read in a separate task, so that the stream does
@@ -79,7 +79,7 @@ impl FollowerStream {
                     error,
                     "cannot read the state for a new replica"
                 );
-                (LeaderSaid::refused(ErrorCode::KafkaStorageError), None)
+                (LeaderBody::refused(ErrorCode::KafkaStorageError), None)
             });
             let session = stream.tiers.restarts.borrow_mut().remove(&log);
             let is_current = |it: &SessionId| partition.serves(stream.follower, &stream, *it);
@@ -114,7 +114,7 @@ async fn read_restart(partition: &Partition) -> Result<Message, String> {
     }
     let run = start.encode();
     match u32::try_from(run.len()) {
-        Ok(len) if run.len() <= MAX_RUN_LEN => Ok((LeaderSaid::TieredStart { len }, Some(run))),
+        Ok(len) if run.len() <= MAX_RUN_LEN => Ok((LeaderBody::TieredStart { len }, Some(run))),
         _ => Err(format!("the producer state exceeds {MAX_RUN_LEN} bytes")),
     }
 }

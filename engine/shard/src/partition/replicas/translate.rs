@@ -5,13 +5,13 @@ use millrace_replication::partition::{
     FollowerMessage, LeaderMessage, Position, SessionId, Watermark,
 };
 use millrace_wire::{
-    FollowerRecord, FollowerSaid, LeaderSaid, ReplicaMark, ReplicaPosition, Subscription,
+    FollowerBody, FollowerRecord, LeaderBody, ReplicaMark, ReplicaPosition, Subscription,
 };
 
 /// Converts a follower's message to a record. The epoch of an unsubscribe is ignored.
 #[must_use]
 pub fn follower_record(log: LogId, message: FollowerMessage) -> FollowerRecord {
-    let (session, epoch, said) = match message {
+    let (session, epoch, body) = match message {
         FollowerMessage::Subscribe {
             session,
             epoch,
@@ -19,22 +19,22 @@ pub fn follower_record(log: LogId, message: FollowerMessage) -> FollowerRecord {
         } => (
             session,
             epoch,
-            FollowerSaid::Subscribe(wire_position(position)),
+            FollowerBody::Subscribe(wire_position(position)),
         ),
         FollowerMessage::Progress {
             session,
             epoch,
             end,
-        } => (session, epoch, FollowerSaid::Progress(end)),
+        } => (session, epoch, FollowerBody::Progress(end)),
         FollowerMessage::Unsubscribe { session } => {
-            (session, LeaderEpoch::default(), FollowerSaid::Unsubscribe)
+            (session, LeaderEpoch::default(), FollowerBody::Unsubscribe)
         }
     };
     FollowerRecord {
         log,
         session: session.number,
         epoch,
-        said,
+        body,
     }
 }
 
@@ -46,8 +46,8 @@ pub fn follower_message(broker_epoch: BrokerEpoch, record: &FollowerRecord) -> F
         number: record.session,
     };
     let epoch = record.epoch;
-    match record.said {
-        FollowerSaid::Subscribe(position) => FollowerMessage::Subscribe {
+    match record.body {
+        FollowerBody::Subscribe(position) => FollowerMessage::Subscribe {
             session,
             epoch,
             position: Position {
@@ -56,12 +56,12 @@ pub fn follower_message(broker_epoch: BrokerEpoch, record: &FollowerRecord) -> F
                 log_start: position.log_start,
             },
         },
-        FollowerSaid::Progress(end) => FollowerMessage::Progress {
+        FollowerBody::Progress(end) => FollowerMessage::Progress {
             session,
             epoch,
             end,
         },
-        FollowerSaid::Unsubscribe => FollowerMessage::Unsubscribe { session },
+        FollowerBody::Unsubscribe => FollowerMessage::Unsubscribe { session },
     }
 }
 
@@ -72,38 +72,38 @@ pub fn first_record(first: &Subscription) -> FollowerRecord {
         log: first.log,
         session: first.session,
         epoch: first.epoch,
-        said: FollowerSaid::Subscribe(first.position),
+        body: FollowerBody::Subscribe(first.position),
     }
 }
 
 /// Converts a leader's message to its wire form. Returns `None` for frames, which the sender
 /// announces itself.
 #[must_use]
-pub fn leader_said(message: &LeaderMessage) -> Option<LeaderSaid> {
+pub fn leader_body(message: &LeaderMessage) -> Option<LeaderBody> {
     Some(match message {
         LeaderMessage::Frames(_) => return None,
-        LeaderMessage::Watermark(mark) => LeaderSaid::Watermark(wire_mark(*mark)),
-        LeaderMessage::Diverging { epoch, end } => LeaderSaid::Diverging {
+        LeaderMessage::Watermark(mark) => LeaderBody::Watermark(wire_mark(*mark)),
+        LeaderMessage::Diverging { epoch, end } => LeaderBody::Diverging {
             epoch: *epoch,
             end: *end,
         },
-        LeaderMessage::OutOfRange { log_start } => LeaderSaid::OutOfRange(*log_start),
-        LeaderMessage::Refused(code) => LeaderSaid::refused(*code),
+        LeaderMessage::OutOfRange { log_start } => LeaderBody::OutOfRange(*log_start),
+        LeaderMessage::Refused(code) => LeaderBody::refused(*code),
     })
 }
 
 /// Converts a wire message to a leader's message. Returns `None` if bytes follow it.
 #[must_use]
-pub fn leader_message(said: LeaderSaid) -> Option<LeaderMessage> {
-    Some(match said {
-        LeaderSaid::Frames { .. }
-        | LeaderSaid::Snapshot { .. }
-        | LeaderSaid::Tier { .. }
-        | LeaderSaid::TieredStart { .. } => return None,
-        LeaderSaid::Watermark(mark) => LeaderMessage::Watermark(watermark(mark)),
-        LeaderSaid::Diverging { epoch, end } => LeaderMessage::Diverging { epoch, end },
-        LeaderSaid::OutOfRange(log_start) => LeaderMessage::OutOfRange { log_start },
-        LeaderSaid::Refused(code) => LeaderMessage::Refused(ErrorCode::from_i16(code)),
+pub fn leader_message(body: LeaderBody) -> Option<LeaderMessage> {
+    Some(match body {
+        LeaderBody::Frames { .. }
+        | LeaderBody::Snapshot { .. }
+        | LeaderBody::Tier { .. }
+        | LeaderBody::TieredStart { .. } => return None,
+        LeaderBody::Watermark(mark) => LeaderMessage::Watermark(watermark(mark)),
+        LeaderBody::Diverging { epoch, end } => LeaderMessage::Diverging { epoch, end },
+        LeaderBody::OutOfRange(log_start) => LeaderMessage::OutOfRange { log_start },
+        LeaderBody::Refused(code) => LeaderMessage::Refused(ErrorCode::from_i16(code)),
     })
 }
 

@@ -23,7 +23,7 @@ impl Partition {
                 self.lose(Acks::All, Offset::ZERO, code);
                 self.lose(Acks::Leader, Offset::ZERO, code);
                 role.followers.borrow_mut().clear();
-                self.tell_ends();
+                self.report_ends();
             }
             Effect::Propose(proposal) => self.context.propose(&self.me, self.id, proposal),
             Effect::Send {
@@ -34,7 +34,7 @@ impl Partition {
                 if let Some((current, stream)) = role.followers.borrow().get(&to)
                     && *current == session
                 {
-                    stream.tell(self.id, session, message);
+                    stream.queue_message(self.id, session, message);
                 }
             }
             Effect::SendFrames {
@@ -81,9 +81,9 @@ impl Partition {
         }
     }
 
-    fn tell_ends(&self) {
+    fn report_ends(&self) {
         let ends = self.ends();
-        self.role.told.set(ends);
+        self.role.reported_ends.set(ends);
         self.role.inputs.borrow_mut().push_back(Input::Log(ends));
     }
 
@@ -105,7 +105,7 @@ impl Partition {
                 inputs.push_back(Input::Follower(failed));
             }
         }
-        self.tell_ends();
+        self.report_ends();
         self.write();
         self.note_deadline();
     }

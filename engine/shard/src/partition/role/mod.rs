@@ -41,7 +41,7 @@ pub(super) struct RoleState {
     /// Whether the input queue is being drained.
     busy: Cell<bool>,
     /// The log's end offsets as last reported to the state machine.
-    told: Cell<LogEnds>,
+    reported_ends: Cell<LogEnds>,
     /// Whether the state machine has been notified that the log accepts no more writes.
     failed: Cell<bool>,
     /// Whether a truncation is in progress.
@@ -86,7 +86,7 @@ impl RoleState {
             inputs: RefCell::default(),
             effects: RefCell::default(),
             busy: Cell::new(false),
-            told: Cell::default(),
+            reported_ends: Cell::default(),
             failed: Cell::new(false),
             is_cutting: Cell::new(false),
             high_watermark: Cell::new(high_watermark),
@@ -137,7 +137,7 @@ impl Partition {
     pub fn assigned(
         &self,
         state: &cluster::Partition,
-        standings: BTreeMap<BrokerId, BrokerStatus>,
+        broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
         broker_epoch: BrokerEpoch,
     ) {
         let assignment = image::assignment(state);
@@ -160,7 +160,7 @@ impl Partition {
             settings.min_in_sync = self.log.settings().min_insync_replicas;
             *self.role.replica.borrow_mut() =
                 Some(Replica::new(identity.0, identity.1, view, settings));
-            self.role.told.set(ends);
+            self.role.reported_ends.set(ends);
         }
         if let Some(replica) = self.role.replica.borrow_mut().as_mut() {
             replica.await_comparison(self.role.awaits_comparison.get());
@@ -176,14 +176,17 @@ impl Partition {
         let in_sync = assignment.in_sync.contains(&self.context.broker);
         let was_in_sync = self.role.in_sync.replace(in_sync);
         if !alone {
-            self.repair.handover.borrow_mut().update_brokers(&standings);
-            self.input(Input::Standings(standings));
+            self.repair
+                .handover
+                .borrow_mut()
+                .update_brokers(&broker_statuses);
+            self.input(Input::BrokerStatuses(broker_statuses));
         }
-        self.hear(Input::Assigned(assignment));
-        self.tell_log();
+        self.handle_input(Input::Assigned(assignment));
+        self.configure_log();
         if was_in_sync != in_sync {
             if self.role.stream.get() != self.role.wanted_stream() {
-                self.hear(Input::Follower(FollowerInput::Resubscribe));
+                self.handle_input(Input::Follower(FollowerInput::Resubscribe));
             }
             // Wake the consumers that read from this follower.
             self.log.notify();
@@ -193,15 +196,18 @@ impl Partition {
     }
 
     /// Applies changed broker states.
-    pub fn standings(&self, standings: &BTreeMap<BrokerId, BrokerStatus>) {
+    pub fn set_broker_statuses(&self, broker_statuses: &BTreeMap<BrokerId, BrokerStatus>) {
         if !self.is_alone() {
-            self.repair.handover.borrow_mut().update_brokers(standings);
-            self.hear(Input::Standings(standings.clone()));
+            self.repair
+                .handover
+                .borrow_mut()
+                .update_brokers(broker_statuses);
+            self.handle_input(Input::BrokerStatuses(broker_statuses.clone()));
         }
     }
 
     /// Feeds an input to the state machine and settles the affected frames.
-    pub fn hear(&self, input: Input) {
+    pub fn handle_input(&self, input: Input) {
         self.input(input);
         if !self.role.busy.get() {
             self.settle();
@@ -216,10 +222,10 @@ impl Partition {
         if (!has_led || self.is_alone()) && self.role.failed.replace(false) {
             self.repair.handover.borrow_mut().finish();
             let ends = self.ends();
-            self.role.told.set(ends);
+            self.role.reported_ends.set(ends);
             let view = LogView::new(ends, self.log.leader_epochs());
-            self.hear(Input::Repaired(view));
-            self.tell_log();
+            self.handle_input(Input::Repaired(view));
+            self.configure_log();
         } else if self.awaits_new_epoch() {
             (self.context.withdraw)(self.id);
         }
@@ -246,8 +252,8 @@ impl Partition {
             self.input(Input::LogFailed);
         }
         let ends = self.ends();
-        if ends != self.role.told.get() {
-            self.role.told.set(ends);
+        if ends != self.role.reported_ends.get() {
+            self.role.reported_ends.set(ends);
             self.input(Input::Log(ends));
         }
     }
@@ -335,14 +341,14 @@ impl Partition {
         }
         // A sole replica's high watermark follows the log, which sends its own notifications.
         if turned || moved && !self.is_alone() {
-            self.tell_log();
+            self.configure_log();
             self.log.notify();
         }
     }
 
     /// Configures the log for the current role: whether followers stream it, and what it may
     /// remove.
-    fn tell_log(&self) {
+    fn configure_log(&self) {
         self.log.stream_writes(self.is_leader() && !self.is_alone());
         self.bound_cleanup();
     }
@@ -394,7 +400,7 @@ impl Partition {
     pub(crate) fn tick(&self, at: Timestamp) {
         if self.role.tick_at.get() == Some(at) {
             self.role.tick_at.set(None);
-            self.hear(Input::Tick);
+            self.handle_input(Input::Tick);
         }
     }
 }

@@ -57,9 +57,9 @@ impl Partition {
         self.input(Input::Suspend);
         let result = change.await;
         let ends = self.ends();
-        self.role.told.set(ends);
+        self.role.reported_ends.set(ends);
         self.role.is_cutting.set(false);
-        self.hear(Input::Resume(LogView::new(ends, self.log.leader_epochs())));
+        self.handle_input(Input::Resume(LogView::new(ends, self.log.leader_epochs())));
         self.write();
         self.see_to_damage();
         result

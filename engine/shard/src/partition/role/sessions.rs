@@ -14,7 +14,7 @@ use crate::partition::replicas::{FollowerStream, RunPermits, Snapshot};
 
 impl Partition {
     /// Handles a message from a follower's stream.
-    pub(crate) fn hear_follower(
+    pub(crate) fn handle_follower_message(
         &self,
         from: BrokerId,
         stream: &Rc<FollowerStream>,
@@ -24,8 +24,8 @@ impl Partition {
             session, position, ..
         } = message
         else {
-            let hear = || self.hear(Input::FromFollower { from, message });
-            return self.context.follower_waits.attribute(from, hear);
+            let deliver = || self.handle_input(Input::FromFollower { from, message });
+            return self.context.follower_waits.attribute(from, deliver);
         };
         {
             let mut followers = self.role.followers.borrow_mut();
@@ -42,7 +42,7 @@ impl Partition {
         if self.restarts_after_tier(from, position) {
             self.input(Input::Leader(LeaderInput::Restart(from, session)));
         }
-        self.hear(Input::FromFollower { from, message });
+        self.handle_input(Input::FromFollower { from, message });
         self.send_tier(from, session, stream);
         self.bound_cleanup();
     }
@@ -85,7 +85,7 @@ impl Partition {
                 session,
                 code,
             };
-            self.hear(Input::Leader(failed));
+            self.handle_input(Input::Leader(failed));
         }
     }
 
@@ -105,7 +105,7 @@ impl Partition {
         };
         *self.role.incoming.borrow_mut() = Some((run, permits));
         let message = LeaderMessage::Frames(header);
-        self.hear(Input::Follower(FollowerInput::Message { session, message }));
+        self.handle_input(Input::Follower(FollowerInput::Message { session, message }));
         // Drop the frames if the state machine did not append them.
         self.role.incoming.borrow_mut().take();
     }
@@ -115,7 +115,7 @@ impl Partition {
         let log_start = snapshot.offset();
         self.role.snapshot.set(Some(Box::new(snapshot)));
         let message = LeaderMessage::OutOfRange { log_start };
-        self.hear(Input::Follower(FollowerInput::Message { session, message }));
+        self.handle_input(Input::Follower(FollowerInput::Message { session, message }));
         // Drop the snapshot if the state machine did not reset the log.
         self.role.snapshot.set(None);
     }

@@ -30,7 +30,7 @@ impl Partition {
     /// Waits until a pending leadership has begun or been abandoned, for at most [`BEGINNING`].
     /// A newly added companion also waits for its followers.
     pub async fn leadership(&self) {
-        let begun = async {
+        let started = async {
             loop {
                 let changed = self.log.changed();
                 if !self.is_about_to_lead() {
@@ -39,7 +39,7 @@ impl Partition {
                 changed.await;
             }
         };
-        or(begun, sleep(BEGINNING)).await;
+        or(started, sleep(BEGINNING)).await;
         if self.is_new_companion() {
             Box::pin(self.followers_subscribed()).await;
         }

@@ -130,7 +130,7 @@ impl Partition {
                     if !matches!(self.log.latched(), None | Some(Latch::Full)) {
                         self.role.is_cutting.set(false);
                         self.role.failed.set(true);
-                        return self.hear(Input::LogFailed);
+                        return self.handle_input(Input::LogFailed);
                     }
                     sleep(CUT_AGAIN).await;
                 }
@@ -146,9 +146,9 @@ impl Partition {
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
-        self.role.told.set(ends);
+        self.role.reported_ends.set(ends);
         self.role.is_cutting.set(false);
-        self.hear(match snapshot {
+        self.handle_input(match snapshot {
             Some(Snapshot::Tiered(_)) => {
                 Input::Restored(LogView::new(ends, self.log.leader_epochs()))
             }

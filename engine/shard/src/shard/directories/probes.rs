@@ -71,9 +71,9 @@ async fn write_blocks(directory: &Directory, health: &RefCell<DiskHealth>) {
         let mut longest = Duration::ZERO;
         health.borrow_mut().probe_began();
         for _ in 0..writes {
-            let begun = millrace_runtime::now();
+            let started_at = millrace_runtime::now();
             let written = condition::write(directory.disk(), &path, &mut file).await;
-            longest = longest.max(millrace_runtime::elapsed(begun));
+            longest = longest.max(millrace_runtime::elapsed(started_at));
             let error = written
                 .err()
                 .inspect(|error| fail_unless_full(directory, error));

@@ -95,21 +95,21 @@ pub(super) async fn due(shard: &Rc<Shard>) -> BTreeSet<LogId> {
 /// Returns the partitions for which `leader` answers a request before the timeout.
 async fn served_by(shard: Rc<Shard>, leader: BrokerId, logs: BTreeSet<LogId>) -> Vec<LogId> {
     let mut served = Vec::new();
-    let asking = async {
+    let pending = async {
         for log in logs {
-            if ask_leader(&shard, leader, log).await.is_some() {
+            if call_leader(&shard, leader, log).await.is_some() {
                 served.push(log);
             }
         }
     };
-    or(asking, async { sleep(TIMEOUT).await }).await;
+    or(pending, async { sleep(TIMEOUT).await }).await;
     served
 }
 
-async fn ask_leader(shard: &Shard, leader: BrokerId, log: LogId) -> Option<Response> {
+async fn call_leader(shard: &Shard, leader: BrokerId, log: LogId) -> Option<Response> {
     let shards = ShardCount::new(shard.metadata.cluster().broker(leader)?.shards)?;
     let at = OffsetSpec::Earliest;
     let request = Request::ListOffset { log, at };
-    let response = shard.peers()?.ask(leader, log.shard(shards), &request);
+    let response = shard.peers()?.call(leader, log.shard(shards), &request);
     response.await.ok()
 }

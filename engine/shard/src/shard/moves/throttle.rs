@@ -41,8 +41,8 @@ impl MoveThrottle {
 pub(super) async fn admit(shard: &Rc<Shard>, bytes: u64) {
     let configured = || shard.config().settings_of_kafka.get(RATE)?.parse().ok();
     while let Some(rate) = shard.metadata.broker_setting(RATE).or_else(configured) {
-        let ask = async move |first: Rc<Shard>| first.moves.throttle.admit(bytes, rate);
-        match shard.on(ShardId(0), ask).await {
+        let query = async move |first: Rc<Shard>| first.moves.throttle.admit(bytes, rate);
+        match shard.on(ShardId(0), query).await {
             Ok(Err(wait)) => sleep(wait).await,
             Ok(Ok(())) | Err(_) => return,
         }

@@ -17,7 +17,7 @@ use millrace_wire::{
 
 use super::{bucket, scrubber};
 use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
-use crate::peers::strange;
+use crate::peers::unexpected_response;
 use crate::shard::Shard;
 
 /// A description comes from memory, while a read may have to search a segment.
@@ -137,7 +137,7 @@ pub(super) async fn describe(
     let request = LogRequest::Describe(logs.to_vec());
     match send(shard, broker, logs[0].0, request, DESCRIBE_TIMEOUT).await {
         Ok(LogResponse::Described(states)) if states.len() == logs.len() => Ok(Some(states)),
-        Ok(_) => Err(strange(broker, "it did not describe the logs")),
+        Ok(_) => Err(unexpected_response(broker, "it did not describe the logs")),
         Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Ok(None),
         Err(refusal) => Err(refusal),
     }
@@ -166,7 +166,7 @@ pub(super) async fn read(
                     return Ok(frames);
                 }
             }
-            _ => return Err(strange(broker, "it did not send frames")),
+            _ => return Err(unexpected_response(broker, "it did not send frames")),
         }
     }
 }
@@ -192,9 +192,12 @@ async fn send(
         sleep(timeout).await;
         Err(unavailable())
     };
-    match or(peers.ask(broker, owner, &request), expired).await? {
+    match or(peers.call(broker, owner, &request), expired).await? {
         Response::Logs(response) => Ok(*response),
-        _ => Err(strange(broker, "its response is not about logs")),
+        _ => Err(unexpected_response(
+            broker,
+            "its response is not about logs",
+        )),
     }
 }
 

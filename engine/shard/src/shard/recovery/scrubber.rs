@@ -189,7 +189,7 @@ impl Pass<'_> {
             true => self.count(|it| it.damaged += 1),
             false => self.count(|it| it.repaired += u64::from(failed_at.is_some())),
         }
-        if !was_open && !partition.is_in_trouble() {
+        if !was_open && !partition.has_problem() {
             shard.partitions.close_unused(&partition);
         }
     }

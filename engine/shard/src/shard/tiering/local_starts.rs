@@ -36,7 +36,7 @@ impl Shard {
     async fn local_start_of(&self, broker: BrokerId, log: LogId) -> Option<Offset> {
         let shards = ShardCount::new(self.metadata.cluster().broker(broker)?.shards)?;
         let request = TransactionRequest::LocalStart { log };
-        let response = self.ask_about_transaction(broker, log.shard(shards), request);
+        let response = self.send_transaction_request(broker, log.shard(shards), request);
         let timeout = async {
             sleep(TIMEOUT).await;
             None

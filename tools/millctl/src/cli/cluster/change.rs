@@ -56,8 +56,8 @@ pub(super) async fn decommission(
     output: &Output,
 ) -> Result<(), Failure> {
     let broker = BrokerId(options.id);
-    let begun = client.cordon_broker(broker, true).await;
-    begun.map_err(|error| failure(&error))?;
+    let result = client.cordon_broker(broker, true).await;
+    result.map_err(|error| failure(&error))?;
     let until = Instant::now() + Duration::from_secs(options.timeout);
     let mut left = held_by(client, broker).await?;
     while left > 0 && !options.no_wait {
@@ -92,8 +92,8 @@ async fn held_by(client: &Client, broker: BrokerId) -> Result<u32, Failure> {
         .await
         .map_err(|error| failure(&error))?;
     let mut brokers = found.brokers.iter();
-    let standing = brokers.find(|standing| standing.info.id == broker);
-    Ok(standing.map_or(0, |standing| standing.replicas))
+    let status = brokers.find(|status| status.info.id == broker);
+    Ok(status.map_or(0, |status| status.replicas))
 }
 
 #[derive(Serialize)]
@@ -141,8 +141,8 @@ pub(super) async fn reassign(
     let log = log_of(&topic, options.partition)?;
     let replicas: Vec<BrokerId> = options.replicas.iter().copied().map(BrokerId).collect();
     let wanted = (!options.cancel).then_some(replicas);
-    let begun = client.reassign(log, wanted).await;
-    begun.map_err(|error| failure(&error))?;
+    let result = client.reassign(log, wanted).await;
+    result.map_err(|error| failure(&error))?;
     // The broker pins the topic by itself only if the number of replicas stays the same.
     if !options.cancel
         && let Err(error) = client.pin_topic(log.topic, true).await

@@ -9,7 +9,7 @@ use millrace_wire::{CopyState, MetadataCopy};
 use serde::Serialize;
 
 /// Number of checks to allow lagging copies to catch up.
-const LOOKS: usize = 6;
+const MAX_CHECKS: usize = 6;
 
 /// Delay between checks. A broker learns of a change within one quorum heartbeat.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -27,7 +27,7 @@ pub(super) struct CopySummary {
 /// not support this.
 pub(super) async fn look(client: &Client) -> Vec<MetadataCopy> {
     let mut copies = Vec::new();
-    for look in 0..LOOKS {
+    for look in 0..MAX_CHECKS {
         if look > 0 {
             tokio::time::sleep(PAUSE).await;
         }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_said() {
+    fn differences_are_reported() {
         let apart = problems(&[copy(0, "a", 7, 5), copy(1, "b", 9, 6)]);
         assert_eq!(apart.len(), 1, "{apart:?}");
         assert!(

@@ -85,18 +85,18 @@ fn described(found: ClusterDescription) -> Described {
     }
 }
 
-fn broker(standing: BrokerStanding) -> Broker {
-    let address = standing.info.address;
+fn broker(status: BrokerStanding) -> Broker {
+    let address = status.info.address;
     Broker {
-        id: standing.info.id.0,
-        state: mode(standing.mode),
-        cordoned: standing.cordoned,
+        id: status.info.id.0,
+        state: mode(status.mode),
+        cordoned: status.cordoned,
         address: address.map(|(host, port)| format!("{host}:{port}")),
-        rack: standing.info.rack,
-        shards: standing.info.shards,
-        epoch: standing.epoch.0,
-        leaders: standing.leaders,
-        replicas: standing.replicas,
+        rack: status.info.rack,
+        shards: status.info.shards,
+        epoch: status.epoch.0,
+        leaders: status.leaders,
+        replicas: status.replicas,
     }
 }
 

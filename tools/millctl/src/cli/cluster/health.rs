@@ -170,10 +170,10 @@ fn partitions(named: &[TroubledPartition], counts: PartitionCounts) -> Vec<Strin
         .max(counts.under_replicated);
     let more = (all as usize).saturating_sub(named.len());
     let more = (more > 0).then(|| format!("and {more} more partitions"));
-    named.iter().map(said).chain(more).collect()
+    named.iter().map(format_warning).chain(more).collect()
 }
 
-fn said(partition: &TroubledPartition) -> String {
+fn format_warning(partition: &TroubledPartition) -> String {
     let ids = |brokers: &[BrokerId]| {
         let ids: Vec<u32> = brokers.iter().map(|id| id.0).collect();
         listed(&ids)

@@ -258,7 +258,7 @@ impl Nodes {
     /// Asks all brokers to stop and waits until they have.
     async fn stop(&mut self) -> io::Result<()> {
         for node in &mut self.0 {
-            node.ask_to_stop()?;
+            node.request_stop()?;
         }
         let mut outcome = Ok(());
         for node in &mut self.0 {

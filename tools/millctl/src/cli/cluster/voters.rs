@@ -29,26 +29,26 @@ struct Member {
 }
 
 pub(super) async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
-    let standing = client.describe_voters().await;
-    let standing = standing.map_err(|error| failure(&error))?;
-    output.result(&shown(&standing), text)
+    let status = client.describe_voters().await;
+    let status = status.map_err(|error| failure(&error))?;
+    output.result(&shown(&status), text)
 }
 
-fn shown(standing: &QuorumStanding) -> Voters {
+fn shown(status: &QuorumStanding) -> Voters {
     let member = |it: &MemberStanding| Member {
         id: it.broker.0,
         votes: it.votes,
-        leads: it.broker == standing.leader,
+        leads: it.broker == status.leader,
         alive: it.alive,
         matched: it.matched,
-        lag: standing.last.saturating_sub(it.matched),
+        lag: status.last.saturating_sub(it.matched),
         silent_ms: it.silent_ms,
     };
     Voters {
-        leader: standing.leader.0,
-        term: standing.term,
-        committed: standing.committed,
-        members: standing.members.iter().map(member).collect(),
+        leader: status.leader.0,
+        term: status.term,
+        committed: status.committed,
+        members: status.members.iter().map(member).collect(),
     }
 }
 
@@ -85,7 +85,7 @@ struct Changed {
 pub(super) async fn add(client: &Client, broker: BrokerId, output: &Output) -> Result<(), Failure> {
     let done = client.add_voter(broker).await;
     done.map_err(|error| failure(&error))?;
-    said(broker, true, output)
+    print_result(broker, true, output)
 }
 
 pub(super) async fn remove(
@@ -95,10 +95,10 @@ pub(super) async fn remove(
 ) -> Result<(), Failure> {
     let done = client.remove_voter(broker).await;
     done.map_err(|error| failure(&error))?;
-    said(broker, false, output)
+    print_result(broker, false, output)
 }
 
-fn said(broker: BrokerId, votes: bool, output: &Output) -> Result<(), Failure> {
+fn print_result(broker: BrokerId, votes: bool, output: &Output) -> Result<(), Failure> {
     let changed = Changed {
         broker: broker.0,
         votes,
@@ -125,7 +125,7 @@ mod tests {
             silent_ms: if alive { 40 } else { 9_000 },
             alive,
         };
-        let standing = QuorumStanding {
+        let status = QuorumStanding {
             leader: BrokerId(2),
             term: 3,
             committed: 17,
@@ -136,7 +136,7 @@ mod tests {
                 member(3, false, 10, false),
             ],
         };
-        let shown = text(&shown(&standing));
+        let shown = text(&shown(&status));
         let lines: Vec<Vec<&str>> = shown
             .lines()
             .map(|line| line.split_whitespace().collect())

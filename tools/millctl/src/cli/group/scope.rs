@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_and_partitions_are_parsed_and_said_again() {
+    fn topics_and_partitions_round_trip() {
         let all = parse_scope("orders").unwrap();
         assert!(all.has("orders", 9) && !all.has("other", 9));
         assert_eq!(all.to_string(), "topic 'orders'");

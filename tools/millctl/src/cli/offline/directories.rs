@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_logs_is_not_found() {
+    fn a_directory_without_logs_is_not_found() {
         let dir = tempfile::tempdir().unwrap();
         for path in [dir.path().to_owned(), dir.path().join("missing")] {
             assert_eq!(Logs::find(&path).unwrap_err().exit, Exit::NotFound);

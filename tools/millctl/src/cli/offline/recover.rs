@@ -179,7 +179,7 @@ fn activate(cluster: &mut Cluster, identity: &Identity) -> Result<(), Box<dyn Er
     let broker = identity.broker;
     apply(
         cluster,
-        Command::Found {
+        Command::CreateCluster {
             cluster: identity.cluster,
             level: FOUNDING_LEVEL,
         },

@@ -233,7 +233,7 @@ mod tests {
     use millrace_storage::disk::Durability;
 
     #[tokio::test]
-    async fn what_is_written_is_read_back_and_the_disk_stays_as_it_is() {
+    async fn writes_are_read_back_and_the_disk_is_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, vec![1; 3 * BLOCK_LEN]).unwrap();

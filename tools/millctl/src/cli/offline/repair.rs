@@ -98,8 +98,14 @@ fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Rep
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
     let outcome = match remedy {
-        None => runtime.block_on(mend(OverlayDisk::default(), &root, log, &suspects, None)),
-        Some(_) => runtime.block_on(mend(Files::writable(), &root, log, &suspects, remedy)),
+        None => runtime.block_on(repair_log(
+            OverlayDisk::default(),
+            &root,
+            log,
+            &suspects,
+            None,
+        )),
+        Some(_) => runtime.block_on(repair_log(Files::writable(), &root, log, &suspects, remedy)),
     };
     outcome.map(Some).map_err(|error| {
         let message = format!("cannot repair {}: {error}", log.called());
@@ -129,7 +135,7 @@ fn data_directory(log: &LogDirectory) -> Result<PathBuf, Failure> {
     }
 }
 
-async fn mend<D: Disk>(
+async fn repair_log<D: Disk>(
     disk: D,
     root: &Path,
     log: &LogDirectory,
@@ -140,13 +146,13 @@ async fn mend<D: Disk>(
     let settings = Rc::new(TopicSettings::default());
     let opening = storage.open_log(log.id, settings, LeaderEpoch(0), now());
     let (opened, _) = opening.await.map_err(|error| error.to_string())?;
-    let mending = opened.skip_damage(suspects).await;
-    let lost = mending.map_err(|error| error.to_string())?;
+    let result = opened.skip_damage(suspects).await;
+    let lost = result.map_err(|error| error.to_string())?;
     let end = opened.accepted_end();
     let first = lost.first().map_or(end, |lost| lost.from);
-    let mut told = Vec::with_capacity(lost.len());
+    let mut losses = Vec::with_capacity(lost.len());
     for lost in &lost {
-        told.push(tell(&opened, lost).await);
+        losses.push(describe_loss(&opened, lost).await);
     }
     if remedy == Some(RepairMethod::Cut) {
         let cut = opened.truncate(first).await;
@@ -155,7 +161,7 @@ async fn mend<D: Disk>(
     Ok(Repaired {
         log: log.id.to_string(),
         name: log.name.clone(),
-        lost: told,
+        lost: losses,
         cut_costs: end.0 - first.0,
         done: remedy.map(|remedy| match remedy {
             RepairMethod::Skip => "skipped",
@@ -170,7 +176,7 @@ pub(super) fn now() -> Timestamp {
     Timestamp(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-async fn tell<D: Disk>(log: &Log<D>, lost: &Lost) -> LostRecords {
+async fn describe_loss<D: Disk>(log: &Log<D>, lost: &Lost) -> LostRecords {
     let before = match lost.from > log.log_start() {
         true => timestamp_at(log, Offset(lost.from.0 - 1)).await,
         false => None,
@@ -264,7 +270,7 @@ mod tests {
             log.append(now(), &[frame.freeze()]).unwrap();
             log.write_pending().await;
         }
-        log.vouch().await.unwrap();
+        log.confirm_last_write().await.unwrap();
         let path = root.join("logs").join(ID.to_string());
         let segment = path.join("00000000000000000000.log");
         let mut bytes = fs::read(&segment).unwrap();
@@ -301,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_is_tried_first_and_costs_what_was_told() {
+    fn a_repair_loses_what_its_dry_run_reported() {
         for (remedy, left) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
             let root = tempfile::tempdir().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread();
@@ -321,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_told_as_people_read_them() {
+    fn times_are_human_readable() {
         assert_eq!(utc(0), "1970-01-01 00:00:00Z");
         assert_eq!(utc(951_827_696_000), "2000-02-29 12:34:56Z");
         assert_eq!(utc(1_763_818_155_999), "2025-11-22 13:29:15Z");

@@ -48,8 +48,8 @@ pub(super) async fn run(client: &Client, options: &Move, output: &Output) -> Res
     let broker = broker(client, options).await?;
     let replicas = placements(client, broker, options).await?;
     for replica in &replicas {
-        let begun = client.move_replica(broker, log_of(&topic, replica.partition)?, &options.to);
-        begun.await.map_err(|error| failure(&error))?;
+        let result = client.move_replica(broker, log_of(&topic, replica.partition)?, &options.to);
+        result.await.map_err(|error| failure(&error))?;
     }
     let done = loop {
         let done = have_arrived(&placements(client, broker, options).await?, options)?;

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_holds_what_there_is_and_says_what_is_missing() {
+    fn an_archive_holds_available_parts_and_lists_missing_ones() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("support.tar.gz");
         let mut parts = Parts::default();

@@ -162,12 +162,12 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         .spawn();
     let mut child = started.map_err(|error| not_started(&program, &error))?;
     let printed = collect(child.stdout.take());
-    let said = collect(child.stderr.take());
-    let begun = Instant::now();
+    let stderr = collect(child.stderr.take());
+    let started_at = Instant::now();
     let status = loop {
         match child.try_wait().map_err(|error| error.to_string())? {
             Some(status) => break Some(status),
-            None if begun.elapsed() > timeout => {
+            None if started_at.elapsed() > timeout => {
                 // The program may have exited in the meantime.
                 let _ = child.kill();
                 let _ = child.wait();
@@ -177,17 +177,17 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         }
     };
     let join = |thread: thread::JoinHandle<Vec<u8>>| thread.join().unwrap_or_default();
-    let (printed, said) = (join(printed), join(said));
+    let (printed, stderr) = (join(printed), join(stderr));
     match status {
         None => Err(format!("timed out after {timeout:?}")),
         Some(status) if status.success() || !printed.is_empty() => Ok(printed),
         Some(status) => {
-            let said = String::from_utf8_lossy(&said);
-            let said = said.trim().trim_start_matches("error: ");
-            Err(if said.is_empty() {
+            let stderr = String::from_utf8_lossy(&stderr);
+            let stderr = stderr.trim().trim_start_matches("error: ");
+            Err(if stderr.is_empty() {
                 status.to_string()
             } else {
-                said.to_owned()
+                stderr.to_owned()
             })
         }
     }
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_program_says_is_told_and_one_that_hangs_is_killed() {
+    fn program_output_is_captured_and_a_hung_program_is_killed() {
         let shell =
             |script: &str, timeout| output_of(Command::new("sh").args(["-c", script]), timeout);
         let long = Duration::from_secs(60);

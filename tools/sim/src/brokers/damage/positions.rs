@@ -18,7 +18,7 @@ impl Script {
         self.retry("the positions are stored", async move |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
             let (_, code) = coordinator
-                .ask(OFFSET_COMMIT, commit_request(GROUP, offset))
+                .call(OFFSET_COMMIT, commit_request(GROUP, offset))
                 .await;
             assert_eq!(code, ErrorCode::None);
             admin::alter(client, 0, SHARE_GROUP, offset).await
@@ -31,7 +31,7 @@ impl Script {
         self.retry("the positions are read", async |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
             let (Response::OffsetFetch(found), _) =
-                coordinator.ask(OFFSET_FETCH, fetch_request(GROUP)).await
+                coordinator.call(OFFSET_FETCH, fetch_request(GROUP)).await
             else {
                 panic!("expected an OffsetFetch response");
             };

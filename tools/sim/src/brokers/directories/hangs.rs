@@ -18,11 +18,11 @@ use millrace_storage::disk::Disk as _;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::{AFFECTED, Cluster, PARTITIONS, REQUEST_TIMEOUT, TOPIC, simulate};
-use crate::brokers::calm::code_of;
 use crate::brokers::client::{CoordinatorType, Link, pause, within};
+use crate::brokers::fault_free::code_of;
 use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel};
 use crate::brokers::native::READ_LEN;
-use crate::brokers::passing::{PRODUCE, batch, delete};
+use crate::brokers::transient_topics::{PRODUCE, batch, delete};
 
 const ALTER_CONFIGS: i16 = 1;
 const LIST_GROUPS: i16 = 4;
@@ -53,8 +53,8 @@ pub fn fetches() -> [Attempt; 3] {
 pub fn offset_lookups() -> [Attempt; 3] {
     with_cold_records(async |cluster, since| {
         let lookup = async || {
-            let (begun, offsets) = (now(), cluster.offsets_at(since).await);
-            (elapsed(begun), partitions(|it| offsets[it].is_none()))
+            let (started_at, offsets) = (now(), cluster.offsets_at(since).await);
+            (elapsed(started_at), partitions(|it| offsets[it].is_none()))
         };
         cluster.attempts(lookup).await
     })
@@ -68,10 +68,10 @@ pub fn share_fetches() -> [Vec<usize>; 2] {
         let (mut request, mut link) = (cluster.join_share_group().await, cluster.link().await);
         let mut served = BTreeSet::new();
         let poll = async || {
-            let begun = now();
-            while elapsed(begun) < 2 * SECOND {
+            let started_at = now();
+            while elapsed(started_at) < 2 * SECOND {
                 let Some(Response::ShareFetch(response)) = link
-                    .ask_for(SHARE_FETCH, request.clone(), REQUEST_TIMEOUT)
+                    .call_within(SHARE_FETCH, request.clone(), REQUEST_TIMEOUT)
                     .await
                 else {
                     panic!("the ShareFetch has no response");
@@ -195,7 +195,7 @@ pub fn group_listing() -> (Duration, usize) {
         for group in 0..GROUPS {
             let mut link = cluster.coordinator().await;
             while !matches!(
-                link.ask(OFFSET_COMMIT, commit(group, 0)).await,
+                link.call(OFFSET_COMMIT, commit(group, 0)).await,
                 Some(Response::OffsetCommit(it)) if it.topics[0].partitions[0].error_code == 0
             ) {
                 pause().await;
@@ -207,9 +207,12 @@ pub fn group_listing() -> (Duration, usize) {
             link.send(OFFSET_COMMIT, &commit(group, 1)).await;
         }
         sleep(SECOND / 10).await;
-        let begun = now();
-        match cluster.ask(LIST_GROUPS, ListGroupsRequest::default()).await {
-            Response::ListGroups(it) => (elapsed(begun), it.groups.len()),
+        let started_at = now();
+        match cluster
+            .call(LIST_GROUPS, ListGroupsRequest::default())
+            .await
+        {
+            Response::ListGroups(it) => (elapsed(started_at), it.groups.len()),
             other => panic!("expected a ListGroups response, got {other:?}"),
         }
     })
@@ -232,7 +235,7 @@ fn with_cold_records<T: 'static>(test: impl AsyncFnOnce(&Cluster, Timestamp) -> 
             if let Request::Produce(produce) = &mut request {
                 produce.topic_data[0].partition_data[0].records = Some(records.clone().into());
             }
-            let response = link.ask(PRODUCE, request).await;
+            let response = link.call(PRODUCE, request).await;
             assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
         }
         sleep(SECOND).await;
@@ -297,11 +300,11 @@ impl Cluster {
         }
     }
 
-    async fn ask(&self, version: i16, request: impl Into<Request>) -> Response {
+    async fn call(&self, version: i16, request: impl Into<Request>) -> Response {
         let response = self
             .link()
             .await
-            .ask_for(version, request, REQUEST_TIMEOUT)
+            .call_within(version, request, REQUEST_TIMEOUT)
             .await;
         response.expect("the broker responds")
     }
@@ -322,7 +325,7 @@ impl Cluster {
             resources,
             validate_only: false,
         };
-        match self.ask(ALTER_CONFIGS, request).await {
+        match self.call(ALTER_CONFIGS, request).await {
             Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
             other => panic!("{name} was rejected: {other:?}"),
         }
@@ -341,7 +344,7 @@ impl Cluster {
         let mut link = self.coordinator().await;
         let assigned = loop {
             if let Some(Response::ShareGroupHeartbeat(response)) =
-                link.ask(SHARE_HEARTBEAT, heartbeat.clone()).await
+                link.call(SHARE_HEARTBEAT, heartbeat.clone()).await
                 && let Some(topic) = response
                     .assignment
                     .and_then(|mut it| it.topic_partitions.pop())
@@ -385,7 +388,7 @@ impl Cluster {
             topics,
             ..Default::default()
         };
-        let Response::ListOffsets(response) = self.ask(LIST_OFFSETS, request).await else {
+        let Response::ListOffsets(response) = self.call(LIST_OFFSETS, request).await else {
             panic!("expected a ListOffsets response");
         };
         let results = response.topics[0].partitions.iter();
@@ -416,15 +419,16 @@ impl Cluster {
         let others = (1..PARTITIONS).flat_map(|it| request_for(it).topics.remove(0).partitions);
         request.topics[0].partitions.extend(others);
         let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
-        let begun = now();
-        let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, REQUEST_TIMEOUT).await
+        let started_at = now();
+        let Some(Response::Fetch(response)) =
+            link.call_within(FETCH, request, REQUEST_TIMEOUT).await
         else {
             panic!("the Fetch has no response");
         };
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         let empty = partitions.filter(|it| it.records.is_empty());
         (
-            elapsed(begun),
+            elapsed(started_at),
             empty.map(|it| it.partition_index as usize).collect(),
         )
     }

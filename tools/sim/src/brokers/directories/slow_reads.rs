@@ -68,7 +68,7 @@ async fn fetch(cluster: &Cluster, offsets: &[i64]) -> Vec<i64> {
         .leader(TOPIC, 0)
         .await
         .expect("the broker runs");
-    let Some(Response::Fetch(response)) = link.ask_for(FETCH, request, REQUEST_TIMEOUT).await
+    let Some(Response::Fetch(response)) = link.call_within(FETCH, request, REQUEST_TIMEOUT).await
     else {
         panic!("the Fetch has no response");
     };

@@ -72,29 +72,29 @@ impl Classic {
     }
 
     async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
-        let asked = self.member.setting.age.get();
+        let sent_at = self.member.setting.age.get();
         let request = HeartbeatRequest {
             group_id: self.member.protocol.group().to_owned(),
             generation_id: self.generation,
             member_id: self.id.clone(),
             group_instance_id: None,
         };
-        let code = match link.ask(HEARTBEAT, request).await {
-            Some(Response::Heartbeat(told)) => ErrorCode::from_i16(told.error_code),
+        let code = match link.call(HEARTBEAT, request).await {
+            Some(Response::Heartbeat(response)) => ErrorCode::from_i16(response.error_code),
             Some(other) => panic!("expected a Heartbeat response, got {other:?}"),
-            None => return HeartbeatOutcome::Unheard,
+            None => return HeartbeatOutcome::NoResponse,
         };
         match code {
             ErrorCode::None => {
-                self.member.claim(coordinator, asked);
+                self.member.claim(coordinator, sent_at);
                 HeartbeatOutcome::Answered
             }
-            _ => self.hear(code),
+            _ => self.handle_error(code),
         }
     }
 
     /// Handles an error response.
-    fn hear(&mut self, code: ErrorCode) -> HeartbeatOutcome {
+    fn handle_error(&mut self, code: ErrorCode) -> HeartbeatOutcome {
         tracing::debug!(
             number = self.member.number,
             ?code,
@@ -103,7 +103,7 @@ impl Classic {
         match code {
             ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId => self.id.clear(),
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {}
-            _ => return HeartbeatOutcome::Unheard,
+            _ => return HeartbeatOutcome::NoResponse,
         }
         self.generation = -1;
         self.member.gives_up();
@@ -115,7 +115,7 @@ impl Classic {
         let time = Duration::from_millis(u64::from(REBALANCE_MS.unsigned_abs()));
         let joined = loop {
             let request = self.join_request();
-            let joined = match link.ask_for(JOIN_GROUP, request, time).await? {
+            let joined = match link.call_within(JOIN_GROUP, request, time).await? {
                 Response::JoinGroup(joined) => joined,
                 other => panic!("expected a JoinGroup response, got {other:?}"),
             };
@@ -123,13 +123,13 @@ impl Classic {
                 ErrorCode::None => break joined,
                 ErrorCode::MemberIdRequired => self.id = joined.member_id,
                 code => {
-                    self.hear(code);
+                    self.handle_error(code);
                     return None;
                 }
             }
         };
         self.id.clone_from(&joined.member_id);
-        let asked = self.member.setting.age.get();
+        let sent_at = self.member.setting.age.get();
         let request = SyncGroupRequest {
             group_id: self.member.protocol.group().to_owned(),
             generation_id: joined.generation_id,
@@ -139,7 +139,7 @@ impl Classic {
             assignments: self.share_out(&joined),
             ..SyncGroupRequest::default()
         };
-        let synced = match link.ask_for(SYNC_GROUP, request, time).await? {
+        let synced = match link.call_within(SYNC_GROUP, request, time).await? {
             Response::SyncGroup(synced) => synced,
             other => panic!("expected a SyncGroup response, got {other:?}"),
         };
@@ -147,11 +147,11 @@ impl Classic {
             ErrorCode::None => {
                 self.generation = joined.generation_id;
                 self.member.owned = partitions_of(synced.assignment);
-                self.member.claim(coordinator, asked);
+                self.member.claim(coordinator, sent_at);
                 Some(())
             }
             code => {
-                self.hear(code);
+                self.handle_error(code);
                 None
             }
         }

@@ -60,7 +60,7 @@ impl Managed {
     /// Sends a heartbeat with the member's full state.
     async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
         let setting = self.member.setting.clone();
-        let asked = setting.age.get();
+        let sent_at = setting.age.get();
         let owned = &self.member.owned;
         let owned = (!owned.is_empty()).then(|| ConsumerGroupHeartbeatRequestTopicPartitions {
             topic_id: self.topic,
@@ -75,12 +75,12 @@ impl Managed {
             topic_partitions: Some(owned.into_iter().collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let told = match link.ask(HEARTBEAT, request).await {
-            Some(Response::ConsumerGroupHeartbeat(told)) => told,
+        let response = match link.call(HEARTBEAT, request).await {
+            Some(Response::ConsumerGroupHeartbeat(response)) => response,
             Some(other) => panic!("expected a ConsumerGroupHeartbeat response, got {other:?}"),
-            None => return HeartbeatOutcome::Unheard,
+            None => return HeartbeatOutcome::NoResponse,
         };
-        match ErrorCode::from_i16(told.error_code) {
+        match ErrorCode::from_i16(response.error_code) {
             ErrorCode::None => {}
             ErrorCode::FencedMemberEpoch
             | ErrorCode::UnknownMemberId
@@ -92,11 +92,11 @@ impl Managed {
             }
             code => {
                 tracing::debug!(number = self.member.number, ?code, "a heartbeat failed");
-                return HeartbeatOutcome::Unheard;
+                return HeartbeatOutcome::NoResponse;
             }
         }
-        self.epoch = told.member_epoch;
-        if let Some(assignment) = told.assignment {
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             let mut mine = BTreeSet::new();
             for topic in assignment.topic_partitions {
                 self.topic = topic.topic_id;
@@ -104,7 +104,7 @@ impl Managed {
             }
             self.member.owned = mine;
         }
-        self.member.claim(coordinator, asked);
+        self.member.claim(coordinator, sent_at);
         HeartbeatOutcome::Answered
     }
 }

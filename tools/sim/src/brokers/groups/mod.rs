@@ -14,8 +14,8 @@ use millrace_runtime::{random, sleep};
 
 use super::client::{OFFSETS, pause};
 use super::faults::Fault;
+use super::metadata_checker::MetadataChecker;
 use super::setting::ClientContext;
-use super::told::MetadataChecker;
 use crate::trace::Violation;
 use classic::Classic;
 use managed::Managed;
@@ -64,7 +64,7 @@ struct Claim {
     partitions: BTreeSet<i32>,
     /// The leader epoch of the coordinator's log, as far as the member knows it.
     coordinator: i32,
-    heard: Duration,
+    confirmed_at: Duration,
 }
 
 /// Checks the assignments and committed offsets that members received.
@@ -86,7 +86,7 @@ struct DoubleOwnership {
 
 /// The time within which clients learn of a leader change, and members of a new coordinator's
 /// decisions.
-const NEWS: Duration = Duration::from_secs(5);
+const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 
 /// A live group member.
 struct Member {
@@ -104,7 +104,7 @@ enum HeartbeatOutcome {
     /// The member must rejoin.
     Fenced,
     /// There was no response, or the broker is not the coordinator.
-    Unheard,
+    NoResponse,
 }
 
 /// Runs one member after another, forever.
@@ -147,12 +147,12 @@ impl Member {
     }
 
     /// Records the member's partitions, as confirmed by the coordinator of this epoch for a request
-    /// sent at `asked`.
-    fn claim(&self, coordinator: i32, asked: Duration) {
+    /// sent at `sent_at`.
+    fn claim(&self, coordinator: i32, sent_at: Duration) {
         let claim = Claim {
             partitions: self.owned.clone(),
             coordinator,
-            heard: asked,
+            confirmed_at: sent_at,
         };
         tracing::trace!(number = self.number, ?claim, "a member reads");
         let groups = &self.setting.groups;
@@ -170,7 +170,7 @@ impl Groups {
     fn claim(&self, protocol: Protocol, member: u32, claim: Claim, now: Duration) {
         let mut all = self.claims.borrow_mut();
         let claims = all.entry(protocol).or_default();
-        let is_sure = |claim: &Claim| claim.heard + LEASE > now;
+        let is_sure = |claim: &Claim| claim.confirmed_at + LEASE > now;
         for (other, theirs) in claims.iter().filter(|(other, _)| **other != member) {
             let both = theirs.partitions.intersection(&claim.partitions).next();
             let bind = theirs.coordinator == claim.coordinator;
@@ -193,10 +193,11 @@ impl Groups {
     /// Checks that no two members owned the same partition. Overlaps around a coordinator change
     /// are ignored, because a replaced coordinator may keep responding with stale state, and
     /// members may not know its successor yet.
-    pub(super) fn check(&self, told: &MetadataChecker) -> Result<(), Violation> {
+    pub(super) fn check(&self, checker: &MetadataChecker) -> Result<(), Violation> {
         let doubles = self.doubles.borrow();
         let mut doubles = doubles.iter();
-        let bound = doubles.find(|it| !told.is_led_later(OFFSETS, it.epoch, it.at + NEWS));
+        let bound =
+            doubles.find(|it| !checker.is_led_later(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
         bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
     }
 
@@ -208,7 +209,9 @@ impl Groups {
             let Some(claims) = all.get(&protocol) else {
                 return Some(format!("the {protocol:?} group has no member"));
             };
-            let alive = claims.values().filter(|claim| claim.heard + LEASE > now);
+            let alive = claims
+                .values()
+                .filter(|claim| claim.confirmed_at + LEASE > now);
             let mut read: Vec<i32> = alive
                 .flat_map(|claim| claim.partitions.iter().copied())
                 .collect();

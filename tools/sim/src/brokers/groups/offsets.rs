@@ -60,9 +60,9 @@ impl Offsets {
         }
     }
 
-    /// Checks the offset returned for a request sent at `asked`. A negative offset means that none
-    /// is committed.
-    fn found(&mut self, partition: i32, found: i64, asked: Duration) -> Result<(), Violation> {
+    /// Checks the offset returned for a request sent at `sent_at`. A negative offset means that
+    /// none is committed.
+    fn found(&mut self, partition: i32, found: i64, sent_at: Duration) -> Result<(), Violation> {
         let commits = self.commits.entry(partition).or_default();
         let commit = commits.get(&found);
         ensure!(
@@ -76,7 +76,7 @@ impl Offsets {
                 Some(found) => found.acknowledged.is_some_and(|at| at < later.sent),
                 None => true,
             };
-            is_later && later.acknowledged.is_some_and(|at| at < asked)
+            is_later && later.acknowledged.is_some_and(|at| at < sent_at)
         });
         ensure!(
             later.is_none(),
@@ -109,7 +109,7 @@ impl Member {
             }],
             ..OffsetCommitRequest::default()
         };
-        let answer = link.ask(OFFSET_COMMIT, request).await?;
+        let answer = link.call(OFFSET_COMMIT, request).await?;
         let Response::OffsetCommit(done) = answer else {
             panic!("expected an OffsetCommit response, got {answer:?}");
         };
@@ -117,7 +117,7 @@ impl Member {
             let now = setting.age.get();
             self.of(|offsets| offsets.is_acknowledged(partition, number, now));
             if setting.strikes_coordinators && random().is_multiple_of(STRIKE_ONE_IN) {
-                setting.struck.set(Some(link.to()));
+                setting.fault_target.set(Some(link.to()));
             }
         }
         Some(())
@@ -126,7 +126,7 @@ impl Member {
     /// Fetches and checks the group's committed offsets.
     pub(super) async fn look(&self, link: &mut Link) -> Option<()> {
         let setting = &self.setting;
-        let asked = setting.age.get();
+        let sent_at = setting.age.get();
         let request = OffsetFetchRequest {
             group_id: self.protocol.group().to_owned(),
             topics: Some(vec![OffsetFetchRequestTopic {
@@ -136,14 +136,14 @@ impl Member {
             require_stable: true,
             ..OffsetFetchRequest::default()
         };
-        let answer = link.ask(OFFSET_FETCH, request).await?;
+        let answer = link.call(OFFSET_FETCH, request).await?;
         let Response::OffsetFetch(found) = answer else {
             panic!("expected an OffsetFetch response, got {answer:?}");
         };
-        for told in &found.topics.first()?.partitions {
-            if (found.error_code, told.error_code) == (0, 0) {
-                let (partition, offset) = (told.partition_index, told.committed_offset);
-                setting.note(self.of(|offsets| offsets.found(partition, offset, asked)));
+        for fetched in &found.topics.first()?.partitions {
+            if (found.error_code, fetched.error_code) == (0, 0) {
+                let (partition, offset) = (fetched.partition_index, fetched.committed_offset);
+                setting.note(self.of(|offsets| offsets.found(partition, offset, sent_at)));
             }
         }
         Some(())

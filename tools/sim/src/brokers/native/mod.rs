@@ -24,7 +24,7 @@ use super::client::{Client, within};
 use super::machine::QUIC;
 
 /// The timeout for a response.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for connecting. A stopped broker does not reply at all.
 const CONNECTING: Duration = Duration::from_millis(500);
@@ -71,14 +71,14 @@ impl NativeLink {
 
     /// Sends a request and waits for the response. `None` means that there was none, and the
     /// outcome is unknown.
-    pub(super) async fn ask(&self, request: &Request) -> Option<Result<Response, ErrorCode>> {
-        let asking = async {
+    pub(super) async fn call(&self, request: &Request) -> Option<Result<Response, ErrorCode>> {
+        let pending = async {
             let (send, recv) = self.0.open().ok()?;
             let message = encode(StreamKind::Control, request);
             let message = message.expect("the request can be encoded");
             send.write(&message).await.ok()?;
             send.finish();
-            let (answer, _) = hear::<Response>(&recv, StreamKind::Control).await?;
+            let (answer, _) = read_response::<Response>(&recv, StreamKind::Control).await?;
             Some(answer.and_then(|answer| match answer {
                 Response::Error(error) => {
                     tracing::debug!(?request, ?error, "a request was rejected");
@@ -87,7 +87,7 @@ impl NativeLink {
                 answer => Ok(answer),
             }))
         };
-        within(PATIENCE, asking).await
+        within(RESPONSE_TIMEOUT, pending).await
     }
 
     /// Opens a produce or consume stream.
@@ -100,7 +100,7 @@ impl NativeLink {
             let (send, recv) = self.0.open().ok()?;
             let message = encode(kind, open).expect("the request can be encoded");
             send.write(&message).await.ok()?;
-            let (answer, rest) = hear::<A>(&recv, kind).await?;
+            let (answer, rest) = read_response::<A>(&recv, kind).await?;
             Some(answer.map(|answer| Opened {
                 send,
                 recv,
@@ -108,12 +108,12 @@ impl NativeLink {
                 answer,
             }))
         };
-        within(PATIENCE, opening).await
+        within(RESPONSE_TIMEOUT, opening).await
     }
 }
 
 /// Reads the broker's response or error from a stream.
-async fn hear<A: Message>(
+async fn read_response<A: Message>(
     recv: &Incoming,
     kind: StreamKind,
 ) -> Option<(Result<A, ErrorCode>, ChunkQueue)> {
@@ -155,14 +155,14 @@ impl Client {
     }
 
     /// Sends a request to a random broker. An error response is returned as `None`.
-    pub(super) async fn ask_native(&self, request: &Request) -> Option<Response> {
-        self.any_native().await?.ask(request).await?.ok()
+    pub(super) async fn call_native(&self, request: &Request) -> Option<Response> {
+        self.any_native().await?.call(request).await?.ok()
     }
 
     /// Fetches the cluster's and a topic's metadata from a random broker.
     pub(super) async fn native_metadata(&self, topic: &str) -> Option<Metadata> {
         let topics = Some(vec![topic.to_owned()]);
-        match self.ask_native(&Request::Metadata { topics }).await? {
+        match self.call_native(&Request::Metadata { topics }).await? {
             Response::Metadata(metadata) => Some(metadata),
             other => panic!("expected a Metadata response, got {other:?}"),
         }
@@ -176,7 +176,7 @@ impl Client {
         let leader = known.leaders.get(at)?;
         let (broker, epoch) = (leader.broker?, leader.epoch.0);
         let number = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
-        self.told
+        self.metadata_checker
             .leads(topic, known.id, partition, number(epoch), number(broker.0));
         let log = LogId {
             topic: known.id,

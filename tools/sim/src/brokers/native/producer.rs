@@ -13,9 +13,9 @@ use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Respon
 
 use super::{Leader, NativeLink, Opened, READ_LEN};
 use crate::brokers::client::{NoAnswer, pause, within};
-use crate::brokers::climate::LONGEST_LAG_MS;
 use crate::brokers::ledger::RecordId;
 use crate::brokers::producer::batch_of;
+use crate::brokers::profile::LONGEST_LAG_MS;
 use crate::brokers::setting::ClientContext;
 use crate::trace::Violation;
 
@@ -70,9 +70,9 @@ impl NativeProducer {
     async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
         loop {
             let client = &self.setting.client;
-            match client.ask_native(&Request::InitProducerId).await {
+            match client.call_native(&Request::InitProducerId).await {
                 Some(Response::ProducerId { id, epoch }) => {
-                    client.told.producer_id(id.0);
+                    client.metadata_checker.producer_id(id.0);
                     return (id, epoch);
                 }
                 Some(other) => panic!("expected a producer id, got {other:?}"),
@@ -126,21 +126,26 @@ impl NativeProducer {
                 }
                 let read = async { Some(recv.read(READ_LEN).await) };
                 let Some(read) = within(UNANSWERED, read).await else {
-                    let who = "a native producer";
-                    self.setting.unanswered(NoAnswer::Silence, who);
+                    let client_name = "a native producer";
+                    self.setting.unanswered(NoAnswer::Silence, client_name);
                     return None;
                 };
                 acks.push(read.ok()??);
             };
             sent -= 1;
-            self.judge(ack.error(), ack.base_offset.0, waiting)?;
+            self.handle_result(ack.error(), ack.base_offset.0, waiting)?;
             let longest = self.setting.longest_pause_ms;
             sleep(Duration::from_millis(random() % longest)).await;
         }
     }
 
     /// Handles the acknowledgement of the oldest batch. Returns `None` if it must be resent.
-    fn judge(&self, code: ErrorCode, base: u64, waiting: &mut VecDeque<Batch>) -> Option<()> {
+    fn handle_result(
+        &self,
+        code: ErrorCode,
+        base: u64,
+        waiting: &mut VecDeque<Batch>,
+    ) -> Option<()> {
         let Self {
             setting,
             number,

@@ -17,8 +17,8 @@ use super::{
     BACKOFF_MS, DEAD_LETTERS, DELIVERY_LIMIT, GROUP, LOCK_MS, PARTITIONS, Queue, retry, sleep_ms,
 };
 use crate::brokers::client::{Client, CoordinatorType};
-use crate::brokers::passing;
 use crate::brokers::setting::TOPIC;
+use crate::brokers::transient_topics;
 use crate::trace::Violation;
 
 /// Kafka's resource type for group settings.
@@ -37,10 +37,10 @@ pub(super) async fn create(client: Client, has_delays: bool) -> TopicId {
     ];
     let enabled = [("errors.deadletterqueue.group.enable", "true")];
     retry(async || {
-        passing::create(&client, TOPIC, PARTITIONS, 3, &settings)
+        transient_topics::create(&client, TOPIC, PARTITIONS, 3, &settings)
             .await
             .then_some(())?;
-        passing::create(&client, DEAD_LETTERS, 1, 1, &enabled)
+        transient_topics::create(&client, DEAD_LETTERS, 1, 1, &enabled)
             .await
             .then_some(())?;
         configure(&client).await?;
@@ -77,7 +77,7 @@ async fn configure(client: &Client) -> Option<()> {
         resources: vec![resource],
         validate_only: false,
     };
-    let Response::IncrementalAlterConfigs(response) = client.any().await?.ask(1, request).await?
+    let Response::IncrementalAlterConfigs(response) = client.any().await?.call(1, request).await?
     else {
         return None;
     };
@@ -144,14 +144,14 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     }
 }
 
-async fn ask(
+async fn call(
     client: &Client,
     group: &str,
     version: i16,
     request: impl Into<Request>,
 ) -> Option<Response> {
     let mut link = client.coordinator(CoordinatorType::Group, group).await?;
-    let response = link.ask(version, request).await;
+    let response = link.call(version, request).await;
     tracing::debug!(group, to = %link.to(), ?response, "asked a coordinator");
     response
 }
@@ -170,7 +170,7 @@ pub(in crate::brokers) async fn describe(
         topics: Some(vec![topic]),
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    let Response::DescribeShareGroupOffsets(mut response) = ask(client, group, 1, request).await?
+    let Response::DescribeShareGroupOffsets(mut response) = call(client, group, 1, request).await?
     else {
         return None;
     };
@@ -196,7 +196,7 @@ pub(in crate::brokers) async fn alter(
         group_id: group.to_owned(),
         topics,
     };
-    let Response::AlterShareGroupOffsets(response) = ask(client, group, 0, request).await? else {
+    let Response::AlterShareGroupOffsets(response) = call(client, group, 0, request).await? else {
         return None;
     };
     let code = response.responses.first()?.partitions.first()?.error_code;
@@ -208,7 +208,7 @@ pub(super) async fn delete(client: &Client, group: &str) -> Option<ErrorCode> {
     let request = DeleteGroupsRequest {
         groups_names: vec![group.to_owned()],
     };
-    let Response::DeleteGroups(response) = ask(client, group, 2, request).await? else {
+    let Response::DeleteGroups(response) = call(client, group, 2, request).await? else {
         return None;
     };
     let code = ErrorCode::from_i16(response.results.first()?.error_code);

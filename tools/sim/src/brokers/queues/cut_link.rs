@@ -9,7 +9,7 @@ use super::{admin, retry};
 use crate::brokers::client::{Client, CoordinatorType};
 use crate::brokers::faults::Fault;
 use crate::brokers::history::{HEAL, History, Summary};
-use crate::brokers::passing;
+use crate::brokers::transient_topics;
 use crate::trace::Violation;
 
 /// Each broker leads one partition.
@@ -32,7 +32,7 @@ impl History {
             let topic = format!("cut-{a}-{b}");
             let (client, name) = (self.setting.client.clone(), topic.clone());
             let created = self.client(retry(async move || {
-                passing::create(&client, &name, PARTITIONS, 3, &[])
+                transient_topics::create(&client, &name, PARTITIONS, 3, &[])
                     .await
                     .then_some(())
             }));
@@ -72,7 +72,7 @@ async fn use_group(client: Client, group: String, topic: String) {
             ..Default::default()
         };
         let mut link = client.coordinator(CoordinatorType::Group, &group).await?;
-        match link.ask(1, request).await? {
+        match link.call(1, request).await? {
             Response::ShareGroupHeartbeat(response) => response.assignment?.topic_partitions.pop(),
             _ => None,
         }

@@ -25,8 +25,8 @@ use super::faults::Fault;
 use super::history::{HEAL, History, LOOK, Summary};
 use super::nemesis::{FIRST_WALL, Nemesis};
 use super::operator::Operator;
-use super::passing;
 use super::setting::{ClientContext, TOPIC};
+use super::transient_topics;
 use crate::trace::{Violation, ensure};
 use cut_link::cuts_links;
 use deliveries::Deliveries;
@@ -244,7 +244,7 @@ impl History {
                 self.world.age() < end,
                 "{HEAL:?} after the last fault, {what}"
             );
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             self.pass(5 * LOOK)?;
             self.restart_failed(nemesis)?;
         }
@@ -255,14 +255,14 @@ impl History {
     fn delete_queues(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
         let client = self.setting.client.clone();
         let deleted = self.client(retry(async move || {
-            passing::delete(&client, TOPIC).await.then_some(())
+            transient_topics::delete(&client, TOPIC).await.then_some(())
         }));
         self.wait_for(&deleted, end, "the topic was not deleted")?;
         self.pass(5 * LOOK)?;
         let topics = self.topics(end)?;
         self.drain(nemesis, end, || {
             let mut machines = self.machines.iter();
-            machines.find_map(|it| Some(passing::check_files(it, &topics).err()?.0))
+            machines.find_map(|it| Some(transient_topics::check_files(it, &topics).err()?.0))
         })
     }
 }

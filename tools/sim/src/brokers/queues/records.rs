@@ -15,9 +15,9 @@ use millrace_runtime::random;
 use super::{DEAD_LETTERS, Queue, now_ms, retry, sleep_ms};
 use crate::brokers::client::{Client, Link, pause};
 use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
-use crate::brokers::passing::PRODUCE;
 use crate::brokers::producer::{Producer, request_for};
 use crate::brokers::setting::TOPIC;
+use crate::brokers::transient_topics::PRODUCE;
 use crate::trace::Violation;
 
 const LONGEST_DELAY_MS: u64 = 2_000;
@@ -135,7 +135,7 @@ async fn send(queue: &Queue, kept: &mut Option<Link>, request: &Request) -> Opti
         Some(link) => link,
         None => queue.setting.client.leader(TOPIC, queue.partition).await?.0,
     };
-    let Response::Produce(response) = link.ask(PRODUCE, request.clone()).await? else {
+    let Response::Produce(response) = link.call(PRODUCE, request.clone()).await? else {
         return None;
     };
     let outcome = &response.responses[0].partition_responses[0];
@@ -197,7 +197,7 @@ async fn follow(client: &Client, topic: &'static str, partition: i32, check: imp
                 max_bytes: 1 << 20,
                 wait: FETCH_WAIT,
             };
-            let response = link.ask_for(FETCH, fetch.request(), FETCH_WAIT).await;
+            let response = link.call_within(FETCH, fetch.request(), FETCH_WAIT).await;
             let Some(data) = response
                 .and_then(partition_of)
                 .filter(|it| it.error_code == 0)

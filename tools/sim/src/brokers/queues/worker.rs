@@ -38,7 +38,7 @@ pub(super) async fn join(setting: ClientContext) {
             subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
             ..Default::default()
         };
-        match link.ask(HEARTBEAT, request).await? {
+        match link.call(HEARTBEAT, request).await? {
             Response::ShareGroupHeartbeat(response) => response.assignment?.topic_partitions.pop(),
             _ => None,
         }
@@ -104,7 +104,10 @@ impl Session<'_> {
             ..Default::default()
         };
         let requested_ms = now_ms();
-        let response = self.link.ask_for(SHARE_SESSION, request, FETCH_WAIT).await;
+        let response = self
+            .link
+            .call_within(SHARE_SESSION, request, FETCH_WAIT)
+            .await;
         let Some(Response::ShareFetch(mut response)) = response else {
             self.queue.deliveries.borrow_mut().lose_fetch();
             return None;
@@ -172,7 +175,7 @@ impl Session<'_> {
             delivery.confirmed_ms = Some(confirmed_ms);
         }
         if one_in(60) {
-            setting.struck.set(Some(self.link.to()));
+            setting.fault_target.set(Some(self.link.to()));
         }
         Some(())
     }
@@ -194,7 +197,7 @@ impl Session<'_> {
             is_renew_ack: false,
             topics: self.topics(batches.collect::<Option<_>>()?),
         };
-        let Response::ShareAcknowledge(response) = self.link.ask(SHARE_SESSION, request).await?
+        let Response::ShareAcknowledge(response) = self.link.call(SHARE_SESSION, request).await?
         else {
             return None;
         };

@@ -165,7 +165,7 @@ impl History {
                 self.world.age() < end,
                 "broker {broker} does not evict {replica:?}"
             );
-            nemesis.mend_due(&self.world);
+            nemesis.heal_due(&self.world);
             self.pass(Duration::from_millis(200))?;
             self.restart_failed(nemesis)?;
         }

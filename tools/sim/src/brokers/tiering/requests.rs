@@ -42,11 +42,11 @@ pub struct Transaction {
 
 impl Script {
     /// Sends a request to a broker.
-    pub fn ask(&self, broker: u32, version: i16, request: impl Into<Request>) -> Response {
+    pub fn call(&self, broker: u32, version: i16, request: impl Into<Request>) -> Response {
         let request = request.into();
         self.retry("a broker responds", async move |client| {
             let mut link = Link::connect(client.brokers[broker as usize - 1], &client.name).await?;
-            link.ask(version, request.clone()).await
+            link.call(version, request.clone()).await
         })
     }
 
@@ -62,7 +62,7 @@ impl Script {
             resource_name: TOPIC.to_owned(),
             configs: settings.iter().map(config).collect(),
         }];
-        match self.ask(
+        match self.call(
             1,
             ALTER_CONFIGS,
             IncrementalAlterConfigsRequest {
@@ -77,12 +77,12 @@ impl Script {
 
     /// Starts a reassignment of the partition.
     pub fn reassign(&self, replicas: &[u32]) {
-        let ask = ClusterAsk::Reassign {
+        let request = ClusterAsk::Reassign {
             log: self.metadata().log,
             replicas: Some(replicas.iter().copied().map(BrokerId).collect()),
         };
         self.retry("a reassignment starts", async move |client| {
-            client.ask_cluster(ask.clone()).await
+            client.call_cluster(request.clone()).await
         });
     }
 
@@ -147,7 +147,7 @@ impl Script {
             max_bytes: 1 << 20,
             wait: Duration::from_millis(100),
         };
-        partition_of(self.ask(broker, FETCH, params.request()))
+        partition_of(self.call(broker, FETCH, params.request()))
             .expect("the response lists the partition")
     }
 
@@ -217,7 +217,7 @@ impl Script {
             }],
             configs: settings.into_iter().map(config).collect(),
         }];
-        match self.ask(
+        match self.call(
             1,
             CREATE_TOPICS,
             CreateTopicsRequest {
@@ -234,7 +234,7 @@ impl Script {
     fn coordinate(&self, id: &'static str, version: i16, request: Request) -> Response {
         self.retry("the coordinator responds", async move |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Transactions, id);
-            let (response, code) = coordinator.ask(version, request.clone()).await;
+            let (response, code) = coordinator.call(version, request.clone()).await;
             assert_eq!(code, ErrorCode::None);
             Some(response)
         })
@@ -290,7 +290,7 @@ impl Script {
         };
         self.retry("a batch is acknowledged", async move |client| {
             let (mut link, _) = client.leader(TOPIC, 0).await?;
-            let Response::Produce(response) = link.ask(PRODUCE, request.clone()).await? else {
+            let Response::Produce(response) = link.call(PRODUCE, request.clone()).await? else {
                 panic!("expected a Produce response");
             };
             let result = &response.responses[0].partition_responses[0];

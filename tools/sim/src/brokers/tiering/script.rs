@@ -14,8 +14,8 @@ use millrace_tier::memory::MemoryBucket;
 use super::{RemoteTier, broker_settings};
 use crate::brokers::client::{Client, pause};
 use crate::brokers::machine::{End, Machine};
+use crate::brokers::metadata_checker::MetadataChecker;
 use crate::brokers::setting::TOPIC;
-use crate::brokers::told::MetadataChecker;
 
 const BROKERS: u32 = 4;
 const CLIENT: ProcessId = ProcessId(100);
@@ -100,7 +100,7 @@ impl Script {
                 brokers: machines.iter().map(|it| it.kafka()).collect(),
                 known: Rc::new(Cell::new(1)),
                 name: "script".to_owned(),
-                told: Rc::new(MetadataChecker::new(&Rc::default())),
+                metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
             },
             machines,
             has_keys: settings.contains(&("cleanup.policy", "compact")),

@@ -181,13 +181,13 @@ fn set_named(
 fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut Report) {
     let protocols = || table.clients.iter().map(|client| client.protocol);
     let of_controller = table.controller.protocol;
-    let mut asked: Vec<(&SourcedValue, &'static str)> = Vec::new();
+    let mut requested: Vec<(&SourcedValue, &'static str)> = Vec::new();
     if !protocols().any(ListenerProtocol::requires_tls) {
         const WHY: &str = "no listener for clients has the protocol SSL or SASL_SSL";
         let required = layer.kafka("ssl.client.auth");
         let required = required.filter(|it| it.text.eq_ignore_ascii_case("required"));
         if !of_controller.is_some_and(ListenerProtocol::requires_tls) {
-            asked.extend(required.map(|stated| (stated, WHY)));
+            requested.extend(required.map(|stated| (stated, WHY)));
         }
         let is_of_stores = |name: &str| name.starts_with("ssl.") && name.contains("store.");
         for name in layer.others.keys().filter(|it| is_of_stores(it)) {
@@ -200,7 +200,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
         let inline = inline.filter(|it| !sasl::inline_users(it, report).is_empty());
         let file = layer.kafka(jaas::FILE).filter(|_| jaas_file.has_users());
         if !of_controller.is_some_and(ListenerProtocol::requires_sasl) {
-            asked.extend(inline.into_iter().chain(file).map(|stated| (stated, WHY)));
+            requested.extend(inline.into_iter().chain(file).map(|stated| (stated, WHY)));
         }
         for name in ["sasl.enabled.mechanisms", jaas::INLINE, jaas::FILE] {
             if layer.kafka(name).is_some() {
@@ -208,7 +208,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
             }
         }
     }
-    for (stated, why) in asked {
+    for (stated, why) in requested {
         report.reject(stated.refused(format!(
             "{why}, so clients would be served without it; change listener.security.protocol.map, or remove the setting"
         )));

@@ -183,7 +183,7 @@ fn unmatched(
         why
     } else if !table.is_complete {
         return Ok(());
-    } else if !asks_for_protection(rest, &stated.text) {
+    } else if !implies_protection(rest, &stated.text) {
         "they name an unknown listener or setting"
     } else {
         let names: Vec<&str> = table.clients.iter().map(|it| it.name.as_str()).collect();
@@ -196,7 +196,7 @@ fn unmatched(
     Ok(())
 }
 
-fn asks_for_protection(rest: &str, text: &str) -> bool {
+fn implies_protection(rest: &str, text: &str) -> bool {
     let is_off = rest.ends_with(".ssl.client.auth") && text.trim().eq_ignore_ascii_case("none");
     !is_off && rest.split('.').any(|word| PROTECTION_WORDS.contains(&word))
 }

@@ -262,7 +262,7 @@ fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
 }
 
 #[test]
-fn unprefixed_variables_apply_only_beside_kafkas() {
+fn unprefixed_variables_apply_only_with_kafka_variables() {
     let unprefixed = "CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk\nNODE_ID=7\nNODE_ROLE=combined
         CREATE_TOPICS=orders:3:1:compact\nKAFKA_PORT=tcp://10.0.0.1:9092\nKAFKA_BOOTSTRAP_SERVERS=a:1";
     assert_eq!(built("", unprefixed).config, built("", "").config);

@@ -66,7 +66,7 @@ struct Side {
     /// Whether this end's process has ended. Nothing that its tasks still send is delivered.
     is_dead: bool,
     /// Streams opened by the peer, as this end's read and write pipes.
-    begun: VecDeque<Streams>,
+    incoming: VecDeque<Streams>,
     waiting: Vec<Waker>,
 }
 
@@ -78,9 +78,9 @@ impl Link {
             let (there, back) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
             let [caller, called] = &mut state.sides;
             caller
-                .begun
+                .incoming
                 .push_back((Arc::clone(&back), Arc::clone(&there)));
-            called.begun.push_back((there, back));
+            called.incoming.push_back((there, back));
         }
         Arc::new(Self {
             ends,
@@ -130,7 +130,7 @@ impl Link {
 
     /// Handles the cut numbered `since` on `way`. If it lasts for the idle timeout, the receiving
     /// end of a QUIC connection times out, and the other end follows one timeout later.
-    pub(super) fn hears_nothing(self: &Arc<Self>, shared: &Shared, way: Way, since: u64) {
+    pub(super) fn handle_cut(self: &Arc<Self>, shared: &Shared, way: Way, since: u64) {
         let listening = (0..2).find(|end| self.way_from(1 - end) == way);
         let (Some(end), Transport::Quic) = (listening, self.transport) else {
             return;
@@ -262,7 +262,7 @@ impl Connection {
 
     /// Waits until the connection ends.
     pub async fn closed(&self) -> Lost {
-        self.ask(|side| side.lost.clone()).await
+        self.wait_on(|side| side.lost.clone()).await
     }
 
     /// Opens a stream. The peer learns of it with the first bytes.
@@ -281,11 +281,11 @@ impl Connection {
     /// # Errors
     /// The connection is lost.
     pub async fn accept(&self) -> Result<(Outgoing, Incoming), Lost> {
-        let begun = |side: &mut Side| {
-            let begun = side.begun.pop_front().map(Ok);
-            begun.or_else(|| side.lost.clone().map(Err))
+        let incoming = |side: &mut Side| {
+            let incoming = side.incoming.pop_front().map(Ok);
+            incoming.or_else(|| side.lost.clone().map(Err))
         };
-        let streams = self.ask(begun).await?;
+        let streams = self.wait_on(incoming).await?;
         Ok(self.streams(streams, true))
     }
 
@@ -301,7 +301,7 @@ impl Connection {
         self.0.close(code, reason);
     }
 
-    async fn ask<T>(&self, mut answer: impl FnMut(&mut Side) -> Option<T>) -> T {
+    async fn wait_on<T>(&self, mut answer: impl FnMut(&mut Side) -> Option<T>) -> T {
         poll_fn(|cx| {
             let mut state = self.0.link.state();
             let side = &mut state.sides[self.0.end];
@@ -322,7 +322,7 @@ impl Connection {
         self.carry(move |_| {
             let waiting = {
                 let side = &mut link.state().sides[other];
-                side.begun.push_back(streams);
+                side.incoming.push_back(streams);
                 std::mem::take(&mut side.waiting)
             };
             waiting.into_iter().for_each(Waker::wake);

@@ -179,8 +179,8 @@ impl<T> Answer<T> {
     }
 
     /// Waits for the reply, or returns `None` after `time`.
-    async fn heard_within(&self, time: Duration) -> Option<T> {
-        let heard = poll_fn(|cx| {
+    async fn wait_within(&self, time: Duration) -> Option<T> {
+        let reply = poll_fn(|cx| {
             let mut state = self.0.borrow_mut();
             if state.0.is_some() {
                 return Poll::Ready(state.0.take());
@@ -192,7 +192,7 @@ impl<T> Answer<T> {
             sleep(time).await;
             None
         };
-        or(heard, silence).await
+        or(reply, silence).await
     }
 }
 
@@ -232,8 +232,8 @@ pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
                 arrival,
             },
         );
-        if let Some(heard) = answer.heard_within(REPEATED_AFTER).await {
-            return heard;
+        if let Some(reply) = answer.wait_within(REPEATED_AFTER).await {
+            return reply;
         }
     }
 }
@@ -317,15 +317,15 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration)
         to,
     };
     let answer = Rc::new(Answer::default());
-    let asked = Rc::clone(&answer);
+    let reply = Rc::clone(&answer);
     // The operating system replies even if the process is not running.
-    let ask = move |shared: &Shared| {
+    let probe = move |shared: &Shared| {
         let is_refused = !shared.network.listeners.is_any_at(at, transport);
-        let tell = Box::new(move |_: &Shared| asked.give(is_refused));
-        send(shared, way.back(), tell);
+        let notify = Box::new(move |_: &Shared| reply.give(is_refused));
+        send(shared, way.back(), notify);
     };
-    send(&shared(), way, Box::new(ask));
-    answer.heard_within(timeout).await
+    send(&shared(), way, Box::new(probe));
+    answer.wait_within(timeout).await
 }
 
 /// Sends a probe or its reply.

@@ -43,14 +43,14 @@ pub enum Transport {
 
 /// Network conditions that apply to all connections.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct NetworkConditions {
     /// The maximum delay without packet loss.
     pub longest_delay: Duration,
     /// The number of messages per thousand that are lost and retransmitted.
     pub lost: u32,
 }
 
-impl Default for Weather {
+impl Default for NetworkConditions {
     fn default() -> Self {
         Self {
             longest_delay: Duration::from_micros(500),
@@ -138,7 +138,7 @@ impl Cuts {
 /// The state of the simulated network.
 pub(super) struct Network {
     random: RefCell<Rng>,
-    weather: Cell<Weather>,
+    conditions: Cell<NetworkConditions>,
     due: RefCell<BTreeMap<(Moment, u64), NetworkEvent>>,
     cuts: RefCell<BTreeMap<Way, Cuts>>,
     /// Messages that wait on a cut route.
@@ -151,7 +151,7 @@ impl Network {
     pub(super) fn new(random: Rng) -> Self {
         Self {
             random: RefCell::new(random),
-            weather: Cell::default(),
+            conditions: Cell::default(),
             due: RefCell::default(),
             cuts: RefCell::default(),
             held: RefCell::default(),
@@ -160,8 +160,8 @@ impl Network {
         }
     }
 
-    pub(super) fn set_weather(&self, weather: Weather) {
-        self.weather.set(weather);
+    pub(super) fn set_conditions(&self, conditions: NetworkConditions) {
+        self.conditions.set(conditions);
     }
 
     pub(super) fn next(&self) -> Option<Moment> {
@@ -190,11 +190,11 @@ impl Network {
     }
 
     fn delay(&self) -> Duration {
-        let (mut random, weather) = (self.random.borrow_mut(), self.weather.get());
-        let mut delay = weather.longest_delay.mul_f64(random.f64());
+        let (mut random, conditions) = (self.random.borrow_mut(), self.conditions.get());
+        let mut delay = conditions.longest_delay.mul_f64(random.f64());
         let mut again = SENT_AGAIN_AFTER;
         for _ in 0..MOST_LOSSES {
-            if random.u32(..1000) >= weather.lost {
+            if random.u32(..1000) >= conditions.lost {
                 break;
             }
             delay += again;
@@ -223,7 +223,7 @@ impl Network {
         self.change(shared, Way { from, to }, |cuts| cuts.whole += 1);
     }
 
-    pub(super) fn mend(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
+    pub(super) fn heal_cut(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
         let less = |cuts: &mut Cuts| cuts.whole = cuts.whole.saturating_sub(1);
         self.change(shared, Way { from, to }, less);
     }
@@ -269,7 +269,7 @@ impl Network {
             .for_each(|parcel| self.carry(shared, parcel));
         if now.stops(Transport::Quic) && !before.stops(Transport::Quic) {
             for link in self.links_of(way.to) {
-                link.hears_nothing(shared, way, now.since);
+                link.handle_cut(shared, way, now.since);
             }
         }
     }
@@ -281,7 +281,7 @@ impl Network {
 
     /// Removes all explicit cuts and restores the default conditions.
     pub(super) fn heal(&self, shared: &Shared) {
-        self.weather.set(Weather::default());
+        self.conditions.set(NetworkConditions::default());
         let cut: Vec<Way> = self.cuts.borrow().keys().copied().collect();
         for way in cut {
             self.change(shared, way, |cuts| cuts.whole = 0);

@@ -68,7 +68,7 @@ struct State {
     count: u64,
     end: Option<u64>,
     /// Bytes read since the last window update.
-    untold: usize,
+    unreported: usize,
     reset: Option<u64>,
     receivers: Vec<Waker>,
 }
@@ -114,9 +114,9 @@ impl Pipe {
         is_whole
     }
 
-    fn tell_sender(&self, news: impl FnOnce(&mut State)) {
+    fn notify_sender(&self, update: impl FnOnce(&mut State)) {
         self.change(|state| {
-            news(state);
+            update(state);
             std::mem::take(&mut state.senders)
         });
     }
@@ -227,7 +227,7 @@ impl Outgoing {
         self.connection.carry(move |shared| {
             if pipe.arrive(number, part) {
                 way_back.carry(shared, move |_| {
-                    pipe.tell_sender(|state| state.is_received = true)
+                    pipe.notify_sender(|state| state.is_received = true)
                 });
             }
         });
@@ -332,13 +332,13 @@ impl Incoming {
                 };
             }
         };
-        state.untold += bytes.len();
-        if state.untold >= WINDOW / 4 {
-            let read = std::mem::take(&mut state.untold);
+        state.unreported += bytes.len();
+        if state.unreported >= WINDOW / 4 {
+            let read = std::mem::take(&mut state.unreported);
             let pipe = Arc::clone(&self.pipe);
             drop(state);
             self.connection.carry(move |_| {
-                pipe.tell_sender(|state| state.unread -= read);
+                pipe.notify_sender(|state| state.unread -= read);
             });
         }
         Ok(Some(bytes))
@@ -378,7 +378,7 @@ impl Incoming {
     pub fn stop(&self, code: u64) {
         let pipe = Arc::clone(&self.pipe);
         self.connection.carry(move |_| {
-            pipe.tell_sender(|state| {
+            pipe.notify_sender(|state| {
                 if !state.is_received {
                     state.stopped = state.stopped.or(Some(code));
                 }

@@ -229,7 +229,7 @@ fn range_cuts_topics_alike_and_puts_static_members_first() {
 }
 
 #[test]
-fn nobody_to_assign_to() {
+fn a_group_without_members_gets_no_assignment() {
     for assignor in BOTH {
         assert!(assign(assignor, &spec(&[3], &[])).is_empty());
         assert!(assign(assignor, &spec(&[3], &[("a", &[])]))["a"].is_empty());

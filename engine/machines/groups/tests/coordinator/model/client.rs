@@ -58,11 +58,11 @@ pub(crate) struct Client {
     /// The assignment that a consumer protocol member adopts, and when.
     target: Option<(i64, BTreeSet<Partition>)>,
     /// Whether the owned partitions have changed since the last heartbeat (consumer protocol).
-    has_news: bool,
+    has_changes: bool,
     /// Whether a response was lost or failed, so that a full heartbeat is due (consumer protocol).
     is_lost: bool,
     /// The send time of the last request that succeeded as a member.
-    heard_at: i64,
+    confirmed_at: i64,
 }
 
 /// A request that a client wants to send.
@@ -86,9 +86,9 @@ impl Client {
             owned: BTreeSet::new(),
             dealt: None,
             target: None,
-            has_news: false,
+            has_changes: false,
             is_lost: false,
-            heard_at: i64::MIN / 2,
+            confirmed_at: i64::MIN / 2,
         }
     }
 
@@ -105,8 +105,8 @@ impl Client {
 
     /// Returns the partitions that the client reads. No other client may own them.
     pub(crate) fn claims(&self, now: i64) -> impl Iterator<Item = &Partition> {
-        let is_heard = now - self.heard_at <= LEASE_MS;
-        self.owned.iter().filter(move |_| is_heard)
+        let is_confirmed = now - self.confirmed_at <= LEASE_MS;
+        self.owned.iter().filter(move |_| is_confirmed)
     }
 
     /// Returns the generation of the client's claims, if applicable.
@@ -120,7 +120,7 @@ impl Client {
             && let Some((_, target)) = self.target.take()
         {
             self.owned = target;
-            self.has_news = true;
+            self.has_changes = true;
         }
     }
 
@@ -138,7 +138,7 @@ impl Client {
             .nth(random.usize(..8))
             .filter(|_| self.phase == Phase::Member && random.u8(..4) == 0)
             // A commit does not count as a heartbeat.
-            .filter(|_| now - self.heard_at < LEASE_MS / 2);
+            .filter(|_| now - self.confirmed_at < LEASE_MS / 2);
         if let Some(partition) = commit.cloned() {
             let offset = next_offset();
             return Some(Outgoing {
@@ -146,8 +146,8 @@ impl Client {
                 commits: Some((partition, offset)),
             });
         }
-        let is_dealt_anew = self.dealt.as_ref().is_some_and(|dealt| dealt != topics);
-        if self.phase == Phase::Member && is_dealt_anew {
+        let is_reassigned = self.dealt.as_ref().is_some_and(|dealt| dealt != topics);
+        if self.phase == Phase::Member && is_reassigned {
             self.phase = Phase::Join;
         }
         let request = match (&self.phase, self.kind) {
@@ -207,7 +207,7 @@ impl Client {
     }
 
     /// Handles the response to the request that was sent at `sent`.
-    pub(crate) fn hear(
+    pub(crate) fn handle_response(
         &mut self,
         now: i64,
         sent: i64,
@@ -217,10 +217,10 @@ impl Client {
     ) {
         match response {
             Response::MemberIdRequired { member } => self.id = member,
-            Response::Done => self.heard_at = sent,
+            Response::Done => self.confirmed_at = sent,
             Response::Joined(joined) => self.joined(joined, sent, topics),
             Response::Synced { assignment, .. } => {
-                self.heard_at = sent;
+                self.confirmed_at = sent;
                 let assigned = blobs::assigned(&assignment);
                 let gives_up = !self.owned.is_subset(&assigned);
                 self.owned = assigned;
@@ -235,7 +235,7 @@ impl Client {
                 assignment,
                 ..
             } => {
-                self.heard_at = sent;
+                self.confirmed_at = sent;
                 self.id = member;
                 self.epoch = member_epoch;
                 self.phase = Phase::Member;
@@ -255,7 +255,7 @@ impl Client {
         self.id = joined.member;
         self.epoch = joined.generation;
         if self.kind == Kind::Cooperative {
-            self.heard_at = sent;
+            self.confirmed_at = sent;
         }
         let is_leader = joined.leader == self.id;
         let leads = is_leader && !joined.skip_assignment;
@@ -287,14 +287,14 @@ impl Client {
             ErrorCode::UnknownMemberId
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::GroupIdNotFound => {
-                self.begin_anew();
+                self.reset_membership();
                 if self.kind != Kind::Consumer {
                     self.id.clear();
                 }
             }
-            ErrorCode::IllegalGeneration => self.begin_anew(),
+            ErrorCode::IllegalGeneration => self.reset_membership(),
             ErrorCode::FencedInstanceId => {
-                self.begin_anew();
+                self.reset_membership();
                 self.phase = Phase::Over;
             }
             // The commit used the previous epoch.
@@ -308,7 +308,7 @@ impl Client {
         }
     }
 
-    fn begin_anew(&mut self) {
+    fn reset_membership(&mut self) {
         self.owned.clear();
         self.target = None;
         self.epoch = 0;
@@ -350,8 +350,8 @@ impl Client {
             });
         }
         let is_lost = std::mem::take(&mut self.is_lost);
-        let says_owned = std::mem::take(&mut self.has_news) || is_lost;
-        let owned = says_owned.then(|| {
+        let sends_owned = std::mem::take(&mut self.has_changes) || is_lost;
+        let owned = sends_owned.then(|| {
             let mut by_topic: BTreeMap<_, Vec<u32>> = BTreeMap::new();
             for (topic, partition) in &self.owned {
                 let id = topics.by_name[topic].id;

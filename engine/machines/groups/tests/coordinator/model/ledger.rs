@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use millrace_groups::{DescribedOffset, Response, SaidOffset, Ticket};
+use millrace_groups::{ClientOffset, DescribedOffset, Response, Ticket};
 use millrace_model::{ErrorCode, Offset, TransactionResult};
 
 use super::blobs::Partition;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum CommitOutcome {
     /// The commit was sent and has no response.
     Unknown,
     Acknowledged,
@@ -22,7 +22,7 @@ struct Commit {
     /// Whether the commit takes effect only with its transaction. It is ordered by its staging
     /// time.
     is_staged: bool,
-    fate: Fate,
+    outcome: CommitOutcome,
 }
 
 /// Commits by group and partition, in the order in which the coordinator received them.
@@ -53,7 +53,7 @@ impl Ledger {
             ticket,
             offset,
             is_staged,
-            fate: Fate::Unknown,
+            outcome: CommitOutcome::Unknown,
         });
     }
 
@@ -62,55 +62,61 @@ impl Ledger {
         let Some(commit) = all.into_iter().find(|commit| commit.ticket == ticket) else {
             return;
         };
-        commit.fate = match response {
+        commit.outcome = match response {
             Response::Committed(codes) if commit.is_staged && codes == &[ErrorCode::None] => {
-                Fate::Unknown
+                CommitOutcome::Unknown
             }
-            Response::Committed(codes) if codes == &[ErrorCode::None] => Fate::Acknowledged,
+            Response::Committed(codes) if codes == &[ErrorCode::None] => {
+                CommitOutcome::Acknowledged
+            }
             // A failed write may still be in the log.
-            Response::Failed(failure) if failure.code.is_retriable() => Fate::Unknown,
-            _ => Fate::Refused,
+            Response::Failed(failure) if failure.code.is_retriable() => CommitOutcome::Unknown,
+            _ => CommitOutcome::Refused,
         };
-        self.acknowledged += usize::from(commit.fate == Fate::Acknowledged);
+        self.acknowledged += usize::from(commit.outcome == CommitOutcome::Acknowledged);
     }
 
     /// Records the end of the transaction in which this request staged an offset.
     pub(crate) fn ended(&mut self, staged: Ticket, result: TransactionResult) {
         let all = self.commits.values_mut().flatten();
         let commit = all.into_iter().find(|commit| commit.ticket == staged);
-        let Some(commit) = commit.filter(|commit| commit.fate == Fate::Unknown) else {
+        let Some(commit) = commit.filter(|commit| commit.outcome == CommitOutcome::Unknown) else {
             return;
         };
-        commit.fate = match result {
-            TransactionResult::Commit => Fate::Acknowledged,
-            TransactionResult::Abort => Fate::Refused,
+        commit.outcome = match result {
+            TransactionResult::Commit => CommitOutcome::Acknowledged,
+            TransactionResult::Abort => CommitOutcome::Refused,
         };
-        self.acknowledged += usize::from(commit.fate == Fate::Acknowledged);
+        self.acknowledged += usize::from(commit.outcome == CommitOutcome::Acknowledged);
     }
 
     /// Checks the coordinator's committed offsets, and discards earlier commits.
     pub(crate) fn check(&mut self, group: &str, found: &[DescribedOffset]) {
         for ((_, partition), commits) in self.commits.iter_mut().filter(|((g, _), _)| g == group) {
-            let said = found
+            let fetched = found
                 .iter()
-                .find(|said| said.topic == partition.0 && said.partition == partition.1)
-                .and_then(|said| said.committed.as_ref());
+                .find(|fetched| fetched.topic == partition.0 && fetched.partition == partition.1)
+                .and_then(|fetched| fetched.committed.as_ref());
             let acknowledged = commits
                 .iter()
-                .rposition(|commit| commit.fate == Fate::Acknowledged);
-            let Some(said) = said else {
+                .rposition(|commit| commit.outcome == CommitOutcome::Acknowledged);
+            let Some(fetched) = fetched else {
                 assert_eq!(acknowledged, None, "{group} {partition:?} is lost");
                 continue;
             };
             let at = commits
                 .iter()
-                .position(|commit| SaidOffset::from(Offset(commit.offset)) == said.offset);
+                .position(|commit| ClientOffset::from(Offset(commit.offset)) == fetched.offset);
             let at = at.expect("what is committed was sent");
-            assert_ne!(commits[at].fate, Fate::Refused, "{group} {partition:?}");
+            assert_ne!(
+                commits[at].outcome,
+                CommitOutcome::Refused,
+                "{group} {partition:?}"
+            );
             assert!(
                 acknowledged.is_none_or(|acknowledged| at >= acknowledged),
                 "{group} {partition:?} went back to {}",
-                said.offset
+                fetched.offset
             );
             commits.drain(..at);
         }

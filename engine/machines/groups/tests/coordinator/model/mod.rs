@@ -43,7 +43,7 @@ fn run(seed: u64, rounds: usize) -> Printed {
         for _ in 0..STEPS {
             world.0.step();
         }
-        world.0.calm();
+        world.0.converge();
     }
     world
 }

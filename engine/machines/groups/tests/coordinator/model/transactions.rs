@@ -72,8 +72,8 @@ impl Transactions {
             .find(|(_, open)| open.staged == ticket || open.end == Some(ticket))
             .map(|(producer, open)| (*producer, open))?;
         match response {
-            Response::Committed(fates) if transaction.end.is_none() => {
-                if fates == &[ErrorCode::None] && random.u8(..4) > 0 {
+            Response::Committed(results) if transaction.end.is_none() => {
+                if results == &[ErrorCode::None] && random.u8(..4) > 0 {
                     transaction.result = TransactionResult::Commit;
                 }
                 None
@@ -106,7 +106,7 @@ impl Transactions {
     }
 
     /// Retries all pending requests after the group coordinator was lost.
-    pub(crate) fn ask_again(&mut self) {
+    pub(crate) fn retry_pending(&mut self) {
         self.open.values_mut().for_each(|open| open.end = None);
     }
 

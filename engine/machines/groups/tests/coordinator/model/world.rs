@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[Kind]); 5] = [
 const MAX_CLIENTS: usize = 16;
 /// The time allowed for convergence after the last change. Sessions expire, rebalances time out,
 /// and removed members rejoin.
-const CALM_MS: i64 = 90_000;
+const CONVERGENCE_MS: i64 = 90_000;
 /// The longest wait for a response: one rebalance timeout for joins and another for syncs.
 const MAX_WAIT_MS: i64 = 2 * REBALANCE_MS as i64 + SESSION_MS as i64;
 
@@ -109,12 +109,12 @@ impl World {
 
     /// Runs without changes until convergence, then checks that every partition is read and
     /// committed.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn converge(&mut self) {
         self.clients
             .iter_mut()
             .for_each(|client| client.next_at = self.now);
         self.clients.retain(|client| !client.is_over());
-        let end = self.now + CALM_MS;
+        let end = self.now + CONVERGENCE_MS;
         while self.now < end {
             self.pass(20..400);
         }
@@ -147,7 +147,7 @@ impl World {
             .transactions
             .next_end(self.now, Ticket(self.next_ticket))
         {
-            self.ask(None, millrace_groups::Client::default(), end);
+            self.call(None, millrace_groups::Client::default(), end);
         }
         let mut order: Vec<usize> = (0..self.clients.len()).collect();
         self.random.shuffle(&mut order);
@@ -174,7 +174,7 @@ impl World {
                 self.withdraw(ticket);
             } else if self.random.u8(..8) == 0 {
                 // The client needs its connection for another request.
-                self.give(Input::Hurry(ticket));
+                self.give(Input::ReleaseHeartbeat(ticket));
             }
             return;
         }
@@ -204,11 +204,11 @@ impl World {
             request => request,
         };
         let (name, identity) = (client.name.clone(), client.identity());
-        self.ask(Some(name), identity, request);
+        self.call(Some(name), identity, request);
     }
 
     /// Sends a request with the next ticket.
-    fn ask(&mut self, name: Option<String>, client: millrace_groups::Client, request: Request) {
+    fn call(&mut self, name: Option<String>, client: millrace_groups::Client, request: Request) {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.trace
@@ -278,7 +278,7 @@ impl World {
                 return;
             }
             let topics = Arc::clone(&self.topics);
-            client.hear(self.now, sent, response, &mut self.random, &topics);
+            client.handle_response(self.now, sent, response, &mut self.random, &topics);
         }
     }
 
@@ -319,7 +319,7 @@ impl World {
         }
         if let Some(request) = self.clients[at].leave() {
             let identity = self.clients[at].identity();
-            self.ask(None, identity, request);
+            self.call(None, identity, request);
         }
         self.clients.swap_remove(at);
     }
@@ -395,7 +395,7 @@ impl World {
     fn restart(&mut self) {
         self.seen.restarts += 1;
         self.wake_at = None;
-        self.transactions.ask_again();
+        self.transactions.retry_pending();
         let seed = self.random.u64(..);
         self.coordinator = replayed(&self.settings, seed, &self.log);
         self.load();
@@ -446,13 +446,13 @@ impl World {
         let read: BTreeSet<&Partition> = of_group().flat_map(|c| c.claims(self.now)).collect();
         let by_name = self.topics.by_name.iter();
         let all: usize = by_name.map(|(_, topic)| topic.partitions as usize).sum();
-        let who: Vec<_> = of_group()
+        let members: Vec<_> = of_group()
             .map(|client| (&client.name, client.kind, client.claims(self.now).count()))
             .collect();
         assert_eq!(
             read.len(),
             all,
-            "{group} at {}: {who:?}, {described:?}",
+            "{group} at {}: {members:?}, {described:?}",
             self.now
         );
     }

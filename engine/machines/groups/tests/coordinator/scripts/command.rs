@@ -17,9 +17,9 @@
 
 use bytes::Bytes;
 use millrace_groups::{
-    AlterOffsets, Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, FetchOffsets,
-    GroupSettings, GroupType, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions,
-    Request, SaidOffset, SyncGroup, TopicImage, TopicsImage, TransactionalCommit,
+    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat,
+    FetchOffsets, GroupSettings, GroupType, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    OwnedPartitions, Request, SyncGroup, TopicImage, TopicsImage, TransactionalCommit,
 };
 use millrace_model::{
     CoordinatorEpoch, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TransactionFlow,
@@ -80,8 +80,8 @@ pub(crate) fn topics(words: &[&str]) -> TopicsImage {
     let mut image = TopicsImage::default();
     for word in words {
         let (name, partitions) = word.split_once('=').unwrap();
-        let (name, life) = name.split_once('/').unwrap_or((name, "1"));
-        let mut id = TopicId([life.parse().unwrap(); 16]);
+        let (name, incarnation) = name.split_once('/').unwrap_or((name, "1"));
+        let mut id = TopicId([incarnation.parse().unwrap(); 16]);
         id.0[..name.len()].copy_from_slice(name.as_bytes());
         let partitions = partitions.parse().unwrap();
         image
@@ -118,10 +118,10 @@ fn join(group: String, words: &[&str]) -> JoinGroup {
         instance: optional(words, "instance"),
         protocols: protocols
             .map(|protocol| {
-                let (name, says) = protocol.split_once(':').unwrap();
+                let (name, spec) = protocol.split_once(':').unwrap();
                 let metadata = match protocol_type.as_str() {
-                    "consumer" => subscription(says),
-                    _ => Bytes::copy_from_slice(says.as_bytes()),
+                    "consumer" => subscription(spec),
+                    _ => Bytes::copy_from_slice(spec.as_bytes()),
                 };
                 (name.to_owned(), metadata)
             })
@@ -146,7 +146,7 @@ fn sync(group: String, words: &[&str]) -> SyncGroup {
         protocol_type: optional(words, "type"),
         protocol_name: optional(words, "protocol"),
         assignments: match value(words, "assign-topics") {
-            Some(says) => vec![assignment(says)],
+            Some(spec) => vec![assignment(spec)],
             None => assignments
                 .map(|each| {
                     let (member, text) = each.split_once(':').unwrap();
@@ -190,17 +190,17 @@ fn commit(group: String, words: &[&str]) -> CommitOffset {
         retention_ms: value(words, "retention").map(|ms| ms.parse().unwrap()),
         offsets: offsets
             .map(|word| {
-                let (name, says) = word.split_once('=').unwrap();
+                let (name, spec) = word.split_once('=').unwrap();
                 let (topic, partition) = partition(name);
-                let (says, metadata) = says.split_once(':').unwrap_or((says, ""));
-                let (offset, epoch) = says
+                let (spec, metadata) = spec.split_once(':').unwrap_or((spec, ""));
+                let (offset, epoch) = spec
                     .split_once('@')
-                    .map_or((says, None), |(o, e)| (o, Some(e)));
+                    .map_or((spec, None), |(o, e)| (o, Some(e)));
                 AlterOffsets {
                     topic,
                     partition,
                     committed: CommittedOffset {
-                        offset: SaidOffset(offset.parse().unwrap()),
+                        offset: ClientOffset(offset.parse().unwrap()),
                         leader_epoch: epoch.map(|epoch| LeaderEpoch(epoch.parse().unwrap())),
                         metadata: metadata.to_owned(),
                     },
@@ -282,8 +282,8 @@ fn beat(group: String, words: &[&str], topics: &TopicsImage) -> ConsumerHeartbea
 
 /// A `ConsumerProtocolSubscription` of version 1, whose topics come in the order given. After a slash
 /// come partitions that the member owns.
-fn subscription(says: &str) -> Bytes {
-    let (topics, owned) = says.split_once('/').unwrap_or((says, ""));
+fn subscription(text: &str) -> Bytes {
+    let (topics, owned) = text.split_once('/').unwrap_or((text, ""));
     let mut blob = vec![0, 1];
     let topics = names(topics);
     blob.extend(u32::try_from(topics.len()).unwrap().to_be_bytes());
@@ -297,8 +297,8 @@ fn subscription(says: &str) -> Bytes {
 }
 
 /// A member with its `ConsumerProtocolAssignment` of version 1.
-fn assignment(says: &str) -> (String, Bytes) {
-    let (member, partitions) = says.split_once(':').unwrap();
+fn assignment(text: &str) -> (String, Bytes) {
+    let (member, partitions) = text.split_once(':').unwrap();
     let mut blob = vec![0, 1];
     put_partitions(&mut blob, partitions);
     blob.extend((-1i32).to_be_bytes());

@@ -389,7 +389,7 @@ impl Machine {
                 format!("synced v{} {:?}", assignment.version, assignment.partitions)
             }
             Response::Done => "done".to_owned(),
-            Response::Left(fates) => format!("left {fates:?}"),
+            Response::Left(results) => format!("left {results:?}"),
             other => panic!("not of this protocol: {other:?}"),
         }
     }

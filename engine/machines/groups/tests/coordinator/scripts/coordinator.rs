@@ -80,8 +80,8 @@ impl Scripted for Machine {
                 self.give(now, withdrawn, &mut lines);
             }
             ["hurry", ticket] => {
-                let hurry = Input::Hurry(Ticket(number(ticket)));
-                self.give(now, hurry, &mut lines);
+                let release = Input::ReleaseHeartbeat(Ticket(number(ticket)));
+                self.give(now, release, &mut lines);
             }
             ["hold"] => self.is_holding = true,
             ["written", write] => {

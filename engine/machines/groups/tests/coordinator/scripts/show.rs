@@ -248,7 +248,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
             let protocol = protocol_name.as_deref().unwrap_or("-");
             format!("synced protocol={protocol} {}", blob(assignment))
         }
-        Response::Left(codes) => format!("left {}", fates(codes)),
+        Response::Left(codes) => format!("left {}", format_results(codes)),
         Response::ConsumerHeartbeat {
             member,
             member_epoch,
@@ -261,8 +261,8 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
             }
             text
         }
-        Response::Committed(codes) => format!("committed {}", fates(codes)),
-        Response::OffsetsDeleted(codes) => format!("deleted {}", fates(codes)),
+        Response::Committed(codes) => format!("committed {}", format_results(codes)),
+        Response::OffsetsDeleted(codes) => format!("deleted {}", format_results(codes)),
         Response::Offsets(offsets) => {
             let each = offsets.iter().map(|offset| {
                 let value = match offset.error {
@@ -345,7 +345,7 @@ fn instance(instance: Option<&String>) -> String {
     instance.map_or_else(String::new, |instance| format!(" ({instance})"))
 }
 
-fn fates(codes: &[ErrorCode]) -> String {
+fn format_results(codes: &[ErrorCode]) -> String {
     let names: Vec<&str> = codes.iter().map(|code| code.name()).collect();
     names.join(" ")
 }

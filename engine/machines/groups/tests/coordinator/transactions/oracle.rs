@@ -17,7 +17,7 @@ pub(crate) enum Event {
 
 /// An offset as sent by a client.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Said {
+pub(crate) struct SentOffset {
     number: u64,
     pub(crate) offset: i64,
     /// The time of the request.
@@ -28,8 +28,8 @@ pub(crate) struct Said {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
     next: u64,
-    pub(crate) committed: BTreeMap<Key, Said>,
-    pub(crate) pending: BTreeMap<(Key, i64), Said>,
+    pub(crate) committed: BTreeMap<Key, SentOffset>,
+    pub(crate) pending: BTreeMap<(Key, i64), SentOffset>,
     /// Counts of offsets that markers committed, and of those that were superseded.
     pub(crate) moved: usize,
     pub(crate) overtaken: usize,
@@ -38,17 +38,17 @@ pub(crate) struct Offsets {
 impl Offsets {
     fn apply(&mut self, event: Event, at: i64) {
         self.next += 1;
-        let said = |offset| Said {
+        let sent = |offset| SentOffset {
             number: self.next,
             offset,
             at,
         };
         match event {
             Event::Commit(key, offset) => {
-                self.committed.insert(key, said(offset));
+                self.committed.insert(key, sent(offset));
             }
             Event::Stage(producer, key, offset) => {
-                self.pending.insert((key, producer), said(offset));
+                self.pending.insert((key, producer), sent(offset));
             }
             Event::Remove(key) => {
                 self.committed.remove(&key);
@@ -59,14 +59,14 @@ impl Offsets {
                 is_commit,
             } => {
                 let ended = self.pending.extract_if(.., |(_, by), _| *by == producer);
-                for ((key, _), said) in ended.filter(|_| is_commit) {
+                for ((key, _), sent) in ended.filter(|_| is_commit) {
                     let committed = self.committed.get(&key);
-                    if committed.is_some_and(|committed| committed.number > said.number) {
+                    if committed.is_some_and(|committed| committed.number > sent.number) {
                         self.overtaken += 1;
                         continue;
                     }
                     self.moved += 1;
-                    self.committed.insert(key, said);
+                    self.committed.insert(key, sent);
                 }
             }
         }
@@ -85,7 +85,7 @@ impl Offsets {
     /// Returns the offsets that clients see.
     pub(crate) fn visible(&self) -> Vec<(Key, i64)> {
         let committed = self.committed.iter();
-        committed.map(|(key, said)| (*key, said.offset)).collect()
+        committed.map(|(key, sent)| (*key, sent.offset)).collect()
     }
 
     fn groups_of(&self, event: Event) -> Vec<&'static str> {

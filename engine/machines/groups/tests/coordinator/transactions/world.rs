@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use millrace_groups::{
-    AlterOffsets, Client, CommitOffset, CommittedOffset, Coordinator, DescribedOffset, Effect,
-    Failure, FetchOffsets, GroupRecord, GroupSettings, Input, LogBatch, Request, Response,
-    SaidOffset, Ticket, TopicImage, TopicsImage, TransactionalCommit, WriteId,
+    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, Coordinator,
+    DescribedOffset, Effect, Failure, FetchOffsets, GroupRecord, GroupSettings, Input, LogBatch,
+    Request, Response, Ticket, TopicImage, TopicsImage, TransactionalCommit, WriteId,
 };
 use millrace_model::{
     CoordinatorEpoch, ErrorCode, ProducerEpoch, ProducerId, Timestamp, TopicId, TransactionFlow,
@@ -127,23 +127,27 @@ impl World {
     }
 
     fn commit(&mut self) {
-        let (commit, fates) = self.some_offsets();
-        let events = said(&commit, &fates, Event::Commit);
-        self.write(Request::Commit(commit), Response::Committed(fates), &events);
+        let (commit, results) = self.some_offsets();
+        let events = offset_events(&commit, &results, Event::Commit);
+        self.write(
+            Request::Commit(commit),
+            Response::Committed(results),
+            &events,
+        );
     }
 
     fn stage(&mut self) {
         let producer = self.random.usize(..PRODUCERS);
         let (id, epoch) = (producer_id(producer), ProducerEpoch(self.epochs[producer]));
-        let (commit, fates) = self.some_offsets();
+        let (commit, results) = self.some_offsets();
         let stage = |key, offset| Event::Stage(id.0, key, offset);
-        let events = said(&commit, &fates, stage);
+        let events = offset_events(&commit, &results, stage);
         let request = Request::CommitInTransaction(TransactionalCommit {
             commit,
             producer: id,
             epoch,
         });
-        self.write(request, Response::Committed(fates), &events);
+        self.write(request, Response::Committed(results), &events);
     }
 
     /// Ends a transaction in either transaction version, even if none is open.
@@ -264,7 +268,7 @@ impl World {
             self.wake_at = None;
             let oracle = &self.oracle.now;
             let committed = oracle.committed.iter();
-            let old = committed.filter(|(_, said)| self.now - said.at >= RETENTION_MS);
+            let old = committed.filter(|(_, sent)| self.now - sent.at >= RETENTION_MS);
             let may_expire: BTreeSet<Key> = old
                 .map(|(key, _)| *key)
                 .filter(|key| !oracle.is_pending(*key))
@@ -289,22 +293,22 @@ impl World {
         };
         let described = keys.iter().filter(|key| key.0 == group).map(|key| {
             let is_unstable = require_stable && offsets.is_pending(*key);
-            let said = offsets.committed.get(key).filter(|_| !is_unstable);
+            let sent = offsets.committed.get(key).filter(|_| !is_unstable);
             DescribedOffset {
                 topic: key.1.to_owned(),
                 partition: key.2,
-                committed: said.map(|said| committed(said.offset)),
+                committed: sent.map(|sent| committed(sent.offset)),
                 error: match is_unstable {
                     true => ErrorCode::UnstableOffsetCommit,
                     false => ErrorCode::None,
                 },
             }
         });
-        let is_told = |offset: &DescribedOffset| {
+        let is_reported = |offset: &DescribedOffset| {
             let is_empty = offset.committed.is_none() && offset.error == ErrorCode::None;
             !is_of_all || !is_empty
         };
-        let answer = Response::Offsets(described.filter(is_told).collect());
+        let answer = Response::Offsets(described.filter(is_reported).collect());
         let named = keys.iter().map(|key| (key.1.to_owned(), vec![key.2]));
         let request = Request::FetchOffsets(FetchOffsets {
             group: group.to_owned(),
@@ -314,7 +318,7 @@ impl World {
             require_stable,
         });
         let needs = self.oracle.writes_of(group);
-        let appended = self.ask(request, answer, needs);
+        let appended = self.call(request, answer, needs);
         assert_eq!(appended, [], "reading changes nothing");
     }
 
@@ -338,14 +342,14 @@ impl World {
         let write = self.durable + self.in_flight.len() as u64;
         let needs = write + u64::from(!events.is_empty());
         let needs = if events.is_empty() { 0 } else { needs };
-        let appended = self.ask(request, answer, needs);
+        let appended = self.call(request, answer, needs);
         assert_eq!(appended.len(), usize::from(!events.is_empty()));
         for event in events {
             self.oracle.append(write, *event, self.now);
         }
     }
 
-    fn ask(&mut self, request: Request, answer: Response, needs: u64) -> Vec<(u64, LogBatch)> {
+    fn call(&mut self, request: Request, answer: Response, needs: u64) -> Vec<(u64, LogBatch)> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.waiting.insert(ticket, (answer, needs));
@@ -439,12 +443,13 @@ impl World {
         if self.random.bool() {
             self.before = Some(commit.clone());
         }
-        let fate = |offset: &AlterOffsets| match self.topics.by_name.contains_key(&offset.topic) {
-            true => ErrorCode::None,
-            false => ErrorCode::UnknownTopicOrPartition,
-        };
-        let fates = commit.offsets.iter().map(fate).collect();
-        (commit, fates)
+        let result_of =
+            |offset: &AlterOffsets| match self.topics.by_name.contains_key(&offset.topic) {
+                true => ErrorCode::None,
+                false => ErrorCode::UnknownTopicOrPartition,
+            };
+        let results = commit.offsets.iter().map(result_of).collect();
+        (commit, results)
     }
 
     /// Returns one to three new offsets.
@@ -482,13 +487,13 @@ impl World {
     }
 }
 
-fn said(
+fn offset_events(
     commit: &CommitOffset,
-    fates: &[ErrorCode],
+    results: &[ErrorCode],
     event: impl Fn(Key, i64) -> Event,
 ) -> Vec<Event> {
-    let each = commit.offsets.iter().zip(fates);
-    each.filter(|(_, fate)| **fate == ErrorCode::None)
+    let each = commit.offsets.iter().zip(results);
+    each.filter(|(_, result)| **result == ErrorCode::None)
         .map(|(offset, _)| {
             let key = key(&commit.group, &offset.topic, offset.partition);
             event(key, offset.committed.offset.0)
@@ -514,7 +519,7 @@ fn producer_id(producer: usize) -> ProducerId {
 
 fn committed(offset: i64) -> CommittedOffset {
     CommittedOffset {
-        offset: SaidOffset(offset),
+        offset: ClientOffset(offset),
         leader_epoch: None,
         metadata: String::new(),
     }

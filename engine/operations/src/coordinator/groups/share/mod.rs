@@ -15,7 +15,7 @@ use millrace_replication::cluster::QUEUES;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
-use super::{GroupMachine, ask, failed};
+use super::{GroupMachine, call, failed};
 use crate::coordinator::Coordinator;
 
 pub use peer::answer;
@@ -43,7 +43,7 @@ pub(super) async fn await_start_offsets(
     let operation = ShareOperation::AwaitStartOffsets;
     let resolved = async {
         let request = Request::Share { group, operation };
-        ask(shard, coordinator, Client::default(), request).await;
+        call(shard, coordinator, Client::default(), request).await;
     };
     or(
         resolved,
@@ -61,7 +61,7 @@ struct ShareChanges {
 impl ShareChanges {
     /// Returns the durable changes to send, or `None` if sending must stop.
     async fn pending(&self, shard: &Shard) -> Option<Vec<PendingChange>> {
-        match self.ask(shard, ShareOperation::PendingChanges).await? {
+        match self.call(shard, ShareOperation::PendingChanges).await? {
             Response::ShareChanges(changes) if !changes.is_empty() => Some(changes),
             _ => None,
         }
@@ -69,13 +69,13 @@ impl ShareChanges {
 
     /// Reports committed changes. If that fails, the next coordinator sends them again.
     async fn committed(&self, shard: &Shard, changes: Vec<PendingChange>) {
-        self.ask(shard, ShareOperation::Committed(changes)).await;
+        self.call(shard, ShareOperation::Committed(changes)).await;
     }
 
-    async fn ask(&self, shard: &Shard, operation: ShareOperation) -> Option<Response> {
+    async fn call(&self, shard: &Shard, operation: ShareOperation) -> Option<Response> {
         let (coordinator, group) = (self.coordinator.upgrade()?, self.group.clone());
         let request = Request::Share { group, operation };
-        Some(ask(shard, &coordinator, Client::default(), request).await)
+        Some(call(shard, &coordinator, Client::default(), request).await)
     }
 }
 

@@ -15,7 +15,7 @@ use millrace_model::{
 };
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
-use millrace_shard::peers::{Peers, strange};
+use millrace_shard::peers::{Peers, unexpected_response};
 use millrace_shard::shard::Shard;
 use millrace_wire::{Request, Response};
 use serde::{Deserialize, Serialize};
@@ -150,7 +150,7 @@ pub(crate) fn by_leader<T: Clone>(
 }
 
 /// Sends a request about `count` partitions to their leader, and returns a result for each.
-pub(crate) async fn ask_leader(
+pub(crate) async fn call_leader(
     shard: &Rc<Shard>,
     leader: Option<BrokerId>,
     group: &str,
@@ -162,7 +162,7 @@ pub(crate) async fn ask_leader(
             ErrorCode::LeaderNotAvailable,
             "the partition currently has no leader",
         ),
-        Some(leader) => match ask(shard, leader, group, request, LEADER_TIMEOUT).await {
+        Some(leader) => match call(shard, leader, group, request, LEADER_TIMEOUT).await {
             Ok(response) if response.results.len() == count => {
                 let refusal = |(code, message): (i16, String)| {
                     Refusal::new(ErrorCode::from_i16(code), message)
@@ -173,7 +173,7 @@ pub(crate) async fn ask_leader(
                     .map(|it| it.map_err(refusal))
                     .collect();
             }
-            Ok(_) => strange(leader, "it returned the wrong number of results"),
+            Ok(_) => unexpected_response(leader, "it returned the wrong number of results"),
             Err(refusal) => refusal,
         },
     };
@@ -181,13 +181,13 @@ pub(crate) async fn ask_leader(
 }
 
 /// Sends a request to the group's coordinator.
-pub(crate) async fn ask_coordinator(
+pub(crate) async fn call_coordinator(
     shard: &Rc<Shard>,
     group: &str,
     request: PeerRequest,
 ) -> Result<PeerResponse, Refusal> {
     let coordinator = Groups::of(shard).coordinator_of(group).await?;
-    let response = ask(shard, coordinator, group, request, COORDINATOR_TIMEOUT).await;
+    let response = call(shard, coordinator, group, request, COORDINATOR_TIMEOUT).await;
     response.map_err(|refusal| match refusal.code {
         ErrorCode::BrokerNotAvailable => {
             Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message)
@@ -196,7 +196,7 @@ pub(crate) async fn ask_coordinator(
     })
 }
 
-async fn ask(
+async fn call(
     shard: &Rc<Shard>,
     broker: BrokerId,
     group: &str,
@@ -226,11 +226,13 @@ async fn send(
         let message = format!("broker {broker} is not responding");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
-    match or(peers.ask(broker, shard, &Request::Observe { path }), late).await? {
-        Response::Text(text) => {
-            serde_json::from_str(&text).map_err(|error| strange(broker, &error.to_string()))
-        }
-        other => Err(strange(broker, &format!("it answered {other:?}"))),
+    match or(peers.call(broker, shard, &Request::Observe { path }), late).await? {
+        Response::Text(text) => serde_json::from_str(&text)
+            .map_err(|error| unexpected_response(broker, &error.to_string())),
+        other => Err(unexpected_response(
+            broker,
+            &format!("it answered {other:?}"),
+        )),
     }
 }
 
@@ -285,7 +287,7 @@ async fn serve(
         group: group.to_owned(),
         operation,
     };
-    match Groups::of(shard).ask(Client::default(), request).await {
+    match Groups::of(shard).call(Client::default(), request).await {
         groups::Response::Failed(failure) => Err(Refusal::new(
             failure.code,
             failure.message.unwrap_or_default(),

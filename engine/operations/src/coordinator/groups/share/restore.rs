@@ -10,7 +10,7 @@ use millrace_model::LogId;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
-use super::peer::{MAX_PARTITIONS, PeerRequest, ask_coordinator};
+use super::peer::{MAX_PARTITIONS, PeerRequest, call_coordinator};
 use crate::queues::{Queues, StateChange, StateEpoch, change_state};
 
 /// Maximum concurrent attempts on a shard.
@@ -39,7 +39,7 @@ pub(crate) fn start(shard: &Rc<Shard>, group: &str, logs: impl Iterator<Item = L
 
 async fn attempt(shard: &Rc<Shard>, group: &str, logs: Vec<LogId>) {
     let request = PeerRequest::Restore(logs.into_iter().map(Into::into).collect());
-    if let Ok(response) = ask_coordinator(shard, group, request).await {
+    if let Ok(response) = call_coordinator(shard, group, request).await {
         let changes = response
             .restorable
             .into_iter()

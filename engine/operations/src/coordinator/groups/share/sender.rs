@@ -15,7 +15,7 @@ use millrace_shard::join;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
 use super::ShareChanges;
-use super::peer::{MAX_MESSAGES, PeerRequest, ask_leader, by_leader};
+use super::peer::{MAX_MESSAGES, PeerRequest, by_leader, call_leader};
 
 /// The pause after a failed round, which grows with each consecutive failure up to the maximum.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -72,7 +72,7 @@ async fn send(
         (it.log.into(), it.state_epoch, start)
     });
     let request = PeerRequest::ChangeState(entries.collect());
-    let results = ask_leader(shard, leader, &changes.group, request, pending.len()).await;
+    let results = call_leader(shard, leader, &changes.group, request, pending.len()).await;
     let committed = pending
         .into_iter()
         .zip(&results)

@@ -17,7 +17,7 @@ use millrace_replication::cluster::{
 use millrace_runtime::blocking;
 use millrace_security::Secret;
 use millrace_security::credentials::{DEFAULT_ITERATIONS, for_every_mechanism};
-use millrace_security::native::{asked_rule, told_rule};
+use millrace_security::native::{rule_from_wire, rule_to_wire};
 use millrace_security::rules::Resource;
 use millrace_security::sasl::Mechanism;
 use serde::Deserialize;
@@ -28,7 +28,7 @@ use super::problem::Problem;
 use super::{ApiResult, Request, body, json};
 
 /// Maximum number of users, and of rules, in a response.
-const MAX_TOLD: usize = 1_000;
+const MAX_LISTED: usize = 1_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -79,15 +79,15 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
             is_super_user: users::is_super_user(shard, name),
         })
     };
-    let known = names.iter().take(MAX_TOLD).map(user);
+    let known = names.iter().take(MAX_LISTED).map(user);
     let known: Result<_, Refusal> = known.collect();
     Ok(json(&Access {
-        logins: shard.access().asks_for_logins(),
+        logins: shard.access().requires_logins(),
         rules_hold: shard.access().rules().is_some(),
         total_users: names.len(),
         users: known?,
         total_rules: found.len(),
-        rules: found.iter().take(MAX_TOLD).map(|acl| rule(acl)).collect(),
+        rules: found.iter().take(MAX_LISTED).map(|acl| rule(acl)).collect(),
     }))
 }
 
@@ -142,7 +142,7 @@ pub(super) async fn delete_user(request: &Request<'_>) -> ApiResult {
 /// `POST acls`.
 pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
     // This applies the validation of the other protocols.
-    let acl = asked_rule(&told_rule(&parse_acl(authorized_body(request)?)?))?;
+    let acl = rule_from_wire(&rule_to_wire(&parse_acl(authorized_body(request)?)?))?;
     let command = commands::acl("add", in_words(&acl));
     if intent(request) == Intent::Make {
         rules::exchange(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;

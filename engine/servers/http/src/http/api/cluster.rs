@@ -21,14 +21,14 @@ use millrace_shard::audit::Change;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
-use super::{ApiResult, Problem, Request, json, troubles};
+use super::{ApiResult, Problem, Request, cluster_problems, json};
 use crate::http::console::Brokers;
 
 pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let (shard, console) = (request.shard, request.console);
     let status = operations::cluster::status(shard, &request.caller()).await?;
-    let glance = console.glance().await;
-    let heard = console.all_brokers(&request.caller()).await?;
+    let summary = console.cluster_summary().await;
+    let broker_reports = console.all_brokers(&request.caller()).await?;
     let cluster = shard.metadata().cluster().clone();
     let voters = &status.quorum.membership.voters;
     let broker = |broker: &cluster::Broker| {
@@ -36,7 +36,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
             let endpoint = broker.endpoint(listener);
             endpoint.map(|endpoint| address(&endpoint.host, endpoint.port))
         };
-        let (leaders, replicas) = glance.brokers.get(&broker.id).copied().unwrap_or_default();
+        let (leaders, replicas) = summary.brokers.get(&broker.id).copied().unwrap_or_default();
         Broker {
             id: broker.id.0,
             state: state(broker.state),
@@ -44,7 +44,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
             address: address(QUIC_LISTENER),
             kafka: address(KAFKA_LISTENER),
             listeners: match shard.peers() {
-                Some(_) => registered_listeners(broker, heard.now.get(&broker.id)),
+                Some(_) => registered_listeners(broker, broker_reports.now.get(&broker.id)),
                 None => configured_listeners(shard, broker),
             },
             rack: broker.rack.clone(),
@@ -52,20 +52,26 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
             leaders,
             replicas,
             voter: voters.contains(&broker.id),
-            answers: broker.state != BrokerState::Fenced && !is_silent(&heard, broker.id),
-            version: heard.now.get(&broker.id).map(|it| it.version.clone()),
-            console: heard.now.get(&broker.id).and_then(|it| it.http.clone()),
-            console_tls: heard.now.get(&broker.id).map(|it| it.http_tls),
-            rates: rates(&heard, |id| id == broker.id),
+            answers: broker.state != BrokerState::Fenced && !is_silent(&broker_reports, broker.id),
+            version: broker_reports
+                .now
+                .get(&broker.id)
+                .map(|it| it.version.clone()),
+            console: broker_reports
+                .now
+                .get(&broker.id)
+                .and_then(|it| it.http.clone()),
+            console_tls: broker_reports.now.get(&broker.id).map(|it| it.http_tls),
+            rates: rates(&broker_reports, |id| id == broker.id),
         }
     };
     let brokers: Vec<Broker> = cluster.brokers().map(broker).collect();
     let own = brokers.iter().find(|broker| broker.id == shard.broker().0);
     let caller = request.caller();
-    let moves = glance.moves.iter();
+    let moves = summary.moves.iter();
     let moves = moves.filter(|it| caller.can(Operation::Describe, Resource::topic(&it.topic)));
-    let findings = troubles::findings(request, &status, &glance, &heard);
-    let uptime = millrace_runtime::elapsed(shard.begun()).as_millis();
+    let findings = cluster_problems::findings(request, &status, &summary, &broker_reports);
+    let uptime = millrace_runtime::elapsed(shard.started_at()).as_millis();
     Ok(json(&Cluster {
         cluster_id: shard.cluster_id().to_owned(),
         version: env!("CARGO_PKG_VERSION"),
@@ -76,14 +82,14 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         quic: own.and_then(|own| own.address.clone()),
         topics: cluster.topics().len(),
         partitions: cluster.partitions(),
-        troubles: troubles::all(request, &brokers, &glance, &findings).await,
-        notes: troubles::notes(&findings),
-        moving: glance.moving,
-        moves: moves.map(told_move).collect(),
+        troubles: cluster_problems::all(request, &brokers, &summary, &findings).await,
+        notes: cluster_problems::notes(&findings),
+        moving: summary.moving,
+        moves: moves.map(describe_move).collect(),
         brokers,
-        rates: rates(&heard, |_| true),
-        acknowledged: acknowledged(&heard),
-        missing: missing(shard, &heard.unheard),
+        rates: rates(&broker_reports, |_| true),
+        acknowledged: acknowledged(&broker_reports),
+        missing: missing(shard, &broker_reports.failed_brokers),
         console_ms: console.cost_ms(),
     }))
 }
@@ -132,7 +138,7 @@ fn configured_listeners(shard: &Shard, broker: &cluster::Broker) -> Vec<Listener
     listeners.collect()
 }
 
-fn told_move(moving: &observe::Move) -> Move {
+fn describe_move(moving: &observe::Move) -> Move {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
     Move {
         topic: moving.topic.to_string(),
@@ -159,18 +165,18 @@ const fn state(state: BrokerState) -> &'static str {
 
 /// Returns whether a broker is unreachable. A broker that runs a different release counts as
 /// reachable.
-fn is_silent(heard: &Brokers, broker: BrokerId) -> bool {
-    let mut unheard = heard.unheard.iter();
-    unheard.any(|it| it.broker == broker && it.is_away)
+fn is_silent(brokers: &Brokers, broker: BrokerId) -> bool {
+    let mut failed_brokers = brokers.failed_brokers.iter();
+    failed_brokers.any(|it| it.broker == broker && it.is_away)
 }
 
 /// Returns the throughput of the selected brokers since an earlier sample, or `None` if there is
 /// only one sample.
-fn rates(heard: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
-    let (age, earlier) = heard.earlier.as_ref()?;
+fn rates(brokers: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
+    let (age, earlier) = brokers.earlier.as_ref()?;
     let seconds = age.as_secs_f64();
     // Subtraction saturates because a restarted broker's counters start from zero.
-    let pairs = heard.now.iter().filter(|(id, _)| wanted(**id));
+    let pairs = brokers.now.iter().filter(|(id, _)| wanted(**id));
     let pairs = pairs.filter_map(|(id, now)| Some((now, earlier.get(id)?)));
     let pairs: Vec<(&AboutBroker, &AboutBroker)> = pairs.collect();
     let rate = |of: fn(&AboutBroker) -> u64| {
@@ -189,10 +195,10 @@ fn rates(heard: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
 }
 
 /// Returns the produce acknowledgement latency over all brokers since the earlier sample.
-fn acknowledged(heard: &Brokers) -> Option<Acknowledged> {
-    let (_, earlier) = heard.earlier.as_ref()?;
+fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
+    let (_, earlier) = brokers.earlier.as_ref()?;
     let mut all = Counts::default();
-    for (id, now) in heard.now.iter() {
+    for (id, now) in brokers.now.iter() {
         if let Some(before) = earlier.get(id) {
             all.merge(&now.acknowledged.since(&before.acknowledged));
         }
@@ -204,10 +210,10 @@ fn acknowledged(heard: &Brokers) -> Option<Acknowledged> {
 }
 
 /// Lists the brokers whose data is missing from a response.
-pub(super) fn missing(shard: &Shard, unheard: &[FailedBroker]) -> Vec<Missing> {
+pub(super) fn missing(shard: &Shard, failed_brokers: &[FailedBroker]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
     let mut all: BTreeMap<BrokerId, Missing> = BTreeMap::new();
-    for FailedBroker { broker, why, .. } in unheard {
+    for FailedBroker { broker, why, .. } in failed_brokers {
         let endpoint = cluster.broker(*broker);
         let endpoint = endpoint.and_then(|broker| broker.endpoint(QUIC_LISTENER));
         all.entry(*broker).or_insert_with(|| Missing {
@@ -229,26 +235,26 @@ pub(super) async fn changes(request: &Request<'_>) -> ApiResult {
     );
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let others = cluster_queries.others();
-    let (heard, unheard) = cluster_queries
-        .ask_all(&caller, others, &ClusterQuery::Changes)
+    let (brokers, failed_brokers) = cluster_queries
+        .call_all(&caller, others, &ClusterQuery::Changes)
         .await;
-    let own = (shard.broker(), shard.audit().lately());
-    let told = heard.into_iter().chain([own]);
-    let mut changes: Vec<_> = told
+    let own = (shard.broker(), shard.audit().recent_changes());
+    let responses = brokers.into_iter().chain([own]);
+    let mut changes: Vec<_> = responses
         .flat_map(|(broker, changes): (_, Vec<Change>)| {
             let changes = changes.into_iter();
-            changes.map(move |change| told_change(broker, change))
+            changes.map(move |change| describe_change(broker, change))
         })
         .collect();
     changes.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
     changes.truncate(request.limit()?);
     Ok(json(&Changes {
         changes,
-        missing: missing(shard, &unheard),
+        missing: missing(shard, &failed_brokers),
     }))
 }
 
-fn told_change(broker: BrokerId, change: Change) -> millrace_console::answers::Change {
+fn describe_change(broker: BrokerId, change: Change) -> millrace_console::answers::Change {
     let user = change.principal.map(|it| match it.strip_prefix("User:") {
         Some(user) => user.to_owned(),
         None => it,
@@ -277,11 +283,11 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
     let (queries, caller) = (&request.console.cluster_queries, request.caller());
     let _turn = request.console.turn().await?;
     let mut disks = vec![disk::describe(request.shard, &caller).await?];
-    let asked = queries.ask_all::<DiskUse>(&caller, queries.others(), &ClusterQuery::Disk);
-    let (heard, unheard) = asked.await;
-    disks.extend(heard.into_iter().map(|(_, disk)| disk));
+    let pending = queries.call_all::<DiskUse>(&caller, queries.others(), &ClusterQuery::Disk);
+    let (brokers, failed_brokers) = pending.await;
+    disks.extend(brokers.into_iter().map(|(_, disk)| disk));
     disks.sort_by_key(|disk| disk.broker);
-    let missing = missing(request.shard, &unheard);
+    let missing = missing(request.shard, &failed_brokers);
     Ok(json(&Disks { disks, missing }))
 }
 
@@ -297,7 +303,7 @@ pub(super) async fn settings(request: &Request<'_>) -> ApiResult {
         broker_settings::describe(shard, &caller).await?
     } else if others.contains(&broker) {
         queries
-            .ask(&caller, broker, &ClusterQuery::Settings)
+            .call(&caller, broker, &ClusterQuery::Settings)
             .await?
     } else {
         let message = format!("there is no broker {broker}");

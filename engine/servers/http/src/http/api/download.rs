@@ -60,7 +60,7 @@ pub(super) async fn value(
         buffered: first.slice(unsent.start.min(first.len())..),
         unsent,
     };
-    let range = request.asked.header("range");
+    let range = request.http.header("range");
     let reply = match range.and_then(|range| part(range, len)) {
         None => download(0..len).into_reply(StatusCode::OK),
         Some(Ok(part)) => {

@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
 use millrace_console::sentences::{self, Worst};
-use millrace_console::verdict::{LOOKS, Sample, Verdict, judge, speeds};
+use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, speeds};
 use millrace_model::BrokerId;
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
@@ -42,7 +42,7 @@ type Key = (String, String, u32);
 /// The console's lag samples and cached list of groups.
 #[derive(Default)]
 pub(in crate::http) struct SeenGroups {
-    looks: RefCell<HashMap<Key, VecDeque<Sample>>>,
+    samples: RefCell<HashMap<Key, VecDeque<Sample>>>,
     /// The time at which outdated samples were last removed.
     swept_ms: Cell<i64>,
     all: RefCell<Option<CachedGroups>>,
@@ -59,7 +59,7 @@ struct CachedGroups {
 pub(super) struct AllGroups {
     pub(super) readings: Vec<GroupSummary>,
     queues: BTreeMap<String, queues::QueueSummary>,
-    pub(super) unheard: Vec<FailedBroker>,
+    pub(super) failed_brokers: Vec<FailedBroker>,
 }
 
 impl AllGroups {
@@ -91,28 +91,28 @@ impl SeenGroups {
                 false => place.committed.map(|_| 0),
             },
         };
-        let mut looks = self.looks.borrow_mut();
-        if looks.len() >= MAX_KEPT && (now - self.swept_ms.get()).abs() >= APART_MS {
+        let mut samples = self.samples.borrow_mut();
+        if samples.len() >= MAX_KEPT && (now - self.swept_ms.get()).abs() >= APART_MS {
             self.swept_ms.set(now);
-            looks.retain(|_, looks| looks.back().is_some_and(|it| now - it.at < OLDEST_MS));
+            samples.retain(|_, samples| samples.back().is_some_and(|it| now - it.at < OLDEST_MS));
         }
         let key = (group.to_owned(), place.topic.clone(), place.partition);
-        if looks.len() >= MAX_KEPT && !looks.contains_key(&key) {
+        if samples.len() >= MAX_KEPT && !samples.contains_key(&key) {
             return vec![look];
         }
-        let kept = looks.entry(key).or_default();
+        let kept = samples.entry(key).or_default();
         kept.retain(|it| now - it.at < OLDEST_MS);
         let mut all: Vec<Sample> = kept.iter().copied().collect();
         if all.last().is_none_or(|last| now - last.at >= APART_MS) {
             kept.push_back(look);
-            if kept.len() > LOOKS {
+            if kept.len() > SAMPLES {
                 kept.pop_front();
             }
         } else {
             all.pop();
         }
         all.push(look);
-        all.drain(..all.len().saturating_sub(LOOKS));
+        all.drain(..all.len().saturating_sub(SAMPLES));
         all
     }
 }
@@ -120,11 +120,11 @@ impl SeenGroups {
 /// Returns all groups visible to the user, from the cache if it is fresh.
 pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     let seen = &request.console.groups;
-    if let Some(told) = &*seen.all.borrow()
-        && told.visitor.has_rights_of(request.visitor)
-        && millrace_runtime::elapsed(told.since) < AGE
+    if let Some(reported) = &*seen.all.borrow()
+        && reported.visitor.has_rights_of(request.visitor)
+        && millrace_runtime::elapsed(reported.since) < AGE
     {
-        return Ok(Rc::clone(&told.groups));
+        return Ok(Rc::clone(&reported.groups));
     }
     let groups = request
         .console
@@ -134,7 +134,7 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal>
     let all = Rc::new(AllGroups {
         queues: queues::summaries(request, &groups.0).await,
         readings: groups.0,
-        unheard: groups.1,
+        failed_brokers: groups.1,
     });
     let outdated = seen.all.replace(Some(CachedGroups {
         visitor: request.visitor.clone(),
@@ -218,7 +218,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         total,
         next: last.map(|last| last.group.clone()),
         groups: page,
-        missing: cluster::missing(request.shard, &all.unheard),
+        missing: cluster::missing(request.shard, &all.failed_brokers),
     }))
 }
 
@@ -234,12 +234,14 @@ fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<
 
 async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut Pace<'_>) -> Group {
     let look = |place| {
-        let looks = request.console.groups.look(&group.group, place, now);
-        (!looks.is_empty()).then_some(looks)
+        let samples = request.console.groups.look(&group.group, place, now);
+        (!samples.is_empty()).then_some(samples)
     };
-    let looks: Vec<Vec<Sample>> = pace.filter_map(&group.places, look).await;
-    let last = || looks.iter().filter_map(|looks| looks.last());
-    let verdicts = looks.iter().map(|looks| judge(looks, group.size > 0));
+    let samples: Vec<Vec<Sample>> = pace.filter_map(&group.places, look).await;
+    let last = || samples.iter().filter_map(|samples| samples.last());
+    let verdicts = samples
+        .iter()
+        .map(|samples| classify(samples, group.size > 0));
     Group {
         group: group.group.clone(),
         state: group.state.clone(),
@@ -263,24 +265,25 @@ pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
 pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let name = name(request)?;
     let cluster_queries = &request.console.cluster_queries;
-    let (group, coordinator, unheard) = cluster_queries.group(&request.caller(), name).await?;
+    let (group, coordinator, failed_brokers) =
+        cluster_queries.group(&request.caller(), name).await?;
     let now = clock::timestamp().0;
     let look = |place| request.console.groups.look(name, place, now);
-    let looks = request.shard.pace().map(&group.places, look).await;
-    let blocker = |(place, looks): (&PartitionProgress, &Vec<Sample>)| {
+    let samples = request.shard.pace().map(&group.places, look).await;
+    let blocker = |(place, samples): (&PartitionProgress, &Vec<Sample>)| {
         place
             .log?
             .producer
-            .filter(|_| judge(looks, group.size > 0) == Verdict::Blocked)
+            .filter(|_| classify(samples, group.size > 0) == Verdict::Blocked)
     };
-    let places = group.places.iter().zip(&looks);
+    let places = group.places.iter().zip(&samples);
     let blockers = request.shard.pace().filter_map(places, blocker).await;
     let transactions = transactions::ids_of(request, blockers).await;
-    let missing = cluster::missing(request.shard, &unheard);
+    let missing = cluster::missing(request.shard, &failed_brokers);
     let share_offsets = queues::group_offsets(request, &group).await?;
     let items = share_offsets.len() + group.places.len() + group.members.len();
     let text = beside(items, move || {
-        let mut described = described(group, looks, &transactions, coordinator, missing);
+        let mut described = described(group, samples, &transactions, coordinator, missing);
         described.offsets.extend(share_offsets);
         serde_json::to_string(&described).expect("all map keys are strings")
     });
@@ -291,7 +294,7 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
 /// first.
 fn described(
     group: GroupSummary,
-    looks: Vec<Vec<Sample>>,
+    samples: Vec<Vec<Sample>>,
     transactions: &BTreeMap<i64, String>,
     coordinator: BrokerId,
     missing: Vec<Missing>,
@@ -305,19 +308,20 @@ fn described(
             }
         }
     }
-    let looked = group.places.iter().zip(looks);
-    let looked = looked.map(|(place, looks)| (judge(&looks, group.size > 0), looks, place));
+    let looked = group.places.iter().zip(samples);
+    let looked =
+        looked.map(|(place, samples)| (classify(&samples, group.size > 0), samples, place));
     let mut looked: Vec<_> = looked.collect();
-    looked.sort_by_key(|(verdict, looks, place)| {
-        let behind = looks.last().and_then(|look| look.behind_ms);
+    looked.sort_by_key(|(verdict, samples, place)| {
+        let behind = samples.last().and_then(|look| look.behind_ms);
         (Reverse((*verdict, behind)), &place.topic, place.partition)
     });
-    let worst = looked.first().map(|(verdict, looks, place)| Worst {
+    let worst = looked.first().map(|(verdict, samples, place)| Worst {
         topic: &place.topic,
         partition: place.partition,
         verdict: *verdict,
-        behind_ms: looks.last().and_then(|look| look.behind_ms),
-        speeds: speeds(looks),
+        behind_ms: samples.last().and_then(|look| look.behind_ms),
+        speeds: speeds(samples),
         transaction: place
             .log
             .and_then(|log| transactions.get(&log.producer?))
@@ -327,7 +331,7 @@ fn described(
         true => "This is a share group, whose records are acknowledged individually.".to_owned(),
         false => sentences::group(group.size, worst),
     };
-    let latest = looked.iter().filter_map(|(_, looks, _)| looks.last());
+    let latest = looked.iter().filter_map(|(_, samples, _)| samples.last());
     let unread: Vec<u64> = latest
         .filter(|it| it.is_unread())
         .map(Sample::lag)
@@ -337,9 +341,9 @@ fn described(
         let partitions = sentences::counted(unread.len() as u64, "partition");
         sentence += &format!(" The lag includes {records} in {partitions} not read yet.");
     }
-    let offsets = looked.iter().map(|(verdict, looks, place)| {
+    let offsets = looked.iter().map(|(verdict, samples, place)| {
         let reader = readers.get(&(place.topic.as_str(), place.partition));
-        let look = looks.last();
+        let look = samples.last();
         GroupOffset {
             topic: place.topic.clone(),
             partition: place.partition,

@@ -18,30 +18,30 @@ use crate::http::locality::{self, is_address, without_port};
 const TOKEN: &str = "x-millrace";
 
 /// Rejects requests that may come from a foreign page.
-pub(super) fn check(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
-    check_host(shard, asked)?;
-    if [Method::GET, Method::HEAD].contains(&asked.method) {
+pub(super) fn check(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
+    check_host(shard, request)?;
+    if [Method::GET, Method::HEAD].contains(&request.method) {
         return Ok(());
     }
-    let content_type = asked.header("content-type").unwrap_or_default();
+    let content_type = request.header("content-type").unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if !media_type.eq_ignore_ascii_case("application/json") {
         let message = "a change requires the header `Content-Type: application/json`";
         return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
-    if asked.header(TOKEN) != Some("1") {
+    if request.header(TOKEN) != Some("1") {
         let message = "a change requires the header `X-Millrace: 1`";
         return Err(refused(StatusCode::FORBIDDEN, message));
     }
-    check_origin(shard, asked)
+    check_origin(shard, request)
 }
 
 /// Rejects cross-origin browser requests.
 ///
 /// # Errors
 /// `Origin` is present and is not this broker.
-pub(in crate::http) fn check_origin(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
-    if asked.has_header("origin") && !is_own_origin(shard, asked) {
+pub(in crate::http) fn check_origin(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
+    if request.has_header("origin") && !is_own_origin(shard, request) {
         let message = "cross-origin requests are not allowed";
         return Err(refused(StatusCode::FORBIDDEN, message));
     }
@@ -53,11 +53,11 @@ pub(in crate::http) fn check_origin(shard: &Shard, asked: &HttpRequest) -> Resul
 /// # Errors
 /// `Host` is not an IP address, `localhost`, a name in `console.hosts` or, over TLS, a name in the
 /// broker's certificate.
-pub(in crate::http) fn check_host(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
-    let host = locality::host(asked);
+pub(in crate::http) fn check_host(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
+    let host = locality::host(request);
     let is_certified = || {
         let identity = shard.certificates().of_http();
-        asked.is_encrypted && identity.is_some_and(|identity| identity.covers(host))
+        request.is_encrypted && identity.is_some_and(|identity| identity.covers(host))
     };
     match is_address(host) || is_named(shard, host) || is_certified() {
         true => Ok(()),
@@ -73,17 +73,17 @@ fn refused(status: StatusCode, message: impl Into<String>) -> Problem {
     Problem::new(status, ErrorCode::InvalidRequest, message)
 }
 
-fn is_own_origin(shard: &Shard, asked: &HttpRequest) -> bool {
-    let origin = asked.header("origin").unwrap_or_default();
+fn is_own_origin(shard: &Shard, request: &HttpRequest) -> bool {
+    let origin = request.header("origin").unwrap_or_default();
     let Some((scheme, authority)) = origin.split_once("://") else {
         return false;
     };
     // The reverse is allowed, because a proxy may terminate TLS.
-    if asked.is_encrypted && !scheme.eq_ignore_ascii_case("https") {
+    if request.is_encrypted && !scheme.eq_ignore_ascii_case("https") {
         return false;
     }
     // A proxy may rewrite `Host`, in which case the origin must be in `console.hosts`.
-    asked
+    request
         .header("host")
         .is_some_and(|host| host.eq_ignore_ascii_case(authority))
         || is_named(shard, without_port(authority))

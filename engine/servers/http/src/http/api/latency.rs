@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 use hyper::StatusCode;
-use millrace_console::answers::{Before, Core, CoresTold, LagHistory, Latency, StageTold};
+use millrace_console::answers::{Before, Core, CoresResponse, LagHistory, Latency, StageLatency};
 use millrace_console::sentences;
 use millrace_latency::{Document, ShardDocument, ShardTime, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode};
@@ -56,7 +56,7 @@ async fn observed<T: DeserializeOwned>(
     let selected = selected(request)?;
     let wanted = |broker: &BrokerId| selected.contains(broker);
     let others = cluster_queries.others().into_iter().filter(wanted);
-    let asked =
+    let calls =
         others.map(|broker| async move { (broker, cluster_queries.observed(broker, path).await) });
     let own = async {
         match wanted(&here) {
@@ -65,25 +65,25 @@ async fn observed<T: DeserializeOwned>(
         }
     };
     // Some pages take a second to produce, so fetch them concurrently.
-    let (told, own) = zip(join::all(asked, AT_A_TIME), own).await;
-    let (mut all, mut unheard) = (BTreeMap::new(), Vec::new());
-    for (broker, told) in told {
-        let told = told.map_err(|refusal| refusal.message);
-        match told.and_then(|text| serde_json::from_str(&text).map_err(|it| it.to_string())) {
-            Ok(told) => drop(all.insert(broker, told)),
-            Err(why) => unheard.push(FailedBroker {
+    let (responses, own) = zip(join::all(calls, AT_A_TIME), own).await;
+    let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
+    for (broker, responses) in responses {
+        let responses = responses.map_err(|refusal| refusal.message);
+        match responses.and_then(|text| serde_json::from_str(&text).map_err(|it| it.to_string())) {
+            Ok(responses) => drop(all.insert(broker, responses)),
+            Err(why) => failed_brokers.push(FailedBroker {
                 broker,
                 why,
                 is_away: false,
             }),
         }
     }
-    if let Some(told) = own {
-        let text = told.map(|shown| shown.text).map_err(problem)?;
-        let told = serde_json::from_str(&text).expect("the broker can parse its own output");
-        all.insert(here, told);
+    if let Some(responses) = own {
+        let text = responses.map(|shown| shown.text).map_err(problem)?;
+        let responses = serde_json::from_str(&text).expect("the broker can parse its own output");
+        all.insert(here, responses);
     }
-    Ok((all, unheard))
+    Ok((all, failed_brokers))
 }
 
 fn problem(unseen: PageError) -> Problem {
@@ -127,7 +127,7 @@ async fn documents(
     query: &str,
 ) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
     let queries = &request.console.cluster_queries;
-    let asked = selected(request)?.into_iter().map(|broker| async move {
+    let calls = selected(request)?.into_iter().map(|broker| async move {
         (
             broker,
             queries
@@ -135,11 +135,11 @@ async fn documents(
                 .await,
         )
     });
-    let (mut all, mut unheard) = (BTreeMap::new(), Vec::new());
-    for (broker, response) in join::all(asked, AT_A_TIME).await {
+    let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
+    for (broker, response) in join::all(calls, AT_A_TIME).await {
         match response {
             Ok(document) => drop(all.insert(broker, document)),
-            Err(PageError::Peer(why)) => unheard.push(FailedBroker {
+            Err(PageError::Peer(why)) => failed_brokers.push(FailedBroker {
                 broker,
                 why,
                 is_away: false,
@@ -147,7 +147,7 @@ async fn documents(
             Err(error) => return Err(problem(error)),
         }
     }
-    Ok((all, unheard))
+    Ok((all, failed_brokers))
 }
 
 /// Fetches the latency documents of the selected brokers and merges them.
@@ -155,8 +155,8 @@ async fn document(
     request: &Request<'_>,
     query: &str,
 ) -> Result<(Document, Vec<FailedBroker>), Problem> {
-    let (told, unheard) = documents(request, query).await?;
-    Ok((sum(told).await, unheard))
+    let (responses, failed_brokers) = documents(request, query).await?;
+    Ok((sum(responses).await, failed_brokers))
 }
 
 async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
@@ -173,10 +173,10 @@ async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
 /// row.
 pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
     check(request)?;
-    let (told, unheard) = observed::<Map<String, Value>>(request, path).await?;
+    let (responses, failed_brokers) = observed::<Map<String, Value>>(request, path).await?;
     let (mut whole, mut rows) = (Map::new(), Vec::new());
-    for (broker, mut told) in told {
-        if let Some(Value::Array(own)) = told.remove(list) {
+    for (broker, mut responses) in responses {
+        if let Some(Value::Array(own)) = responses.remove(list) {
             rows.extend(own.into_iter().map(|mut row| {
                 if let Some(peer) = row.get("broker").filter(|_| list == "connections").cloned() {
                     row["peer_broker"] = peer;
@@ -186,10 +186,10 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
             }));
         }
         let total = |all: &Map<_, Value>| all.get("total").and_then(Value::as_u64);
-        if let (Some(before), Some(more)) = (total(&whole), total(&told)) {
-            told.insert("total".to_owned(), (before + more).into());
+        if let (Some(before), Some(more)) = (total(&whole), total(&responses)) {
+            responses.insert("total".to_owned(), (before + more).into());
         }
-        whole.extend(told);
+        whole.extend(responses);
     }
     let caller = request.caller();
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
@@ -206,7 +206,7 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
     // Each broker has named only itself.
     whole.remove("brokers");
     whole.insert(list.to_owned(), rows.into());
-    let missing = cluster::missing(request.shard, &unheard);
+    let missing = cluster::missing(request.shard, &failed_brokers);
     if !missing.is_empty() {
         let missing = serde_json::to_value(missing).expect("all map keys are strings");
         whole.insert("missing".to_owned(), missing);
@@ -216,27 +216,27 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
 
 /// Returns each broker's activity over the last `window`, or since the oldest sample. Waits for a
 /// second sample if there is no earlier one.
-async fn lately(
+async fn recent_activity(
     request: &Request<'_>,
     window: Duration,
 ) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
     let console: &Console = request.console;
     loop {
-        let (now, mut unheard) = documents(request, "format=json&per=shard").await?;
+        let (now, mut failed_brokers) = documents(request, "format=json&per=shard").await?;
         if now.is_empty() {
-            return Ok((now, unheard));
+            return Ok((now, failed_brokers));
         }
         let (now, at) = (Rc::new(now), millrace_runtime::now());
-        let looks = match request.query.has("broker") {
+        let samples = match request.query.has("broker") {
             true => &console.one_document,
             false => &console.documents,
         };
-        if let Some((_, earlier)) = looks.compare(at, window, Rc::clone(&now)) {
+        if let Some((_, earlier)) = samples.compare(at, window, Rc::clone(&now)) {
             let (mut passed, mut pace) = (BTreeMap::new(), request.shard.pace());
             for (id, now) in now.iter() {
                 match earlier.get(id).filter(|earlier| now.continues(earlier)) {
                     Some(earlier) => drop(passed.insert(*id, now.since(earlier))),
-                    None => unheard.push(FailedBroker {
+                    None => failed_brokers.push(FailedBroker {
                         broker: *id,
                         why: format!("broker {id} has no earlier sample to compare with"),
                         is_away: false,
@@ -245,7 +245,7 @@ async fn lately(
                 pace.steps(now.buckets()).await;
             }
             if !passed.is_empty() {
-                return Ok((passed, unheard));
+                return Ok((passed, failed_brokers));
             }
         }
         sleep(FIRST_LOOK).await;
@@ -260,11 +260,11 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
     if let Some(topic) = topic {
         topics::describe(request.shard, &request.caller(), topic)?;
     }
-    let (now, unheard) = match (window, topic) {
+    let (now, failed_brokers) = match (window, topic) {
         (_, Some(topic)) => document(request, &format!("format=json&topic={topic}")).await?,
         ("10s", None) => {
-            let (passed, unheard) = lately(request, TEN_SECONDS).await?;
-            (sum(passed).await, unheard)
+            let (passed, failed_brokers) = recent_activity(request, TEN_SECONDS).await?;
+            (sum(passed).await, failed_brokers)
         }
         ("start" | "1m" | "5m" | "10m", None) => {
             document(request, &format!("format=json&window={window}")).await?
@@ -279,7 +279,10 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
         true => None,
         false => Some(document(request, "format=json").await?.0),
     };
-    let (window, missing) = (window.to_owned(), cluster::missing(request.shard, &unheard));
+    let (window, missing) = (
+        window.to_owned(),
+        cluster::missing(request.shard, &failed_brokers),
+    );
     let items = before.iter().chain([&now]).map(Document::buckets).sum();
     let encode = move || {
         let compared = before.as_ref().map(|before| ("since the start", before));
@@ -289,7 +292,11 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
             seconds: now.seconds,
             sentence: sentences::latency(&now, compared),
             total_p50_us: now.median_us(),
-            total: now.stages.iter().find(|it| is_total(it)).and_then(told),
+            total: now
+                .stages
+                .iter()
+                .find(|it| is_total(it))
+                .and_then(stage_latency),
             breakdown: now.breakdown.bands(),
             requests: requests
                 .map(|(api, it)| (api.to_owned(), it.summary()))
@@ -315,14 +322,14 @@ fn is_total(counts: &StageCounts) -> bool {
     counts.stage == Stage::Total.name()
 }
 
-fn stages(document: &Document) -> Vec<StageTold> {
+fn stages(document: &Document) -> Vec<StageLatency> {
     let parts = document.stages.iter().filter(|it| !is_total(it));
-    parts.filter_map(told).collect()
+    parts.filter_map(stage_latency).collect()
 }
 
-fn told(counts: &StageCounts) -> Option<StageTold> {
+fn stage_latency(counts: &StageCounts) -> Option<StageLatency> {
     let us = |quantile| counts.latency.quantile(quantile) as f64 / 1e3;
-    (!counts.latency.is_empty()).then(|| StageTold {
+    (!counts.latency.is_empty()).then(|| StageLatency {
         stage: counts.stage.clone(),
         words: Stage::named(&counts.stage).map_or("", sentences::words),
         count: counts.latency.count(),
@@ -359,8 +366,8 @@ pub(super) async fn history(request: &Request<'_>) -> ApiResult {
 pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
     check(request)?;
     let queries = &request.console.cluster_queries;
-    let (groups, unheard) = queries.lag_history(&request.caller()).await?;
-    let missing = cluster::missing(request.shard, &unheard);
+    let (groups, failed_brokers) = queries.lag_history(&request.caller()).await?;
+    let missing = cluster::missing(request.shard, &failed_brokers);
     let items = groups.values().map(BTreeMap::len).sum();
     let encode = move || serde_json::to_string(&LagHistory { groups, missing });
     Ok(encoded(beside(items, encode).await))
@@ -369,15 +376,15 @@ pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
 /// `GET cores`.
 pub(super) async fn cores(request: &Request<'_>) -> ApiResult {
     check(request)?;
-    let (passed, unheard) = lately(request, CORES).await?;
+    let (passed, failed_brokers) = recent_activity(request, CORES).await?;
     let cores = passed.iter().flat_map(|(broker, passed)| {
         let shards = passed.shards.iter();
         shards.map(|shard| core(*broker, shard, passed.seconds))
     });
-    Ok(json(&CoresTold {
+    Ok(json(&CoresResponse {
         seconds: passed.values().map(|it| it.seconds).fold(0.0, f64::max),
         shards: cores.collect(),
-        missing: cluster::missing(request.shard, &unheard),
+        missing: cluster::missing(request.shard, &failed_brokers),
     }))
 }
 

@@ -7,7 +7,7 @@
 //! | `session` | login and logout |
 //! | `doctor` | the cluster's bottlenecks |
 //! | `cluster` | the cluster, its disks, settings and recent changes |
-//! | `troubles` | the problems on the overview page |
+//! | `cluster_problems` | the problems on the overview page |
 //! | `transactions` | open transactions and the partitions that they block |
 //! | `connectors` | the connectors of a Kafka Connect cluster |
 //! | `access` | users and access rules |
@@ -29,6 +29,7 @@
 mod access;
 mod changes;
 mod cluster;
+mod cluster_problems;
 mod connectors;
 mod doctor;
 mod download;
@@ -45,7 +46,6 @@ mod session;
 mod timeline;
 mod topics;
 mod transactions;
-mod troubles;
 
 use std::rc::Rc;
 
@@ -85,7 +85,7 @@ struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
     visitor: &'a HttpClient,
-    asked: &'a HttpRequest,
+    http: &'a HttpRequest,
     query: Query,
 }
 
@@ -107,8 +107,8 @@ pub(super) fn refusal(status: StatusCode, message: String) -> Reply {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(console: &Rc<Console>, asked: HttpRequest) -> Reply {
-    let reply = match respond(console, &asked).await {
+pub(super) async fn answer(console: &Rc<Console>, http_request: HttpRequest) -> Reply {
+    let reply = match respond(console, &http_request).await {
         Ok(reply) => reply,
         Err(problem) => problem.into(),
     };
@@ -117,19 +117,19 @@ pub(super) async fn answer(console: &Rc<Console>, asked: HttpRequest) -> Reply {
         .with("x-content-type-options", "nosniff")
 }
 
-async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> ApiResult {
+async fn respond(console: &Rc<Console>, http_request: &HttpRequest) -> ApiResult {
     let shard = &console.shard;
-    guards::check(shard, asked)?;
-    let path = parts(&asked.path[ROOT.len()..]);
-    let visitor = HttpClient::of(console, asked).await?;
+    guards::check(shard, http_request)?;
+    let path = parts(&http_request.path[ROOT.len()..]);
+    let visitor = HttpClient::of(console, http_request).await?;
     let request = Request {
         console,
         shard,
         visitor: &visitor,
-        asked,
-        query: Query::parse(&asked.query),
+        http: http_request,
+        query: Query::parse(&http_request.query),
     };
-    let method = match asked.method.as_str() {
+    let method = match http_request.method.as_str() {
         "HEAD" => "GET",
         method => method,
     };
@@ -148,7 +148,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
     let [topic, partition, offset] =
         [1, 3, 4].map(|at: usize| path.get(at).map_or("", String::as_str));
     match endpoint {
-        Endpoint::Session => Ok(session::told(request)),
+        Endpoint::Session => Ok(session::describe(request)),
         Endpoint::LogIn => session::begin(request).await,
         Endpoint::LogOut => Ok(session::end(request)),
         Endpoint::Query => Ok(json(&understood(request))),
@@ -228,6 +228,6 @@ fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
 
 /// Parses the request body as JSON.
 fn body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
-    serde_json::from_slice(&request.asked.body)
+    serde_json::from_slice(&request.http.body)
         .map_err(|error| Problem::query(format!("invalid request body: {error}")))
 }

@@ -12,7 +12,7 @@ use super::json_with;
 #[derive(Debug)]
 pub(in crate::http) struct Problem {
     status: StatusCode,
-    told: ProblemBody,
+    body: ProblemBody,
     /// Replaces the default `WWW-Authenticate` header of a 401 response.
     challenge: Option<&'static str>,
 }
@@ -30,7 +30,7 @@ impl Problem {
         Self {
             status,
             challenge: None,
-            told: ProblemBody {
+            body: ProblemBody {
                 code: code.name(),
                 message: message.into(),
                 hint: hint(code),
@@ -50,7 +50,7 @@ impl Problem {
     }
 
     pub(in crate::http) fn hinting(mut self, hint: &'static str) -> Self {
-        self.told.hint = Some(hint);
+        self.body.hint = Some(hint);
         self
     }
 
@@ -59,8 +59,8 @@ impl Problem {
         self
     }
 
-    pub(super) const fn told(&self) -> &ProblemBody {
-        &self.told
+    pub(super) const fn body(&self) -> &ProblemBody {
+        &self.body
     }
 
     pub(super) const fn status(&self) -> StatusCode {
@@ -69,8 +69,8 @@ impl Problem {
 
     /// Builds a plain text response.
     pub(in crate::http) fn as_text(&self) -> Reply {
-        let hint = self.told.hint.map(|hint| format!("; {hint}"));
-        let text = format!("{}{}\n", self.told.message, hint.unwrap_or_default());
+        let hint = self.body.hint.map(|hint| format!("; {hint}"));
+        let text = format!("{}{}\n", self.body.message, hint.unwrap_or_default());
         let reply = Reply::text(self.status, text);
         match self.challenge {
             Some(challenge) => reply.with("www-authenticate", challenge),
@@ -90,7 +90,7 @@ impl From<Problem> for Reply {
         let reply = json_with(
             problem.status,
             &Failed {
-                error: problem.told,
+                error: problem.body,
             },
         );
         match problem.status {

@@ -81,7 +81,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         "total": total,
         "queues": join::all(rows, AT_A_TIME).await,
         "next": page.get(limit).map(|_| &page[limit - 1].0),
-        "missing": cluster::missing(request.shard, &all.unheard),
+        "missing": cluster::missing(request.shard, &all.failed_brokers),
     })))
 }
 

@@ -39,7 +39,7 @@ const MAX_READ: u64 = 16 << 20;
 const MAX_TIME: Duration = Duration::from_secs(30);
 
 /// Approximate maximum response size in bytes. The last record may exceed it.
-const MAX_TOLD: usize = 2 << 20;
+const MAX_RESPONSE_LEN: usize = 2 << 20;
 
 /// Maximum number of partitions whose offsets are queried concurrently.
 const AT_A_TIME: usize = 32;
@@ -100,10 +100,10 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let _turn = request.console.turn().await?;
     let (mut heads, ends, missing) = begin(request, &topic, &course, only, &query).await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let (mut told, mut looked_at) = (Vec::new(), LookedAt::default());
+    let (mut records, mut looked_at) = (Vec::new(), LookedAt::default());
     let (mut cost, mut undecoded) = (0, Undecoded::default());
-    let begun = millrace_runtime::now();
-    while told.len() < limit && cost < MAX_TOLD {
+    let started_at = millrace_runtime::now();
+    while records.len() < limit && cost < MAX_RESPONSE_LEN {
         // A partition with nothing buffered may hold the next record, so read it first.
         let unread = heads.iter().position(|head| match course.way {
             Direction::Forward => head.records.is_empty() && !head.is_end,
@@ -115,10 +115,10 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
         if let Some(record) = heads[at].records.pop_front() {
             heads[at].latest = record.timestamp;
             cost += record.cost();
-            told.push(record);
+            records.push(record);
             continue;
         }
-        if looked_at.bytes >= MAX_READ || millrace_runtime::elapsed(begun) >= MAX_TIME {
+        if looked_at.bytes >= MAX_READ || millrace_runtime::elapsed(started_at) >= MAX_TIME {
             break;
         }
         let wanted = RecordRange {
@@ -137,7 +137,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
         heads[at].take(stretch);
     }
     Ok(json(&Records {
-        records: told,
+        records,
         next: cursor(&heads, course.way),
         looked_at,
         undecoded,
@@ -227,17 +227,17 @@ pub(super) async fn begin(
     let wanted: Vec<_> = topic.logs().filter(|(log, _)| is_wanted(log)).collect();
     let mut left = wanted.len().saturating_sub(MAX_OPENED);
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let asked = wanted.iter().take(MAX_OPENED).map(|(log, partition)| {
+    let calls = wanted.iter().take(MAX_OPENED).map(|(log, partition)| {
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
         async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
     let (mut heads, mut ends) = (Vec::new(), Vec::new());
-    let mut unheard: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
-    for (log, leader, known) in join::all(asked, AT_A_TIME).await {
+    let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
+    for (log, leader, known) in join::all(calls, AT_A_TIME).await {
         let known = match known {
             Ok(known) => known,
             Err(refusal) => {
-                *unheard.entry((leader, refusal.message)).or_default() += 1;
+                *failed_brokers.entry((leader, refusal.message)).or_default() += 1;
                 continue;
             }
         };
@@ -258,14 +258,14 @@ pub(super) async fn begin(
             part: 0.0,
         });
     }
-    let unheard = unheard.into_iter();
-    let unheard = unheard.map(|((broker, why), partitions)| Missing {
+    let failed_brokers = failed_brokers.into_iter();
+    let failed_brokers = failed_brokers.map(|((broker, why), partitions)| Missing {
         broker: broker.map(|broker| broker.0),
         address: None,
         partitions: Some(partitions),
         why,
     });
-    let mut missing: Vec<Missing> = unheard.collect();
+    let mut missing: Vec<Missing> = failed_brokers.collect();
     if course.way == Direction::Forward && heads.len() > SIDE_BY_SIDE {
         left += heads.len() - SIDE_BY_SIDE;
         heads.truncate(SIDE_BY_SIDE);
@@ -360,10 +360,10 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
     let is_named = |head: &&PartitionCursor| heads.len() <= SIDE_BY_SIDE || head.is_touched;
     let places = heads.iter().filter(is_named).filter_map(|head| {
         let place = head.place(way)?;
-        let is_told = head.is_end && head.records.is_empty();
+        let is_exhausted = head.is_end && head.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
-        (!is_told || way == Direction::Back).then(|| format!("{}:{place}", head.log.partition))
+        (!is_exhausted || way == Direction::Back).then(|| format!("{}:{place}", head.log.partition))
     });
     let mut places: Vec<String> = places.collect();
     if way == Direction::Back && heads.iter().any(|head| !head.is_touched) {

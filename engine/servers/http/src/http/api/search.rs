@@ -55,7 +55,7 @@ const MAX_TIME: Duration = Duration::from_secs(60);
 const PIECE: u64 = 2 << 20;
 
 /// Interval between progress events.
-const TELLING: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Polling interval of `follow`.
 const LOOKING: Duration = Duration::from_millis(250);
@@ -64,7 +64,7 @@ const LOOKING: Duration = Duration::from_millis(250);
 const SHOWN: usize = 50;
 
 /// Keep-alive interval. A connection that is idle for a minute is closed.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// State common to `search` and `follow`.
 struct Watch {
@@ -75,7 +75,7 @@ struct Watch {
     query: Arc<Query>,
     missing: Vec<Missing>,
     held_back: u64,
-    told: Instant,
+    reported_at: Instant,
     /// The permit that limits the number of concurrent streams.
     _turn: Permit,
 }
@@ -83,7 +83,7 @@ struct Watch {
 struct Search {
     watch: Watch,
     since: Option<Timestamp>,
-    begun: Instant,
+    started_at: Instant,
     progress: Progress,
     undecoded: Undecoded,
     /// Events waiting to be sent.
@@ -93,7 +93,7 @@ struct Search {
 
 struct Follow {
     watch: Watch,
-    told: Following,
+    reported: Following,
     is_first: bool,
     /// Number of records that the rate limit currently allows.
     allowance: f64,
@@ -122,7 +122,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
         }
     };
     // A reconnecting browser sends its last cursor.
-    let cursor = request.asked.header("last-event-id");
+    let cursor = request.http.header("last-event-id");
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let course = match cursor {
         Some(cursor) => going_on(cursor)
@@ -132,7 +132,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     let search = Search {
         watch: watch(request, name, &course).await?,
         since,
-        begun: millrace_runtime::now(),
+        started_at: millrace_runtime::now(),
         progress: Progress::default(),
         undecoded: Undecoded::default(),
         events: VecDeque::new(),
@@ -167,7 +167,7 @@ async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<W
         query,
         missing,
         held_back: held_back(&ends),
-        told: millrace_runtime::now(),
+        reported_at: millrace_runtime::now(),
         _turn: turn,
     })
 }
@@ -188,7 +188,7 @@ impl Search {
             if let Err(problem) = self.watch.renew() {
                 self.events.clear();
                 self.is_over = true;
-                return Some(event("error", None, &problem.told()));
+                return Some(event("error", None, &problem.body()));
             }
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
@@ -199,7 +199,7 @@ impl Search {
 
     /// Reads the next chunk, or ends the search if it is complete or has reached a limit.
     async fn go_on(&mut self) {
-        let is_late = millrace_runtime::elapsed(self.begun) >= MAX_TIME;
+        let is_late = millrace_runtime::elapsed(self.started_at) >= MAX_TIME;
         let over = match self.nearest() {
             None => Some("all"),
             Some(_) if self.progress.hits >= MAX_HITS => Some("hits"),
@@ -232,7 +232,7 @@ impl Search {
             Ok(stretch) => stretch,
             Err(refusal) => {
                 self.events
-                    .push_back(event("error", None, &Problem::from(refusal).told()));
+                    .push_back(event("error", None, &Problem::from(refusal).body()));
                 self.is_over = true;
                 return;
             }
@@ -247,9 +247,9 @@ impl Search {
         }
         watch.heads[at].take(stretch);
         shard.replicas().give_way(read).await;
-        if millrace_runtime::elapsed(watch.told) >= TELLING {
-            watch.told = millrace_runtime::now();
-            self.tell_progress();
+        if millrace_runtime::elapsed(watch.reported_at) >= PROGRESS_INTERVAL {
+            watch.reported_at = millrace_runtime::now();
+            self.report_progress();
         }
     }
 
@@ -262,7 +262,7 @@ impl Search {
         nearest.map(|(at, _)| at)
     }
 
-    fn tell_progress(&mut self) {
+    fn report_progress(&mut self) {
         let heads = &self.watch.heads;
         let open = heads.iter().filter(|head| !head.is_end);
         // For a partition not started yet, this is its newest timestamp.
@@ -275,7 +275,7 @@ impl Search {
     }
 
     fn end(&mut self, why: &'static str) {
-        self.tell_progress();
+        self.report_progress();
         self.is_over = true;
         let end = SearchEnd {
             why,
@@ -291,7 +291,7 @@ impl Search {
 
 /// `GET topics/NAME/follow`.
 pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
-    let course = match request.asked.header("last-event-id") {
+    let course = match request.http.header("last-event-id") {
         Some(cursor) => {
             going_on(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
         }
@@ -299,7 +299,7 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
     };
     let follow = Follow {
         watch: watch(request, name, &course).await?,
-        told: Following::default(),
+        reported: Following::default(),
         is_first: true,
         allowance: SHOWN as f64,
         looked: millrace_runtime::now(),
@@ -329,17 +329,17 @@ impl Follow {
                 Ok(found) => events.extend(found.iter().map(|record| event("hit", None, record))),
                 Err(problem) if DENIED.contains(&problem.status()) => {
                     self.is_over = true;
-                    return Some(event("error", None, &problem.told()));
+                    return Some(event("error", None, &problem.body()));
                 }
-                Err(problem) => events.push(event("error", None, &problem.told())),
+                Err(problem) => events.push(event("error", None, &problem.body())),
             }
-            let since = millrace_runtime::elapsed(self.watch.told);
-            if events.is_empty() && !is_first && since < SIGN_OF_LIFE {
+            let since = millrace_runtime::elapsed(self.watch.reported_at);
+            if events.is_empty() && !is_first && since < KEEP_ALIVE_INTERVAL {
                 continue;
             }
-            self.watch.told = millrace_runtime::now();
+            self.watch.reported_at = millrace_runtime::now();
             let place = cursor(&self.watch.heads, Direction::Forward);
-            events.push(event("progress", place.as_deref(), &self.told));
+            events.push(event("progress", place.as_deref(), &self.reported));
             return Some(events.concat().into());
         }
         None
@@ -366,14 +366,14 @@ impl Follow {
                 shown: LISTED_BYTES,
             };
             let stretch = cluster_queries.read(&caller, head.log, wanted).await?;
-            self.told.records += stretch.next.0.saturating_sub(stretch.begun.0);
+            self.reported.records += stretch.next.0.saturating_sub(stretch.begun.0);
             if !stretch.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
                 let end = cluster_queries
                     .ends(&caller, head.log)
                     .await?
                     .high_watermark;
-                self.told.records += end.0.saturating_sub(stretch.next.0);
+                self.reported.records += end.0.saturating_sub(stretch.next.0);
                 head.from = From::At(end);
             } else {
                 head.from = From::At(stretch.next);
@@ -385,7 +385,7 @@ impl Follow {
         self.watch.renew()?;
         found.truncate(allowed);
         self.allowance -= found.len() as f64;
-        self.told.shown += found.len() as u64;
+        self.reported.shown += found.len() as u64;
         Ok(found)
     }
 }

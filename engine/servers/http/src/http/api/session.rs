@@ -50,13 +50,13 @@ fn why_not(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
 }
 
 /// `GET session`.
-pub(super) fn told(request: &Request<'_>) -> Reply {
+pub(super) fn describe(request: &Request<'_>) -> Reply {
     json(&session(request.shard, request.visitor))
 }
 
 fn session(shard: &Shard, visitor: &HttpClient) -> Session {
     let why_not = why_not(shard, visitor);
-    let is_admitted = visitor.login.is_some() || !shard.access().asks_for_logins();
+    let is_admitted = visitor.login.is_some() || !shard.access().requires_logins();
     Session {
         user: visitor.user().map(|user| user.name().to_owned()),
         may_change: why_not.is_none(),
@@ -83,7 +83,7 @@ pub(super) async fn begin(request: &Request<'_>) -> ApiResult {
         (Some(user), Some(password), None) => {
             Login::by_password(console, address, &user, &password, MECHANISM).await?
         }
-        (None, None, Some(token)) => Login::by_token(shard, request.asked, address, &token).await?,
+        (None, None, Some(token)) => Login::by_token(shard, request.http, address, &token).await?,
         _ => return Err(Problem::query("send `user` and `password`, or `token`")),
     };
     // The password may have changed while it was being checked.
@@ -102,23 +102,23 @@ pub(super) async fn begin(request: &Request<'_>) -> ApiResult {
         login: Some(login),
         ..request.visitor.clone()
     };
-    let cookie = sessions::cookie(shard, request.asked, &token);
+    let cookie = sessions::cookie(shard, request.http, &token);
     Ok(json(&session(shard, &visitor)).with("set-cookie", cookie))
 }
 
 /// `DELETE session`.
 pub(super) fn end(request: &Request<'_>) -> Reply {
-    let (shard, asked) = (request.shard, request.asked);
+    let (shard, http_request) = (request.shard, request.http);
     let anonymous = HttpClient {
         login: None,
         ..request.visitor.clone()
     };
     let reply = json(&session(shard, &anonymous));
-    // The cookie's name contains a part of the cluster ID, which strangers must not learn.
-    let Some(token) = sessions::token(shard, asked) else {
+    // The cookie's name contains a part of the cluster ID, which anonymous clients must not learn.
+    let Some(token) = sessions::token(shard, http_request) else {
         return reply;
     };
     request.console.sessions.end(token);
-    let cookie = format!("{}; Max-Age=0", sessions::cookie(shard, asked, ""));
+    let cookie = format!("{}; Max-Age=0", sessions::cookie(shard, http_request, ""));
     reply.with("set-cookie", cookie)
 }

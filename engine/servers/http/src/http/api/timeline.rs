@@ -47,7 +47,7 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> ApiResult {
         .collect();
     let _turn = request.console.turn().await?;
     let cluster_queries = &request.console.cluster_queries;
-    let (all, unheard) = cluster_queries
+    let (all, failed_brokers) = cluster_queries
         .timeline(&request.caller(), logs, &times)
         .await;
     let mut records = vec![0; bars];
@@ -56,7 +56,7 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> ApiResult {
             *bar += pair[1].saturating_sub(pair[0]);
         }
     }
-    let mut missing = cluster::missing(request.shard, &unheard);
+    let mut missing = cluster::missing(request.shard, &failed_brokers);
     if left > 0 {
         missing.push(Missing {
             broker: None,

@@ -73,15 +73,15 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         next: last.map(|last| last.name.clone()),
         topics: rows,
         near: page.near.iter().map(ToString::to_string).collect(),
-        missing: unheard(request.shard, page.topics.iter(), &rates.unheard),
+        missing: missing_leaders(request.shard, page.topics.iter(), &rates.failed_brokers),
     }))
 }
 
 /// Returns the topics that have unreadable acknowledged records.
 async fn damaged(request: &Request<'_>) -> Result<HashSet<String>, Problem> {
-    let heard = request.console.all_brokers(&request.caller()).await?;
-    let troubles = heard.now.values().flat_map(|it| &it.troubles);
-    let damaged = troubles.filter(|it| ["damaged", "offline"].contains(&it.trouble.as_str()));
+    let brokers = request.console.all_brokers(&request.caller()).await?;
+    let problems = brokers.now.values().flat_map(|it| &it.troubles);
+    let damaged = problems.filter(|it| ["damaged", "offline"].contains(&it.trouble.as_str()));
     Ok(damaged.map(|it| it.topic.clone()).collect())
 }
 
@@ -134,8 +134,8 @@ fn state(cluster: &Cluster, topic: &ClusterTopic) -> &'static str {
     }
 }
 
-const fn state_of(trouble: Option<Trouble>) -> &'static str {
-    match trouble {
+const fn state_of(problem: Option<Trouble>) -> &'static str {
+    match problem {
         None => "fine",
         Some(Trouble::Leaderless) => "leaderless",
         Some(Trouble::UnderMinInSync) => "under-min-isr",
@@ -165,7 +165,7 @@ pub(super) async fn one(request: &Request<'_>, name: &str) -> ApiResult {
         topic: row(shard, &topic, &rates, &damaged),
         configs,
         groups: groups::of_topic(request, name).await?,
-        missing: unheard(shard, std::iter::once(&topic), &rates.unheard),
+        missing: missing_leaders(shard, std::iter::once(&topic), &rates.failed_brokers),
     }))
 }
 
@@ -179,11 +179,11 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
     let page: Vec<_> = page.collect();
     let logs = page.iter().map(|(log, _)| *log).collect();
     let cluster_queries = &request.console.cluster_queries;
-    let (figures, unheard) = cluster_queries.figures(&request.caller(), logs).await?;
+    let (figures, failed_brokers) = cluster_queries.figures(&request.caller(), logs).await?;
     let cluster = shard.metadata().cluster();
     let least = cluster.min_in_sync(&topic);
     let row = |(log, partition): &(LogId, &PartitionState)| {
-        let trouble = count_partition(partition, least, &mut PartitionCounts::default());
+        let problem = count_partition(partition, least, &mut PartitionCounts::default());
         let figures = figures.get(log);
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|it| it.0).collect();
         Partition {
@@ -192,7 +192,7 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
             leader_epoch: partition.leader_epoch.0,
             replicas: ids(&partition.replicas),
             isr: ids(&partition.in_sync),
-            state: state_of(trouble),
+            state: state_of(problem),
             log_start: figures.map(|it| Long(it.log_start.0)),
             high_watermark: figures.map(|it| Long(it.high_watermark.0)),
             log_end: figures.map(|it| Long(it.log_end.0)),
@@ -211,7 +211,7 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
         missing: led_by(
             shard,
             page.iter().map(|(_, partition)| *partition),
-            &unheard,
+            &failed_brokers,
         ),
     }))
 }
@@ -220,29 +220,29 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
 type PartitionState = millrace_replication::cluster::Partition;
 
 /// Returns the brokers that did not respond and lead partitions of these topics.
-fn unheard<'a>(
+fn missing_leaders<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a ClusterTopic>,
-    unheard: &[FailedBroker],
+    failed_brokers: &[FailedBroker],
 ) -> Vec<Missing> {
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(|it| &**it));
-    led_by(shard, partitions, unheard)
+    led_by(shard, partitions, failed_brokers)
 }
 
 /// Returns the brokers that did not respond and lead any of these partitions.
 fn led_by<'a>(
     shard: &Shard,
     partitions: impl Iterator<Item = &'a PartitionState>,
-    unheard: &[FailedBroker],
+    failed_brokers: &[FailedBroker],
 ) -> Vec<Missing> {
-    if unheard.is_empty() {
+    if failed_brokers.is_empty() {
         return Vec::new();
     }
     let mut leads: BTreeMap<BrokerId, u32> = BTreeMap::new();
     for leader in partitions.filter_map(|it| it.leader.or(it.last_leader)) {
         *leads.entry(leader).or_default() += 1;
     }
-    let mut missing = cluster::missing(shard, unheard);
+    let mut missing = cluster::missing(shard, failed_brokers);
     missing.retain_mut(|missing| {
         let broker = missing.broker.map(BrokerId);
         missing.partitions = broker.and_then(|broker| leads.get(&broker).copied());

@@ -51,13 +51,13 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let limit = request.limit()?;
     let HeldBack {
         mut entries,
-        mut unheard,
+        mut failed_brokers,
         ..
     } = held_back(request).await;
     entries.truncate(limit);
     let ids = ids_of(request, entries.iter().map(|it| it.producer_id).collect()).await;
     let (mut open, failed) = open(request, Vec::new()).await;
-    unheard.extend(failed);
+    failed_brokers.extend(failed);
     let oldest = beside(open.transactions.len(), move || {
         open.transactions.sort_by_key(|it| it.started_ms);
         open.transactions.truncate(limit);
@@ -76,13 +76,13 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     Ok(json(&Transactions {
         open: oldest.await,
         blocked: blocked.collect(),
-        missing: cluster::missing(request.shard, &unheard),
+        missing: cluster::missing(request.shard, &failed_brokers),
     }))
 }
 
 pub(super) struct HeldBack {
     pub(super) entries: Vec<HeldBackEntry>,
-    pub(super) unheard: Vec<FailedBroker>,
+    pub(super) failed_brokers: Vec<FailedBroker>,
     /// Whether a broker has more blocked partitions than it listed.
     pub(super) is_truncated: bool,
 }
@@ -92,7 +92,7 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
     let (shard, caller) = (request.shard, request.caller());
     let mut brokers = request.console.cluster_queries.others();
     brokers.push(shard.broker());
-    let asked = brokers.into_iter().map(|broker| async move {
+    let calls = brokers.into_iter().map(|broker| async move {
         held_back_on(request, broker)
             .await
             .map_err(|why| failed(broker, why))
@@ -102,15 +102,15 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
             .can(Operation::Describe, Resource::topic(&entry.topic))
             .then_some(entry)
     };
-    let (mut entries, mut unheard, mut pace) = (Vec::new(), Vec::new(), shard.pace());
+    let (mut entries, mut failed_brokers, mut pace) = (Vec::new(), Vec::new(), shard.pace());
     let mut is_truncated = false;
-    for result in join::all(asked, AT_A_TIME).await {
+    for result in join::all(calls, AT_A_TIME).await {
         match result {
             Ok(page) => {
                 is_truncated |= page.total > page.partitions.len() as u64;
                 entries.extend(pace.filter_map(page.partitions, visible).await);
             }
-            Err(failure) => unheard.push(failure),
+            Err(failure) => failed_brokers.push(failure),
         }
     }
     let sorted = beside(entries.len(), move || {
@@ -119,7 +119,7 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
     });
     HeldBack {
         entries: sorted.await,
-        unheard,
+        failed_brokers,
         is_truncated,
     }
 }
@@ -154,17 +154,17 @@ async fn open(request: &Request<'_>, producers: Vec<i64>) -> (OpenTransactions, 
     let (queries, caller) = (&request.console.cluster_queries, request.caller());
     let own = open_transactions::list(request.shard, &caller, &producers).await;
     let query = ClusterQuery::Transactions(producers);
-    let asked = queries.ask_all::<OpenTransactions>(&caller, queries.others(), &query);
-    let (heard, mut unheard) = asked.await;
+    let pending = queries.call_all::<OpenTransactions>(&caller, queries.others(), &query);
+    let (responses, mut failed_brokers) = pending.await;
     let mut all = own.unwrap_or_else(|refusal| {
-        unheard.push(failed(request.shard.broker(), refusal.message));
+        failed_brokers.push(failed(request.shard.broker(), refusal.message));
         OpenTransactions::default()
     });
-    for (_, more) in heard {
+    for (_, more) in responses {
         all.total += more.total;
         all.transactions.extend(more.transactions);
     }
-    (all, unheard)
+    (all, failed_brokers)
 }
 
 const fn failed(broker: BrokerId, why: String) -> FailedBroker {

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn named_listeners_are_reported_in_kafkas_syntax() {
+    fn named_listeners_are_reported_in_kafka_syntax() {
         let listener = |name, protocol, address: &str| {
             KafkaListener::new(name, protocol, vec![address.parse().expect("an address")])
         };

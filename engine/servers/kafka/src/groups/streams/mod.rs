@@ -19,7 +19,7 @@ use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
-use super::{ask_group, exists, failure, operations};
+use super::{call_group, exists, failure, operations};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -31,7 +31,7 @@ pub(crate) async fn streams_group_heartbeat(
 ) -> StreamsGroupHeartbeatResponse {
     let member = request.member_id.clone();
     let answer = match request::heartbeat(request) {
-        Ok(it) => ask_group(shard, context, Request::StreamsHeartbeat(Box::new(it))).await,
+        Ok(it) => call_group(shard, context, Request::StreamsHeartbeat(Box::new(it))).await,
         Err(message) => Response::Failed(Failure {
             code: ErrorCode::InvalidRequest,
             message: Some(message.to_owned()),
@@ -108,7 +108,7 @@ pub(crate) async fn streams_group_describe(
     let (mut described, mut pace) = (StreamsGroupDescribeResponse::default(), shard.pace());
     for group_id in distinct(request.group_ids, String::clone) {
         let group = group_id.clone();
-        let entry = match ask_group(shard, context, Request::DescribeStreams { group }).await {
+        let entry = match call_group(shard, context, Request::DescribeStreams { group }).await {
             Response::StreamsDescribed(group) => response::described(group),
             other => {
                 let Failure { code, message } = failure(other);

@@ -17,11 +17,11 @@ const MEANWHILE: u64 = 2_000;
 /// A time at which all records are old enough to compact.
 const LATER: Timestamp = Timestamp(2_000_000);
 
-fn produce(broker: &Broker, fates: &Rc<Outcomes>, places: std::ops::Range<u64>) {
+fn produce(broker: &Broker, outcomes: &Rc<Outcomes>, places: std::ops::Range<u64>) {
     for place in places {
         let key = format!("key {}", place % KEYS);
         let record = (Some(&key[..]), "a value");
-        let produced = broker.produce_keyed((fates, place), Acks::All, record);
+        let produced = broker.produce_keyed((outcomes, place), Acks::All, record);
         produced.unwrap();
     }
 }
@@ -71,15 +71,15 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         compact_by_key(&leader);
         compact_by_key(&follower);
-        let fates = Rc::<Outcomes>::default();
-        produce(&leader, &fates, 0..BEFORE);
-        until("all is acknowledged", || fates.len() == BEFORE as usize).await;
+        let outcomes = Rc::<Outcomes>::default();
+        produce(&leader, &outcomes, 0..BEFORE);
+        until("all is acknowledged", || outcomes.len() == BEFORE as usize).await;
         until("the follower has it", || follower.end() == BEFORE * 10).await;
         world.lose(2);
 
         let all = BEFORE + MEANWHILE;
-        produce(&leader, &fates, BEFORE..all);
-        until("all is acknowledged", || fates.len() == all as usize).await;
+        produce(&leader, &outcomes, BEFORE..all);
+        until("all is acknowledged", || outcomes.len() == all as usize).await;
         assert!(compact(&leader).await > BEFORE * 10);
         // A single empty frame spans the follower's end offset.
         let bytes = leader.bytes().await;
@@ -104,8 +104,8 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
         // differently.
         world.lose(1);
         until("broker 2 leads", || follower.partition.is_leader()).await;
-        produce(&follower, &fates, all..all + 10);
-        until("all is acknowledged", || fates.len() as u64 == all + 10).await;
+        produce(&follower, &outcomes, all..all + 10);
+        until("all is acknowledged", || outcomes.len() as u64 == all + 10).await;
         world.find_again(1);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(newest(&leader).await, newest(&follower).await);
@@ -113,13 +113,13 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
 }
 
 #[test]
-fn what_is_not_committed_is_not_compacted() {
+fn uncommitted_records_are_not_compacted() {
     run(|| async {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         compact_by_key(&leader);
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         world.lose(2);
         until("the leader knows", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
@@ -127,10 +127,10 @@ fn what_is_not_committed_is_not_compacted() {
         .await;
         for place in 0..BEFORE {
             let record = (Some("key"), "a value");
-            let produced = leader.produce_keyed((&fates, place), Acks::Leader, record);
+            let produced = leader.produce_keyed((&outcomes, place), Acks::Leader, record);
             produced.unwrap();
         }
-        until("the leader has it", || fates.len() == BEFORE as usize).await;
+        until("the leader has it", || outcomes.len() == BEFORE as usize).await;
         assert_eq!(compact(&leader).await, 0);
         world.find_again(2);
         until("it is committed", || {

@@ -20,15 +20,15 @@ async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
     if replicas == 3 {
         world.lose(3);
     }
-    let fates = &Rc::<Outcomes>::default();
+    let outcomes = &Rc::<Outcomes>::default();
     for place in 0..BATCHES {
-        leader.produce((fates, place), Acks::All, "one").unwrap();
+        leader.produce((outcomes, place), Acks::All, "one").unwrap();
         if place % 100 == 0 {
-            until("it is acknowledged", || fates.of(place).is_some()).await;
+            until("it is acknowledged", || outcomes.of(place).is_some()).await;
         }
     }
     until("all is acknowledged", || {
-        fates.len() == usize::try_from(BATCHES).unwrap()
+        outcomes.len() == usize::try_from(BATCHES).unwrap()
     })
     .await;
     assert_eq!(world.in_sync().len(), 2);
@@ -46,7 +46,7 @@ async fn damage(world: &World, n: usize) {
 
 /// Produces until both replicas are in sync again, and compares them.
 async fn comes_back(world: &World) {
-    let fates = &Rc::default();
+    let outcomes = &Rc::default();
     let mut place = BATCHES;
     let is_back = || {
         let damaged = |n| world.broker(n).partition.log().has_damage();
@@ -57,7 +57,7 @@ async fn comes_back(world: &World) {
         for n in [1, 2] {
             // A broker that is not the leader rejects the batch.
             let broker = world.broker(n);
-            let _ = broker.produce((fates, place * 2 + n as u64), Acks::Leader, "one");
+            let _ = broker.produce((outcomes, place * 2 + n as u64), Acks::Leader, "one");
             if broker.partition.awaits_withdrawal() {
                 world.withdraw(&broker);
             }
@@ -113,12 +113,14 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
 }
 
 /// Broker 1 appends the batches from `first` on alone, and then leads in a new epoch.
-async fn leads_again_with_more(world: &World, fates: &Rc<Outcomes>, first: u64) {
+async fn leads_again_with_more(world: &World, outcomes: &Rc<Outcomes>, first: u64) {
     let leader = world.broker(1);
     for place in first..BATCHES {
-        leader.produce((fates, place), Acks::Leader, "one").unwrap();
+        leader
+            .produce((outcomes, place), Acks::Leader, "one")
+            .unwrap();
         if place % 100 == 99 {
-            until("it is acknowledged", || fates.of(place).is_some()).await;
+            until("it is acknowledged", || outcomes.of(place).is_some()).await;
         }
     }
     // To be in sync in a new epoch, the follower needs all earlier records.
@@ -141,11 +143,11 @@ fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_ove
             leader.partition.is_leader() && world.in_sync() == [1, 2]
         })
         .await;
-        let fates = Rc::<Outcomes>::default();
-        leader.produce((&fates, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || fates.of(0).is_some()).await;
+        let outcomes = Rc::<Outcomes>::default();
+        leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
+        until("it is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
-        leads_again_with_more(&world, &fates, 1).await;
+        leads_again_with_more(&world, &outcomes, 1).await;
         damage(&world, 1).await;
         world.find_again(2);
         comes_back(&world).await;
@@ -153,14 +155,14 @@ fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_ove
 }
 
 #[test]
-fn what_the_eligible_replica_lacks_too_is_skipped() {
+fn records_also_missing_on_the_eligible_replica_are_skipped() {
     run(|| async {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
-        let fates = Rc::<Outcomes>::default();
-        leads_again_with_more(&world, &fates, 0).await;
+        let outcomes = Rc::<Outcomes>::default();
+        leads_again_with_more(&world, &outcomes, 0).await;
         world.damage(1);
         world.find_again(2);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
@@ -174,20 +176,25 @@ fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
         let world = World::new(1, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        leader.produce_in_order((&fates, 0), 0).unwrap();
+        let outcomes = Rc::<Outcomes>::default();
+        leader.produce_in_order((&outcomes, 0), 0).unwrap();
         for place in 1..BATCHES {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
             if place % 100 == 99 {
-                until("it is acknowledged", || fates.of(place).is_some()).await;
+                until("it is acknowledged", || outcomes.of(place).is_some()).await;
             }
         }
         damage(&world, 1).await;
         until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
-        let (end, again) = (leader.end(), leader.produce_in_order((&fates, BATCHES), 0));
-        let is_stored_anew = again.is_ok() && leader.end() > end;
+        let (end, again) = (
+            leader.end(),
+            leader.produce_in_order((&outcomes, BATCHES), 0),
+        );
+        let is_stored_again = again.is_ok() && leader.end() > end;
         assert!(
-            is_stored_anew || again == Err(ErrorCode::OutOfOrderSequenceNumber),
+            is_stored_again || again == Err(ErrorCode::OutOfOrderSequenceNumber),
             "{again:?}"
         );
     });

@@ -10,13 +10,13 @@ use millrace_runtime::sleep;
 use super::world::{Broker, Outcomes, World, run, until};
 
 /// Retries a batch until it is acknowledged, with a new `place` for each attempt.
-async fn produce(broker: &Broker, (fates, place): (&Rc<Outcomes>, &mut u64), acks: Acks) {
+async fn produce(broker: &Broker, (outcomes, place): (&Rc<Outcomes>, &mut u64), acks: Acks) {
     loop {
         *place += 1;
         let at = *place;
-        if broker.produce((fates, at), acks, "again").is_ok() {
-            until("its fate is known", || fates.of(at).is_some()).await;
-            if fates.of(at) == Some(ErrorCode::None) {
+        if broker.produce((outcomes, at), acks, "again").is_ok() {
+            until("its fate is known", || outcomes.of(at).is_some()).await;
+            if outcomes.of(at) == Some(ErrorCode::None) {
                 return;
             }
         }
@@ -30,78 +30,85 @@ fn it_gives_up_leading_and_another_in_sync_goes_on() {
         let world = World::new(3, 2).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         let mut place = 0;
         for _ in 0..50 {
-            produce(&first, (&fates, &mut place), Acks::All).await;
+            produce(&first, (&outcomes, &mut place), Acks::All).await;
         }
         let acknowledged = first.end();
         world.fail_disk(1);
         place += 1;
         // The batch is admitted but never written.
-        first.produce((&fates, place), Acks::All, "lost").unwrap();
-        until("its fate is known", || fates.of(place).is_some()).await;
-        assert_ne!(fates.of(place), Some(ErrorCode::None));
+        first
+            .produce((&outcomes, place), Acks::All, "lost")
+            .unwrap();
+        until("its fate is known", || outcomes.of(place).is_some()).await;
+        assert_ne!(outcomes.of(place), Some(ErrorCode::None));
         until("another leads", || world.leader() == Some(2)).await;
         let second = world.broker(2);
         until("and knows it", || second.partition.is_leader()).await;
         assert_eq!(world.in_sync(), [2, 3]);
-        produce(&second, (&fates, &mut place), Acks::All).await;
+        produce(&second, (&outcomes, &mut place), Acks::All).await;
         assert!(
             second.end() >= acknowledged + 10,
             "nothing acknowledged is lost"
         );
-        let refused = first.produce((&fates, 0), Acks::Leader, "late");
+        let refused = first.produce((&outcomes, 0), Acks::Leader, "late");
         assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower));
     });
 }
 
 #[test]
-fn with_nobody_else_in_sync_it_stays_and_refuses_writes() {
+fn the_only_in_sync_replica_stays_leader_and_refuses_writes() {
     run(|| async {
         let world = World::new(2, 1).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
         world.lose(2);
         until("it is alone in sync", || world.in_sync() == [1]).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         let mut place = 0;
-        produce(&first, (&fates, &mut place), Acks::All).await;
+        produce(&first, (&outcomes, &mut place), Acks::All).await;
         world.fail_disk(1);
         place += 1;
-        first.produce((&fates, place), Acks::All, "lost").unwrap();
-        until("its fate is known", || fates.of(place).is_some()).await;
+        first
+            .produce((&outcomes, place), Acks::All, "lost")
+            .unwrap();
+        until("its fate is known", || outcomes.of(place).is_some()).await;
         until("it takes no more", || !first.partition.is_leader()).await;
         sleep(Duration::from_millis(50)).await;
         assert_eq!(world.leader(), Some(1), "there is no better one");
-        let refused = first.produce((&fates, 0), Acks::Leader, "late");
+        let refused = first.produce((&outcomes, 0), Acks::Leader, "late");
         assert_eq!(refused, Err(ErrorCode::KafkaStorageError));
     });
 }
 
 #[test]
-fn what_a_full_disk_takes_back_comes_again_before_what_was_behind_it() {
+fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
     run(|| async {
         let world = World::new(1, 1).await;
         let broker = world.broker(1);
         until("it leads", || broker.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        broker.produce_in_order((&fates, 0), 0).unwrap();
-        until("it is stored", || fates.of(0) == Some(ErrorCode::None)).await;
+        let outcomes = Rc::<Outcomes>::default();
+        broker.produce_in_order((&outcomes, 0), 0).unwrap();
+        until("it is stored", || outcomes.of(0) == Some(ErrorCode::None)).await;
         let full = world.fill_disk(1);
-        broker.produce_in_order((&fates, 1), 1).unwrap();
-        until("its fate is known", || fates.of(1).is_some()).await;
-        assert_eq!(fates.of(1), Some(ErrorCode::KafkaStorageError));
+        broker.produce_in_order((&outcomes, 1), 1).unwrap();
+        until("its fate is known", || outcomes.of(1).is_some()).await;
+        assert_eq!(outcomes.of(1), Some(ErrorCode::KafkaStorageError));
         drop(full);
         let mut place = 10;
-        produce(&broker, (&fates, &mut place), Acks::All).await;
+        produce(&broker, (&outcomes, &mut place), Acks::All).await;
         // This batch was in flight when the disk filled. A sequence gap would end the producer's
         // epoch.
-        let behind = broker.produce_in_order((&fates, 2), 2);
+        let behind = broker.produce_in_order((&outcomes, 2), 2);
         assert_eq!(behind, Err(ErrorCode::KafkaStorageError));
         for (place, n) in [(3, 1), (4, 2)] {
-            broker.produce_in_order((&fates, place), n).unwrap();
-            until("it is stored", || fates.of(place) == Some(ErrorCode::None)).await;
+            broker.produce_in_order((&outcomes, place), n).unwrap();
+            until("it is stored", || {
+                outcomes.of(place) == Some(ErrorCode::None)
+            })
+            .await;
         }
     });
 }

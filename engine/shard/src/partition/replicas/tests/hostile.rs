@@ -11,7 +11,7 @@ use millrace_model::{
 use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
 use millrace_wire::{
-    FollowerRecord, FollowerSaid, LeaderRecord, LeaderSaid, Message, MessageReader, Record,
+    FollowerBody, FollowerRecord, LeaderBody, LeaderRecord, Message, MessageReader, Record,
     RecordReader, ReplicaMark, ReplicaOpen, ReplicaOpened, ReplicaPosition, StreamKind, encode,
 };
 
@@ -56,7 +56,7 @@ async fn refused(from: &flume::Receiver<Bytes>) {
     let mut reader = opened::<ReplicaOpened>(from).await;
     loop {
         let record: LeaderRecord = next(&mut reader, from).await;
-        if matches!(record.said, LeaderSaid::Refused(_)) {
+        if matches!(record.body, LeaderBody::Refused(_)) {
             return;
         }
     }
@@ -65,14 +65,14 @@ async fn refused(from: &flume::Receiver<Bytes>) {
 async fn leader(world: &Rc<World>) -> Rc<Broker> {
     let leader = world.broker(1);
     until("broker 1 leads", || leader.partition.is_leader()).await;
-    let fates = Rc::<Outcomes>::default();
-    leader.produce((&fates, 0), Acks::Leader, "one").unwrap();
-    until("it is there", || fates.of(0).is_some()).await;
+    let outcomes = Rc::<Outcomes>::default();
+    leader.produce((&outcomes, 0), Acks::Leader, "one").unwrap();
+    until("it is there", || outcomes.of(0).is_some()).await;
     leader
 }
 
 #[test]
-fn a_stranger_has_no_stream() {
+fn an_unknown_peer_gets_no_stream() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = leader(&world).await;
@@ -104,7 +104,7 @@ fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
             log: LOG,
             session,
             epoch,
-            said: FollowerSaid::Subscribe(position),
+            body: FollowerBody::Subscribe(position),
         };
         let unknown = FollowerRecord {
             log: LogId {
@@ -137,7 +137,7 @@ fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
         let whole = subscribe(9, epoch, position(10, Some(epoch)));
         out.send_async(bytes(&whole)).await.unwrap();
         let beyond = FollowerRecord {
-            said: FollowerSaid::Progress(Offset(1 << 40)),
+            body: FollowerBody::Progress(Offset(1 << 40)),
             ..whole
         };
         out.send_async(bytes(&beyond)).await.unwrap();
@@ -162,7 +162,7 @@ fn a_subscription_is_confirmed_before_its_first_read_from_the_disk() {
             log: LOG,
             session: 1,
             epoch: leader.partition.leader_epoch(),
-            said: FollowerSaid::Subscribe(ReplicaPosition {
+            body: FollowerBody::Subscribe(ReplicaPosition {
                 end: Offset(0),
                 log_start: Offset(0),
                 last_epoch: None,
@@ -170,7 +170,7 @@ fn a_subscription_is_confirmed_before_its_first_read_from_the_disk() {
         };
         out.send_async(bytes(&subscribe)).await.unwrap();
         let first: LeaderRecord = next(&mut opened::<ReplicaOpened>(&from).await, &from).await;
-        assert!(matches!(first.said, LeaderSaid::Watermark(_)));
+        assert!(matches!(first.body, LeaderBody::Watermark(_)));
     });
 }
 
@@ -186,7 +186,7 @@ fn subscriptions_without_end_cost_a_message_each_partition() {
                 log: LOG,
                 session,
                 epoch: LeaderEpoch(99),
-                said: FollowerSaid::Subscribe(ReplicaPosition {
+                body: FollowerBody::Subscribe(ReplicaPosition {
                     end: Offset(session),
                     log_start: Offset(0),
                     last_epoch: None,
@@ -201,13 +201,13 @@ fn subscriptions_without_end_cost_a_message_each_partition() {
 }
 
 /// Returns invalid leader messages, each with its payload.
-fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
+fn lies(frames: &[u8]) -> Vec<(LeaderBody, Vec<u8>)> {
     let mark = |end| ReplicaMark {
         high_watermark: Offset(end),
         log_start: Offset(0),
         end: Offset(end),
     };
-    let run = |len: usize, mark| LeaderSaid::Frames {
+    let run = |len: usize, mark| LeaderBody::Frames {
         len: u32::try_from(len).unwrap(),
         mark,
     };
@@ -225,24 +225,24 @@ fn lies(frames: &[u8]) -> Vec<(LeaderSaid, Vec<u8>)> {
         // Valid frames that are not contiguous with the log.
         (run(frames.len(), mark(10)), frames.to_vec()),
         (
-            LeaderSaid::Diverging {
+            LeaderBody::Diverging {
                 epoch: LeaderEpoch(9),
                 end: most,
             },
             Vec::new(),
         ),
-        (LeaderSaid::OutOfRange(most), Vec::new()),
-        (LeaderSaid::Tier { len: 4 }, vec![9; 4]),
-        (LeaderSaid::TieredStart { len: 200 }, vec![9; 200]),
+        (LeaderBody::OutOfRange(most), Vec::new()),
+        (LeaderBody::Tier { len: 4 }, vec![9; 4]),
+        (LeaderBody::TieredStart { len: 200 }, vec![9; 200]),
         (
-            LeaderSaid::Snapshot {
+            LeaderBody::Snapshot {
                 len: 4,
                 offset: most,
             },
             vec![0; 4],
         ),
         (
-            LeaderSaid::Snapshot {
+            LeaderBody::Snapshot {
                 len: 4,
                 offset: Offset(50),
             },
@@ -259,12 +259,12 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
         let follower = world.broker(2);
         until("the follower has it", || follower.end() == 10).await;
         let frames = first.bytes().await;
-        let (liar, asked) = flume::bounded(8);
+        let (liar, receiver) = flume::bounded(8);
         *world.liar.borrow_mut() = Some(liar);
         world.lose(2);
         world.find_again(2);
-        for (said, behind) in lies(&frames) {
-            let (out, from) = asked.recv_async().await.unwrap();
+        for (body, behind) in lies(&frames) {
+            let (out, from) = receiver.recv_async().await.unwrap();
             let hello = ReplicaOpened {
                 broker: BrokerId(1),
                 broker_epoch: BrokerEpoch(1),
@@ -275,7 +275,7 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
             let mut reader = opened::<ReplicaOpen>(&from).await;
             let record: FollowerRecord = next(&mut reader, &from).await;
             assert!(
-                matches!(record.said, FollowerSaid::Subscribe(_)),
+                matches!(record.body, FollowerBody::Subscribe(_)),
                 "{record:?}"
             );
             let session = record.session;
@@ -283,7 +283,7 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
             LeaderRecord {
                 log: LOG,
                 session,
-                said,
+                body,
             }
             .put(&mut bytes);
             bytes.extend_from_slice(&behind);
@@ -292,16 +292,16 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
             // meanwhile, the stream is lost.
             sleep(Duration::from_millis(10)).await;
             drop((out, from));
-            assert_eq!(follower.context.budget.used(), 0, "{said:?}");
+            assert_eq!(follower.context.budget.used(), 0, "{body:?}");
             assert!(
                 follower.partition.high_watermark() <= Offset(10),
-                "{said:?}"
+                "{body:?}"
             );
         }
         *world.liar.borrow_mut() = None;
-        drop(asked);
-        let fates = Rc::<Outcomes>::default();
-        first.produce((&fates, 1), Acks::All, "two").unwrap();
+        drop(receiver);
+        let outcomes = Rc::<Outcomes>::default();
+        first.produce((&outcomes, 1), Acks::All, "two").unwrap();
         until("both have all", || {
             [&first, &follower]
                 .iter()

@@ -31,18 +31,20 @@ async fn same(world: &World, brokers: &[usize], end: u64) {
 }
 
 #[test]
-fn what_the_leader_appends_is_everywhere_and_then_acknowledged() {
+fn appends_are_acknowledged_after_full_replication() {
     run(|| async {
         let world = World::new(3, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..200 {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
         }
-        assert_eq!(fates.len(), 0, "nobody has anything yet");
-        until("all is acknowledged", || fates.len() == 200).await;
-        assert!((0..200).all(|place| fates.of(place) == Some(ErrorCode::None)));
+        assert_eq!(outcomes.len(), 0, "nobody has anything yet");
+        until("all is acknowledged", || outcomes.len() == 200).await;
+        assert!((0..200).all(|place| outcomes.of(place) == Some(ErrorCode::None)));
         same(&world, &[1, 2, 3], 2000).await;
         assert_eq!(world.in_sync(), [1, 2, 3]);
         for n in 1..=3 {
@@ -50,37 +52,41 @@ fn what_the_leader_appends_is_everywhere_and_then_acknowledged() {
         }
         let follower = world.broker(2);
         assert!(!follower.partition.is_leader());
-        let refused = follower.produce((&fates, 200), Acks::Leader, "one");
+        let refused = follower.produce((&outcomes, 200), Acks::Leader, "one");
         assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower));
     });
 }
 
 #[test]
-fn who_waits_for_followers_of_a_partition_that_goes_is_told() {
+fn replication_waiters_of_a_removed_partition_are_notified() {
     run(|| async {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..3 {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
         }
         leader.partition.end(ErrorCode::UnknownTopicId);
-        assert!((0..3).all(|place| fates.of(place) == Some(ErrorCode::UnknownTopicId)));
+        assert!((0..3).all(|place| outcomes.of(place) == Some(ErrorCode::UnknownTopicId)));
         assert_eq!(leader.partition.unsettled(), 0);
     });
 }
 
 #[test]
-fn a_follower_is_told_the_watermark_without_frames_too() {
+fn a_follower_receives_the_watermark_even_without_frames() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..30 {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
-            until("it is acknowledged", || fates.of(place).is_some()).await;
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
+            until("it is acknowledged", || outcomes.of(place).is_some()).await;
             let follower = world.broker(2);
             let end = Offset((place + 1) * 10);
             until("the follower knows", || {
@@ -97,11 +103,13 @@ fn a_follower_removes_nothing_that_its_leader_has() {
         let world = World::new(2, 1).await;
         let (leader, follower) = (world.broker(1), world.broker(2));
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..1_000 {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
         }
-        until("all is acknowledged", || fates.len() == 1_000).await;
+        until("all is acknowledged", || outcomes.len() == 1_000).await;
         same(&world, &[1, 2], 10_000).await;
         let log = follower.partition.log();
         assert!(log.stats().segments > 2, "there is something to remove");
@@ -125,31 +133,31 @@ fn a_follower_removes_nothing_that_its_leader_has() {
 fn a_deposed_leader_is_cut_to_its_successors_log() {
     /// The number of ten-record batches that the isolated leader appends, so that its log diverges
     /// by thousands of records.
-    const ASTRAY: u64 = 300;
+    const DIVERGENT_BATCHES: u64 = 300;
     run(|| async {
         let world = World::new(3, 2).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..20 {
-            first.produce((&fates, place), Acks::All, "one").unwrap();
+            first.produce((&outcomes, place), Acks::All, "one").unwrap();
         }
-        until("all is acknowledged", || fates.len() == 20).await;
+        until("all is acknowledged", || outcomes.len() == 20).await;
 
         world.lose(1);
         // The leader has not yet noticed that it is isolated.
-        for place in 1000..1000 + ASTRAY {
+        for place in 1000..1000 + DIVERGENT_BATCHES {
             first
-                .produce((&fates, place), Acks::Leader, "lost")
+                .produce((&outcomes, place), Acks::Leader, "lost")
                 .unwrap();
             first
-                .produce((&fates, place + ASTRAY), Acks::All, "lost")
+                .produce((&outcomes, place + DIVERGENT_BATCHES), Acks::All, "lost")
                 .unwrap();
         }
-        let last = 1000 + ASTRAY - 1;
-        until("its own are acknowledged", || fates.of(last).is_some()).await;
-        assert_eq!(fates.of(last + ASTRAY), None);
-        assert_eq!(first.end(), 200 + 20 * ASTRAY);
+        let last = 1000 + DIVERGENT_BATCHES - 1;
+        until("its own are acknowledged", || outcomes.of(last).is_some()).await;
+        assert_eq!(outcomes.of(last + DIVERGENT_BATCHES), None);
+        assert_eq!(first.end(), 200 + 20 * DIVERGENT_BATCHES);
         assert_eq!(first.partition.high_watermark(), Offset(200));
 
         let second = world.broker(2);
@@ -160,21 +168,23 @@ fn a_deposed_leader_is_cut_to_its_successors_log() {
         })
         .await;
         for place in 200..210 {
-            second.produce((&fates, place), Acks::All, "two").unwrap();
+            second
+                .produce((&outcomes, place), Acks::All, "two")
+                .unwrap();
         }
         until("the new leader's are acknowledged", || {
-            (200..210).all(|place| fates.of(place) == Some(ErrorCode::None))
+            (200..210).all(|place| outcomes.of(place) == Some(ErrorCode::None))
         })
         .await;
         assert_eq!(world.in_sync(), [2, 3]);
 
         world.find_again(1);
         until("what waited at broker 1 is told", || {
-            fates.of(last + ASTRAY).is_some()
+            outcomes.of(last + DIVERGENT_BATCHES).is_some()
         })
         .await;
-        let told = fates.of(last + ASTRAY);
-        assert_eq!(told, Some(ErrorCode::NotLeaderOrFollower));
+        let result = outcomes.of(last + DIVERGENT_BATCHES);
+        assert_eq!(result, Some(ErrorCode::NotLeaderOrFollower));
         same(&world, &[2, 1, 3], 300).await;
         until("broker 1 is in sync again", || world.in_sync() == [1, 2, 3]).await;
         assert_eq!(first.context.budget.used(), 0);
@@ -187,9 +197,11 @@ fn a_replica_that_goes_and_comes_back_is_not_taken_for_the_one_before() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         for place in 0..10 {
-            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            leader
+                .produce((&outcomes, place), Acks::All, "one")
+                .unwrap();
         }
         same(&world, &[1, 2], 100).await;
         world.empty(2).await;
@@ -198,22 +210,22 @@ fn a_replica_that_goes_and_comes_back_is_not_taken_for_the_one_before() {
 }
 
 #[test]
-fn who_was_proposed_and_is_lost_before_the_metadata_heard_of_it_keeps_nobody_waiting() {
+fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
+        let outcomes = Rc::<Outcomes>::default();
         world.lose(2);
-        leader.produce((&fates, 0), Acks::All, "one").unwrap();
+        leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the leader is alone in sync", || world.in_sync() == [1]).await;
         world.losing.set(2);
         world.find_again(2);
         until("it is proposed", || world.losing.get() < 2).await;
         world.lose(2);
-        leader.produce((&fates, 1), Acks::All, "one").unwrap();
-        until("all is acknowledged", || fates.len() == 2).await;
-        assert!((0..2).all(|place| fates.of(place) == Some(ErrorCode::None)));
+        leader.produce((&outcomes, 1), Acks::All, "one").unwrap();
+        until("all is acknowledged", || outcomes.len() == 2).await;
+        assert!((0..2).all(|place| outcomes.of(place) == Some(ErrorCode::None)));
         world.find_again(2);
         same(&world, &[1, 2], 20).await;
         until("both are in sync", || world.in_sync() == [1, 2]).await;
@@ -226,27 +238,27 @@ fn with_too_few_in_sync_nothing_is_promised() {
         let world = World::new(3, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        leader.produce((&fates, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || fates.of(0).is_some()).await;
+        let outcomes = Rc::<Outcomes>::default();
+        leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
+        until("it is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(3);
         // The follower is isolated but not yet fenced, so new appends wait for it.
         world.lose(2);
-        let waits = leader.produce((&fates, 1), Acks::All, "one");
+        let waits = leader.produce((&outcomes, 1), Acks::All, "one");
         if waits.is_ok() {
-            until("it is told", || fates.of(1).is_some()).await;
-            let told = fates.of(1);
-            assert_eq!(told, Some(ErrorCode::NotEnoughReplicasAfterAppend));
+            until("it is told", || outcomes.of(1).is_some()).await;
+            let result = outcomes.of(1);
+            assert_eq!(result, Some(ErrorCode::NotEnoughReplicasAfterAppend));
         }
         until("the leader knows", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })
         .await;
-        let refused = leader.produce((&fates, 2), Acks::All, "one");
+        let refused = leader.produce((&outcomes, 2), Acks::All, "one");
         assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas));
         let end = leader.end();
-        leader.produce((&fates, 3), Acks::Leader, "one").unwrap();
-        until("it has it", || fates.of(3) == Some(ErrorCode::None)).await;
+        leader.produce((&outcomes, 3), Acks::Leader, "one").unwrap();
+        until("it has it", || outcomes.of(3) == Some(ErrorCode::None)).await;
         assert_eq!(
             leader.partition.high_watermark(),
             Offset(10),
@@ -258,34 +270,34 @@ fn with_too_few_in_sync_nothing_is_promised() {
             leader.partition.high_watermark() == Offset(end + 10)
         })
         .await;
-        leader.produce((&fates, 4), Acks::All, "one").unwrap();
+        leader.produce((&outcomes, 4), Acks::All, "one").unwrap();
         until("it is acknowledged", || {
-            fates.of(4) == Some(ErrorCode::None)
+            outcomes.of(4) == Some(ErrorCode::None)
         })
         .await;
     });
 }
 
 #[test]
-fn a_follower_that_was_away_for_long_starts_anew_or_reads_from_the_device() {
+fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
     run(|| async {
         let world = World::new(3, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Outcomes>::default();
-        leader.produce((&fates, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || fates.of(0).is_some()).await;
+        let outcomes = Rc::<Outcomes>::default();
+        leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
+        until("it is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
         world.lose(3);
         for place in 1..3000 {
             leader
-                .produce((&fates, place), Acks::All, "some more of a value")
+                .produce((&outcomes, place), Acks::All, "some more of a value")
                 .unwrap();
             if place % 100 == 0 {
-                until("it is acknowledged", || fates.of(place).is_some()).await;
+                until("it is acknowledged", || outcomes.of(place).is_some()).await;
             }
         }
-        until("all is acknowledged", || fates.len() == 3000).await;
+        until("all is acknowledged", || outcomes.len() == 3000).await;
         world.find_again(2);
         same(&world, &[1, 2], 30_000).await;
         // The offset is inside a batch. A replica that resets copies the whole batch.
@@ -309,22 +321,28 @@ fn a_follower_that_was_away_for_long_starts_anew_or_reads_from_the_device() {
 }
 
 #[test]
-fn who_lacks_much_is_sent_it_all_while_producers_are_asked_after() {
+fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
-        let (fates, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
+        let (outcomes, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
         for place in 0..60 {
-            leader.produce((&fates, place), Acks::All, &value).unwrap();
-            until("it is acknowledged", || fates.of(place).is_some()).await;
+            leader
+                .produce((&outcomes, place), Acks::All, &value)
+                .unwrap();
+            until("it is acknowledged", || outcomes.of(place).is_some()).await;
         }
-        assert_eq!(world.asked.get(), 0, "nobody catches up yet");
+        assert_eq!(world.load_samples.get(), 0, "nobody catches up yet");
         world.find_again(2);
         same(&world, &[1, 2], 600).await;
         // The leader samples the producer load before and after it pauses the catch-up.
-        assert!(world.asked.get() >= 2, "{}", world.asked.get());
+        assert!(
+            world.load_samples.get() >= 2,
+            "{}",
+            world.load_samples.get()
+        );
     });
 }
 

@@ -134,7 +134,7 @@ pub(super) struct World {
     /// The number of further proposals to the controller that will be dropped.
     pub(super) losing: Cell<u32>,
     /// The number of times that a leader sampled the producer load.
-    pub(super) asked: Cell<u32>,
+    pub(super) load_samples: Cell<u32>,
     /// The feature level that the replicas see.
     pub(super) level: Rc<Cell<u16>>,
     /// If set, receives the opened streams instead of the brokers.
@@ -163,13 +163,13 @@ impl World {
             apart: RefCell::default(),
             streams: RefCell::default(),
             losing: Cell::default(),
-            asked: Cell::default(),
+            load_samples: Cell::default(),
             level: Rc::new(Cell::new(FEATURE_LEVELS.most)),
             liar: RefCell::default(),
         });
         let level = FEATURE_LEVELS.most;
         let cluster = CLUSTER;
-        let founded = world.apply(&Command::Found { cluster, level });
+        let founded = world.apply(&Command::CreateCluster { cluster, level });
         founded.unwrap();
         for id in (1..=brokers).map(BrokerId) {
             let broker_epoch = world.register(id);
@@ -242,8 +242,8 @@ impl World {
             produced: Box::new({
                 let (world, metrics) = (world.clone(), metrics.clone());
                 move || {
-                    let asked = &world.upgrade().unwrap().asked;
-                    asked.set(asked.get() + 1);
+                    let load_samples = &world.upgrade().unwrap().load_samples;
+                    load_samples.set(load_samples.get() + 1);
                     Box::pin(ready(ProducerLoad::of(&metrics)))
                 }
             }),
@@ -346,14 +346,15 @@ impl World {
         };
         for broker in self.brokers.borrow().iter() {
             if cluster.is_active(broker.id) {
-                let standings = image::standings(&cluster, LOG, partition);
+                let broker_statuses = image::broker_statuses(&cluster, LOG, partition);
                 let state = partition.clone();
-                let told = Rc::clone(broker);
-                let telling = async move {
-                    told.partition
-                        .assigned(&state, standings, told.broker_epoch);
+                let target = Rc::clone(broker);
+                let task = async move {
+                    target
+                        .partition
+                        .assigned(&state, broker_statuses, target.broker_epoch);
                 };
-                spawn(Class::Foreground, telling).detach();
+                spawn(Class::Foreground, task).detach();
             }
         }
     }
@@ -408,7 +409,7 @@ impl World {
     ) -> Chunks {
         let ((to_server, at_server), (from_server, here)) = (flume::bounded(8), flume::bounded(8));
         let context = Rc::clone(&to.context);
-        let found = Found(Rc::clone(&to.partition));
+        let found = OnlyPartition(Rc::clone(&to.partition));
         let serving = async move {
             serve_replica_stream(
                 context,
@@ -508,9 +509,9 @@ impl World {
 
 /// The test's only partition.
 #[derive(Clone)]
-struct Found(Rc<Partition>);
+struct OnlyPartition(Rc<Partition>);
 
-impl FindPartition for Found {
+impl FindPartition for OnlyPartition {
     fn open(&self, log: LogId) -> Option<Rc<Partition>> {
         (log == self.0.id()).then(|| Rc::clone(&self.0))
     }
@@ -568,7 +569,7 @@ impl Link for Paths {
         let serving = async move {
             let (context, found) = (
                 Rc::clone(&target.context),
-                Found(Rc::clone(&target.partition)),
+                OnlyPartition(Rc::clone(&target.partition)),
             );
             let mut incoming = Breakable {
                 half: at_server,
@@ -642,27 +643,27 @@ impl Broker {
     /// Appends a batch of ten records and records its outcome.
     pub(super) fn produce(
         &self,
-        fate: (&Rc<Outcomes>, u64),
+        result: (&Rc<Outcomes>, u64),
         acks: Acks,
         value: &str,
     ) -> Result<(), ErrorCode> {
-        self.produce_keyed(fate, acks, (None, value))
+        self.produce_keyed(result, acks, (None, value))
     }
 
     /// Appends a batch whose records all have the same key.
     pub(super) fn produce_keyed(
         &self,
-        fate: (&Rc<Outcomes>, u64),
+        result: (&Rc<Outcomes>, u64),
         acks: Acks,
         record: (Option<&str>, &str),
     ) -> Result<(), ErrorCode> {
-        self.produce_of(fate, acks, record, None)
+        self.produce_of(result, acks, record, None)
     }
 
     /// Appends batch `n` of an idempotent producer.
     pub(super) fn produce_in_order(
         &self,
-        fate: (&Rc<Outcomes>, u64),
+        result: (&Rc<Outcomes>, u64),
         n: i32,
     ) -> Result<(), ErrorCode> {
         let stamp = ProducerStamp {
@@ -670,12 +671,12 @@ impl Broker {
             epoch: ProducerEpoch(0),
             base_sequence: Sequence(10 * n),
         };
-        self.produce_of(fate, Acks::All, (None, "in order"), Some(stamp))
+        self.produce_of(result, Acks::All, (None, "in order"), Some(stamp))
     }
 
     pub(super) fn produce_of(
         &self,
-        (fates, place): (&Rc<Outcomes>, u64),
+        (outcomes, place): (&Rc<Outcomes>, u64),
         acks: Acks,
         (key, value): (Option<&str>, &str),
         producer: Option<ProducerStamp>,
@@ -700,9 +701,9 @@ impl Broker {
             memory: None,
             growth: None,
             reception: crate::trace::Reception::default(),
-            whole: now,
+            received_at: now,
             turn: now,
-            completion: Rc::clone(fates) as _,
+            completion: Rc::clone(outcomes) as _,
             place: LaneSlot(place),
             acks,
         };
@@ -730,9 +731,9 @@ impl Broker {
 
 /// Waits until the condition holds.
 pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < TIMEOUT, "never: {what}");
+        assert!(started_at.elapsed() < TIMEOUT, "never: {what}");
         sleep(Duration::from_millis(1)).await;
     }
 }

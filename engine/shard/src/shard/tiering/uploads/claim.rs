@@ -31,7 +31,7 @@ pub(super) struct Term {
     pub(super) writer: Writer,
     pub(super) replacement: Option<Replacement>,
     pub(super) compaction: Compaction,
-    begun: Instant,
+    started_at: Instant,
     /// The confirmed head, shared with the sweep.
     confirmed: Rc<RefCell<Rc<Head>>>,
 }
@@ -73,7 +73,7 @@ impl Term {
                 || !head.is_prefix_of(&log.leader_epochs(), log.accepted_end()));
         if differs && !log.settings().tiers() && head.log_start <= log.log_start() {
             // Switching off deletes these records, and replicas must not learn of them first.
-            writer.begin_anew(log.log_start());
+            writer.restart_at(log.log_start());
             writer.commit(&**bucket, clock::timestamp()).await?;
         } else if differs {
             return Err(BacklogCause::Stopped(format!(
@@ -85,7 +85,7 @@ impl Term {
             writer,
             replacement: Replacement::if_needed(log, &head),
             compaction: Compaction::default(),
-            begun: millrace_runtime::now(),
+            started_at: millrace_runtime::now(),
             confirmed: Rc::new(RefCell::new(head)),
         };
         term.publish(partition);
@@ -108,7 +108,7 @@ impl Term {
     }
 
     pub(super) fn is_renewal_due(&self) -> bool {
-        elapsed(self.begun) >= TERM_LENGTH && !self.writer.is_dirty()
+        elapsed(self.started_at) >= TERM_LENGTH && !self.writer.is_dirty()
     }
 }
 

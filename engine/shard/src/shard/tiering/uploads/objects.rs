@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{FrameHeader, Offset, Timestamp};
-use millrace_net::Stint;
+use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::ReadError;
@@ -149,7 +149,7 @@ impl Uploader {
         let base = writer.next_base(log.local_start(), since);
         let merged = log.estimate_len(base..range.end);
         // A damaged log must not replace an intact object.
-        let is_intact = !log.is_in_trouble() && log.lost().iter().all(|lost| lost.to <= base);
+        let is_intact = !log.has_problem() && log.lost().iter().all(|lost| lost.to <= base);
         let merges = next == writer.draft().tiered_end && is_intact && merged <= limit;
         let mut memory = reserve(budget, merged.min(limit) as usize).await;
         let base = if merges && base >= log.local_start() {
@@ -199,7 +199,11 @@ impl Uploader {
         new: Range<Offset>,
         limit: usize,
     ) -> Result<(), BacklogCause> {
-        let (log, policy, mut stint) = (partition.log(), self.policy(partition), Stint::default());
+        let (log, policy, mut time_slice) = (
+            partition.log(),
+            self.policy(partition),
+            TimeSlice::default(),
+        );
         let (seed, now) = (partition.id().checksum_seed(), clock::timestamp());
         let is_ready = |frame: &FrameHeader| {
             let bytes = || log.estimate_len(frame.base_offset..new.end);
@@ -207,7 +211,7 @@ impl Uploader {
         };
         loop {
             let read = log.read_for_replica(builder.offsets().end, READ_BYTES, new.end);
-            let runs = stint
+            let runs = time_slice
                 .awaiting(read)
                 .await
                 .map_err(|error| read_failure(partition, &error))?;
@@ -228,7 +232,7 @@ impl Uploader {
                     return Ok(());
                 }
             }
-            stint.go_on().await;
+            time_slice.go_on().await;
         }
     }
 

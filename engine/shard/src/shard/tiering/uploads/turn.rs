@@ -35,7 +35,7 @@ impl Uploader {
             // If tiering is switched on before the commit, the known head must permit no eviction.
             partition.hold_evictions(true);
             partition.log().store_hold().await.map_err(log_failure)?;
-            term.writer.begin_anew(partition.log_start());
+            term.writer.restart_at(partition.log_start());
         }
         let result = self.work(partition, &*bucket, &mut term).await;
         self.term = Some(term);

@@ -197,14 +197,14 @@ async fn wait(
     limit: Option<Duration>,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let begun = Instant::now();
-    let mut reported = begun;
+    let started_at = Instant::now();
+    let mut reported = started_at;
     loop {
         let reading = Instant::now();
         let layout = read_layout(client).await?;
         let pause = POLL_INTERVAL.max(reading.elapsed() * PAUSE_PER_READ);
         report.pending = goal.pending(&layout.topics);
-        if report.pending == 0 || limit.is_some_and(|limit| begun.elapsed() >= limit) {
+        if report.pending == 0 || limit.is_some_and(|limit| started_at.elapsed() >= limit) {
             return Ok(());
         }
         let corrections = plan_for(goal, &layout)?;

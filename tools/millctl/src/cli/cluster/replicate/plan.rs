@@ -176,13 +176,13 @@ impl Planner<'_> {
             count(&load.leaders, current) * self.cores < load.partitions * self.cores_of(current)
         };
         if !(self.is_available(current) && has_room(&self.topic) && has_room(&self.cluster)) {
-            let burden = |at: &usize| {
+            let load_of = |at: &usize| {
                 let id = replicas[*at];
                 let loads = [&self.topic, &self.cluster];
                 let leaders = loads.map(|load| self.per_core(&load.leaders, id));
                 (!self.is_available(id), leaders)
             };
-            let best = (0..replicas.len()).min_by_key(burden).unwrap_or(0);
+            let best = (0..replicas.len()).min_by_key(load_of).unwrap_or(0);
             replicas[..=best].rotate_right(1);
         }
         for load in [&mut self.topic, &mut self.cluster] {

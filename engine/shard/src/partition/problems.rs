@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use millrace_controller::{FullFile, FullFiles};
 use millrace_model::{LogId, PartitionId, Timestamp, TopicId};
-use millrace_storage::{Latch, Trouble as LogTrouble};
+use millrace_storage::{Latch, LogProblem};
 
 /// The kind of problem that a log has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum TroubleKind {
+pub enum ProblemKind {
     /// Some acknowledged data is no longer readable.
     Damaged,
     /// A write failed. The log is read-only until the broker restarts.
@@ -22,7 +22,7 @@ pub enum TroubleKind {
     DiskFull,
 }
 
-impl TroubleKind {
+impl ProblemKind {
     /// Returns the name used in metrics, responses and log messages.
     pub const fn name(self) -> &'static str {
         match self {
@@ -32,25 +32,25 @@ impl TroubleKind {
         }
     }
 
-    const fn of(trouble: &LogTrouble) -> Self {
-        match trouble {
-            LogTrouble::Latched(Latch::Failed(_)) => Self::Failed,
-            LogTrouble::Latched(Latch::Full) => Self::DiskFull,
-            LogTrouble::Latched(Latch::Damaged { .. })
-            | LogTrouble::Damaged(_)
-            | LogTrouble::Lost(_) => Self::Damaged,
+    const fn of(problem: &LogProblem) -> Self {
+        match problem {
+            LogProblem::Latched(Latch::Failed(_)) => Self::Failed,
+            LogProblem::Latched(Latch::Full) => Self::DiskFull,
+            LogProblem::Latched(Latch::Damaged { .. })
+            | LogProblem::Damaged(_)
+            | LogProblem::Lost(_) => Self::Damaged,
         }
     }
 }
 
 /// A log problem, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct ProblemReport {
     pub log: LogId,
     /// The topic's name, or its ID if the topic has been deleted.
     pub topic: Arc<str>,
     pub partition: PartitionId,
-    pub kind: TroubleKind,
+    pub kind: ProblemKind,
     /// Wall-clock time at which the problem was detected.
     pub since: Timestamp,
     /// A description without the topic name.
@@ -59,14 +59,14 @@ pub struct Trouble {
 
 /// The current problems of a shard's logs.
 #[derive(Default)]
-pub struct Troubles {
-    known: RefCell<BTreeMap<LogId, TroubleEntry>>,
+pub struct LogProblems {
+    known: RefCell<BTreeMap<LogId, ProblemEntry>>,
     /// Whether a log has found the disk full since retention last checked.
     filled: Cell<bool>,
 }
 
-struct TroubleEntry {
-    kind: TroubleKind,
+struct ProblemEntry {
+    kind: ProblemKind,
     since: Timestamp,
     what: Arc<str>,
     /// Reports that the disk is full.
@@ -75,55 +75,55 @@ struct TroubleEntry {
 
 /// The change that a report caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TroubleChange {
+pub enum ProblemChange {
     /// No change.
     Nothing,
     /// A problem has started, or has replaced one of another kind.
-    Begins(TroubleKind),
+    Begins(ProblemKind),
     /// The problem has ended.
-    Ends(TroubleKind),
+    Ends(ProblemKind),
 }
 
-impl Troubles {
+impl LogProblems {
     /// Records a log's current problem, or `None` if the log is healthy.
     pub fn note(
         &self,
         log: LogId,
-        trouble: Option<&LogTrouble>,
+        problem: Option<&LogProblem>,
         full_files: &FullFiles,
         now: Timestamp,
-    ) -> TroubleChange {
+    ) -> ProblemChange {
         let mut known = self.known.borrow_mut();
-        let Some(trouble) = trouble else {
+        let Some(problem) = problem else {
             return match known.remove(&log) {
-                Some(before) => TroubleChange::Ends(before.kind),
-                None => TroubleChange::Nothing,
+                Some(before) => ProblemChange::Ends(before.kind),
+                None => ProblemChange::Nothing,
             };
         };
-        let kind = TroubleKind::of(trouble);
+        let kind = ProblemKind::of(problem);
         let what = match log.companion_kind() {
-            Some(companion) => format!("in the {} log: {trouble}", companion.suffix()).into(),
-            None => trouble.to_string().into(),
+            Some(companion) => format!("in the {} log: {problem}", companion.suffix()).into(),
+            None => problem.to_string().into(),
         };
         let before = known.get(&log).filter(|before| before.kind == kind);
         let since = before.map_or(now, |before| before.since);
-        let is_full = before.is_none() && kind == TroubleKind::DiskFull;
+        let is_full = before.is_none() && kind == ProblemKind::DiskFull;
         self.filled.set(self.filled.get() || is_full);
-        let news = match before {
-            Some(_) => TroubleChange::Nothing,
-            None => TroubleChange::Begins(kind),
+        let change = match before {
+            Some(_) => ProblemChange::Nothing,
+            None => ProblemChange::Begins(kind),
         };
-        let _full = (kind == TroubleKind::DiskFull).then(|| full_files.add());
+        let _full = (kind == ProblemKind::DiskFull).then(|| full_files.add());
         known.insert(
             log,
-            TroubleEntry {
+            ProblemEntry {
                 kind,
                 since,
                 what,
                 _full,
             },
         );
-        news
+        change
     }
 
     /// Returns whether a log has found the disk full since the last call.
@@ -137,7 +137,7 @@ impl Troubles {
     }
 }
 
-impl Troubles {
+impl LogProblems {
     /// Returns a description of the log's problem, if any.
     pub fn of(&self, log: LogId) -> Option<String> {
         let known = self.known.borrow();
@@ -145,9 +145,9 @@ impl Troubles {
     }
 
     /// Returns all problems with their topic names, ordered by log ID.
-    pub fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<Trouble> {
+    pub fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<ProblemReport> {
         let known = self.known.borrow();
-        let trouble = |(log, known): (&LogId, &TroubleEntry)| Trouble {
+        let problem = |(log, known): (&LogId, &ProblemEntry)| ProblemReport {
             log: *log,
             topic: name_of(log.topic),
             partition: log.parent().partition,
@@ -155,7 +155,7 @@ impl Troubles {
             since: known.since,
             what: Arc::clone(&known.what),
         };
-        known.iter().map(trouble).collect()
+        known.iter().map(problem).collect()
     }
 }
 
@@ -164,32 +164,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trouble_keeps_its_beginning_until_it_is_another() {
-        let (troubles, log) = (
-            Troubles::default(),
+    fn a_problem_keeps_its_start_time_until_it_changes() {
+        let (problems, log) = (
+            LogProblems::default(),
             LogId {
                 topic: TopicId([1; 16]),
                 partition: PartitionId(0),
             },
         );
-        let since = || troubles.known.borrow().get(&log).map(|known| known.since);
-        let full = LogTrouble::Latched(Latch::Full);
-        let failed = LogTrouble::Latched(Latch::Failed("EIO".into()));
+        let since = || problems.known.borrow().get(&log).map(|known| known.since);
+        let full = LogProblem::Latched(Latch::Full);
+        let failed = LogProblem::Latched(Latch::Failed("EIO".into()));
         let note =
-            |trouble, now| troubles.note(log, trouble, &FullFiles::default(), Timestamp(now));
-        assert_eq!(note(None, 1), TroubleChange::Nothing);
+            |problem, now| problems.note(log, problem, &FullFiles::default(), Timestamp(now));
+        assert_eq!(note(None, 1), ProblemChange::Nothing);
         assert_eq!(
             note(Some(&full), 2),
-            TroubleChange::Begins(TroubleKind::DiskFull)
+            ProblemChange::Begins(ProblemKind::DiskFull)
         );
-        assert_eq!(note(Some(&full), 3), TroubleChange::Nothing);
+        assert_eq!(note(Some(&full), 3), ProblemChange::Nothing);
         assert_eq!(since(), Some(Timestamp(2)));
         assert_eq!(
             note(Some(&failed), 4),
-            TroubleChange::Begins(TroubleKind::Failed)
+            ProblemChange::Begins(ProblemKind::Failed)
         );
-        assert_eq!((since(), troubles.has(log)), (Some(Timestamp(4)), true));
-        assert_eq!(note(None, 5), TroubleChange::Ends(TroubleKind::Failed));
-        assert!(!troubles.has(log));
+        assert_eq!((since(), problems.has(log)), (Some(Timestamp(4)), true));
+        assert_eq!(note(None, 5), ProblemChange::Ends(ProblemKind::Failed));
+        assert!(!problems.has(log));
     }
 }

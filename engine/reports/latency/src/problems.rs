@@ -11,7 +11,7 @@ const SHOWN: usize = 500;
 
 /// A broker's readiness and its partitions with problems. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TroublesDocument {
+pub struct ProblemsDocument {
     /// [`crate::VERSION`].
     pub version: u32,
     /// The reason why the broker is not ready, if any.
@@ -47,7 +47,7 @@ pub struct TroublesDocument {
     /// The total number of partitions with problems. The list may be truncated.
     pub total: u64,
     /// The partitions, by topic.
-    pub troubles: Vec<TroubleEntry>,
+    pub troubles: Vec<ProblemEntry>,
 }
 
 /// A certificate or CA that has expired or soon will.
@@ -118,7 +118,7 @@ impl fmt::Display for RepairCounts {
 /// A partition with a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TroubleEntry {
+pub struct ProblemEntry {
     /// The topic's name, or its id if it was deleted.
     pub topic: String,
     /// The partition.
@@ -132,7 +132,7 @@ pub struct TroubleEntry {
 }
 
 /// Formats the readiness, then one line per problem.
-impl fmt::Display for TroublesDocument {
+impl fmt::Display for ProblemsDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.not_ready {
             None => writeln!(f, "ready")?,
@@ -159,8 +159,8 @@ impl fmt::Display for TroublesDocument {
         if let Some(repairs) = &self.repairs {
             writeln!(f, "repairs: {repairs}")?;
         }
-        for trouble in &self.troubles {
-            writeln!(f, "{trouble}")?;
+        for kind in &self.troubles {
+            writeln!(f, "{kind}")?;
         }
         match self.total.saturating_sub(self.troubles.len() as u64) {
             0 => Ok(()),
@@ -169,13 +169,13 @@ impl fmt::Display for TroublesDocument {
     }
 }
 
-impl fmt::Display for TroubleEntry {
+impl fmt::Display for ProblemEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let since = utc(u64::try_from(self.since_ms / 1000).unwrap_or(0));
-        let trouble = self.trouble.replace('_', " ");
+        let kind = self.trouble.replace('_', " ");
         write!(
             f,
-            "{}-{}: {trouble} since {since} UTC",
+            "{}-{}: {kind} since {since} UTC",
             self.topic, self.partition
         )?;
         match self.message.as_str() {
@@ -190,11 +190,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_says_whether_it_is_ready_and_the_others_what_is_wrong() {
-        let mut document = TroublesDocument::default();
+    fn the_first_line_shows_readiness_and_the_others_show_problems() {
+        let mut document = ProblemsDocument::default();
         assert_eq!(document.to_string(), "ready\n");
         document.total = 3;
-        document.troubles.push(TroubleEntry {
+        document.troubles.push(ProblemEntry {
             topic: "orders".to_owned(),
             partition: 7,
             trouble: "disk_full".to_owned(),

@@ -46,7 +46,9 @@ impl MetadataChecker {
     pub(super) fn is_led_later(&self, topic: &str, epoch: i32, by: Duration) -> bool {
         let state = self.state.borrow();
         let mut leaders = state.leaders.iter();
-        leaders.any(|((of, _, _, other), (_, heard))| of == topic && *other > epoch && *heard <= by)
+        leaders.any(|((of, _, _, other), (_, observed))| {
+            of == topic && *other > epoch && *observed <= by
+        })
     }
 
     pub(super) fn violation(&self) -> Option<Violation> {
@@ -60,8 +62,8 @@ impl MetadataChecker {
     }
 
     /// Checks the leaders in a Metadata response.
-    pub(super) fn metadata(&self, told: &MetadataResponse) {
-        for topic in &told.topics {
+    pub(super) fn metadata(&self, response: &MetadataResponse) {
+        for topic in &response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
                 let (index, epoch) = (partition.partition_index, partition.leader_epoch);
@@ -73,8 +75,13 @@ impl MetadataChecker {
     /// Checks a report that `leader` leads a partition in an epoch.
     pub(super) fn leads(&self, topic: &str, id: TopicId, partition: i32, epoch: i32, leader: i32) {
         let key = (topic.to_owned(), id, partition, epoch);
-        let heard = (leader, self.age.get());
-        let (known, _) = *self.state.borrow_mut().leaders.entry(key).or_insert(heard);
+        let observed = (leader, self.age.get());
+        let (known, _) = *self
+            .state
+            .borrow_mut()
+            .leaders
+            .entry(key)
+            .or_insert(observed);
         self.note(match known == leader {
             true => Ok(()),
             false => Err(Violation(format!(
@@ -85,17 +92,20 @@ impl MetadataChecker {
     }
 
     /// Checks the controller in a cluster description.
-    pub(super) fn described(&self, told: &ClusterDescription) {
-        let Some(controller) = told.controller else {
+    pub(super) fn described(&self, description: &ClusterDescription) {
+        let Some(controller) = description.controller else {
             return;
         };
         let mut state = self.state.borrow_mut();
-        let known = *state.controllers.entry(told.term).or_insert(controller.0);
+        let known = *state
+            .controllers
+            .entry(description.term)
+            .or_insert(controller.0);
         self.note(match known == controller.0 {
             true => Ok(()),
             false => Err(Violation(format!(
                 "brokers {known} and {controller} both lead the quorum in term {}",
-                told.term
+                description.term
             ))),
         });
     }

@@ -7,22 +7,22 @@ use std::rc::Rc;
 /// re-armed.
 #[derive(Default)]
 pub(crate) struct MemoryPressureSignal {
-    is_told: Cell<bool>,
+    is_notified: Cell<bool>,
     callback: RefCell<Option<Rc<dyn Fn()>>>,
 }
 
 impl MemoryPressureSignal {
     /// Sets the callback.
-    pub(crate) fn tell_to(&self, callback: Rc<dyn Fn()>) {
+    pub(crate) fn set_callback(&self, callback: Rc<dyn Fn()>) {
         self.callback.replace(Some(callback));
     }
 
-    pub(crate) fn tell_again(&self) {
-        self.is_told.set(false);
+    pub(crate) fn rearm(&self) {
+        self.is_notified.set(false);
     }
 
-    pub(crate) fn tell(&self) {
-        if self.is_told.replace(true) {
+    pub(crate) fn notify(&self) {
+        if self.is_notified.replace(true) {
             return;
         }
         if let Some(callback) = self.callback.borrow().as_deref() {

@@ -64,14 +64,14 @@ impl<D: Disk> Recovery<'_, D> {
         &mut self,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
-        let Some(mending) = &mut self.mending else {
+        let Some(repair_plan) = &mut self.repair_plan else {
             return Ok(files);
         };
         for file in &files {
             if let Some(trailer) = &file.trailer
-                && mending.suspects.contains(&file.base)
+                && repair_plan.suspects.contains(&file.base)
             {
-                mending.ends.insert(file.base, trailer.next);
+                repair_plan.ends.insert(file.base, trailer.next);
             }
         }
         let mut whole: Vec<SegmentFile> = Vec::with_capacity(files.len());
@@ -89,15 +89,15 @@ impl<D: Disk> Recovery<'_, D> {
 
     /// Whether the segment must be scanned despite a valid trailer.
     pub(super) fn is_suspect(&self, base: Offset) -> bool {
-        let mending = self.mending.as_ref();
-        mending.is_some_and(|mending| mending.suspects.contains(&base))
+        let repair_plan = self.repair_plan.as_ref();
+        repair_plan.is_some_and(|repair_plan| repair_plan.suspects.contains(&base))
     }
 
     /// Returns the role of the segment at index `n`.
     pub(super) fn role_of(&self, n: usize) -> Role {
         let next = self.segments.get(n + 1).map(|next| next.base);
         let sealed = || {
-            let ends = &self.mending.as_ref()?.ends;
+            let ends = &self.repair_plan.as_ref()?.ends;
             ends.get(&self.segments[n].base).copied()
         };
         match next.or_else(sealed) {
@@ -107,12 +107,12 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Skips the damage in the segment at index `n` before it is scanned.
-    pub(super) async fn mend_segment(
+    pub(super) async fn repair_segment(
         &mut self,
         n: usize,
         (epochs, _): &ReplayState,
     ) -> Result<(), DiskError> {
-        if self.mending.is_none() {
+        if self.repair_plan.is_none() {
             return Ok(());
         }
         let (base, latest) = (self.segments[n].base, epochs.latest().unwrap_or_default());

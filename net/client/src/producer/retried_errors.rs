@@ -18,7 +18,7 @@ impl Default for Reports {
 }
 
 impl Reports {
-    pub(super) fn tell(&self, error: ClientError) {
+    pub(super) fn report(&self, error: ClientError) {
         self.0.send_replace(Some(error));
     }
 

@@ -1,7 +1,7 @@
 //! Cooperative time slices.
 //!
 //! Tasks are never preempted, so a loop that could keep a shard busy indefinitely must yield
-//! through a [`Stint`].
+//! through a [`TimeSlice`].
 
 use futures_lite::ready;
 use millrace_runtime::YieldToAll;
@@ -12,29 +12,29 @@ use std::time::{Duration, Instant};
 
 /// Time that a task runs before the executor checks its rings and timers. It covers a few
 /// datagrams, and is long compared with the few microseconds that the check takes.
-const STINT: Duration = Duration::from_millis(1);
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A task's time slice.
 #[derive(Debug, Default)]
-pub struct Stint {
+pub struct TimeSlice {
     /// The start of the current slice.
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
     /// Set while the task is yielding.
     round: Option<YieldToAll>,
 }
 
-impl Stint {
+impl TimeSlice {
     /// Ends the current slice because the task is about to wait anyway.
     pub fn pause(&mut self) {
-        self.begun = None;
+        self.started_at = None;
     }
 
     /// Returns `Ready` while the slice lasts. Once it has expired, yields to all other tasks first.
     pub fn poll_go_on(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.round.is_none() {
             if !millrace_runtime::is_over(
-                *self.begun.get_or_insert_with(millrace_runtime::now),
-                STINT,
+                *self.started_at.get_or_insert_with(millrace_runtime::now),
+                TIME_SLICE,
             ) {
                 return Poll::Ready(());
             }
@@ -44,11 +44,11 @@ impl Stint {
             ready!(Pin::new(round).poll(cx));
         }
         self.round = None;
-        self.begun = Some(millrace_runtime::now());
+        self.started_at = Some(millrace_runtime::now());
         Poll::Ready(())
     }
 
-    /// The async version of [`Stint::poll_go_on`].
+    /// The async version of [`TimeSlice::poll_go_on`].
     pub async fn go_on(&mut self) {
         poll_fn(|cx| self.poll_go_on(cx)).await;
     }

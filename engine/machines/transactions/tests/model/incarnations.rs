@@ -8,57 +8,61 @@ use millrace_transactions::{
 };
 
 use super::client::Answer;
-use super::world::{Asker, BROKERS, Event, World};
+use super::world::{BROKERS, Event, Requester, World};
 
 /// One coordinator instance, from its load until none of its messages is in flight.
-pub(super) struct Life {
+pub(super) struct Incarnation {
     coordinator: Coordinator,
     epoch: u32,
     in_flight: VecDeque<(WriteId, Vec<Record>)>,
     /// The last write that became durable before a failover.
     durable: Option<WriteId>,
     last_due: i64,
-    waiting: BTreeMap<Ticket, Asker>,
+    waiting: BTreeMap<Ticket, Requester>,
     is_dead: bool,
 }
 
 impl World {
     /// Returns the current coordinator, or occasionally the previous one.
-    pub(super) fn some_life(&mut self, heard_of: u64) -> u64 {
-        let is_stale = !self.is_calm && self.random.u8(..20) == 0;
-        let before = self.current.saturating_sub(1).max(heard_of);
+    pub(super) fn some_incarnation(&mut self, last_coordinator: u64) -> u64 {
+        let is_stale = !self.is_fault_free && self.random.u8(..20) == 0;
+        let before = self.current.saturating_sub(1).max(last_coordinator);
         if is_stale { before } else { self.current }
     }
 
-    pub(super) fn ask(&mut self, life: u64, asker: Asker, request: Request) {
-        if let Asker::Client { at, attempt } = asker
+    pub(super) fn submit(&mut self, incarnation: u64, requester: Requester, request: Request) {
+        if let Requester::Client { at, attempt } = requester
             && !self.is_current(at, attempt)
         {
             return;
         }
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
-        match self.lives.get_mut(&life).filter(|life| !life.is_dead) {
-            Some(life) => {
-                life.waiting.insert(ticket, asker);
+        match self
+            .incarnations
+            .get_mut(&incarnation)
+            .filter(|incarnation| !incarnation.is_dead)
+        {
+            Some(incarnation) => {
+                incarnation.waiting.insert(ticket, requester);
             }
             None => {
                 let moved = Response::Failed(ErrorCode::NotCoordinator);
-                return self.send(Event::Answer(life, asker, moved));
+                return self.send(Event::Answer(incarnation, requester, moved));
             }
         }
-        self.give(life, Input::Request { ticket, request });
+        self.give(incarnation, Input::Request { ticket, request });
     }
 
-    pub(super) fn answer(&mut self, life: u64, asker: Asker, response: Response) {
-        match asker {
-            Asker::Client { at, attempt } => {
+    pub(super) fn answer(&mut self, incarnation: u64, requester: Requester, response: Response) {
+        match requester {
+            Requester::Client { at, attempt } => {
                 self.trace.push(format!("{} {at}: {response:?}", self.now));
-                let heard_of = &mut self.clients[at].heard_of;
-                *heard_of = life.max(*heard_of);
-                self.tell(at, attempt, Answer::Coordinator(response));
+                let last_coordinator = &mut self.clients[at].last_coordinator;
+                *last_coordinator = incarnation.max(*last_coordinator);
+                self.send_response(at, attempt, Answer::Coordinator(response));
             }
-            Asker::Leader {
+            Requester::Leader {
                 partition,
                 guard,
                 batch,
@@ -74,7 +78,7 @@ impl World {
                 let result = match response {
                     Response::Failed(ErrorCode::ConcurrentTransactions) if tries < 5 => {
                         let tries = tries + 1;
-                        return self.ask_for(Asker::Leader {
+                        return self.send_client_request(Requester::Leader {
                             partition,
                             guard,
                             batch,
@@ -106,14 +110,18 @@ impl World {
     /// Completes a write, unless another coordinator has taken over.
     pub(super) fn written(&mut self, number: u64, write: WriteId) {
         let is_current = number == self.current;
-        let Some(life) = self.lives.get_mut(&number).filter(|life| !life.is_dead) else {
+        let Some(incarnation) = self
+            .incarnations
+            .get_mut(&number)
+            .filter(|incarnation| !incarnation.is_dead)
+        else {
             return;
         };
         if is_current {
-            let (first, records) = life.in_flight.pop_front().unwrap();
+            let (first, records) = incarnation.in_flight.pop_front().unwrap();
             assert_eq!(first, write);
             self.log.extend(records);
-        } else if life.durable.is_none_or(|last| write > last) {
+        } else if incarnation.durable.is_none_or(|last| write > last) {
             let code = ErrorCode::NotLeaderOrFollower;
             return self.give(number, Input::WriteFailed(write, code));
         }
@@ -122,34 +130,35 @@ impl World {
 
     /// Fails over to another broker. Some writes in flight become durable.
     pub(super) fn fail_over(&mut self) {
-        let life = self.lives.get_mut(&self.current).unwrap();
-        let kept = self.random.usize(..=life.in_flight.len());
-        for (write, records) in life.in_flight.drain(..kept) {
-            life.durable = Some(write);
+        let incarnation = self.incarnations.get_mut(&self.current).unwrap();
+        let kept = self.random.usize(..=incarnation.in_flight.len());
+        for (write, records) in incarnation.in_flight.drain(..kept) {
+            incarnation.durable = Some(write);
             self.log.extend(records);
         }
-        let epoch = life.epoch + 1;
-        self.begin_life(epoch);
+        let epoch = incarnation.epoch + 1;
+        self.begin_incarnation(epoch);
     }
 
     /// Fails a write. The same broker reloads once the old instance has nothing in flight.
     pub(super) fn fail_write(&mut self) {
         let number = self.current;
-        let life = self.lives.get_mut(&number).unwrap();
-        let Some((write, _)) = life.in_flight.pop_front() else {
+        let incarnation = self.incarnations.get_mut(&number).unwrap();
+        let Some((write, _)) = incarnation.in_flight.pop_front() else {
             return;
         };
-        let epoch = life.epoch;
+        let epoch = incarnation.epoch;
         self.give(
             number,
             Input::WriteFailed(write, ErrorCode::NotEnoughReplicas),
         );
-        self.events
-            .retain(|_, event| !matches!(event, Event::Mark(life, ..) if *life == number));
-        self.begin_life(epoch);
+        self.events.retain(
+            |_, event| !matches!(event, Event::Mark(incarnation, ..) if *incarnation == number),
+        );
+        self.begin_incarnation(epoch);
     }
 
-    pub(super) fn begin_life(&mut self, epoch: u32) {
+    pub(super) fn begin_incarnation(&mut self, epoch: u32) {
         self.current += 1;
         let mut coordinator = Coordinator::new(self.settings.clone(), LeaderEpoch(epoch));
         for record in &self.log {
@@ -161,7 +170,7 @@ impl World {
         let mut effects = Vec::new();
         let leaders = leaders(&self.leaderless);
         coordinator.loaded(Timestamp(self.now), &leaders, &mut effects);
-        let life = Life {
+        let incarnation = Incarnation {
             coordinator,
             epoch,
             in_flight: VecDeque::new(),
@@ -170,35 +179,45 @@ impl World {
             waiting: BTreeMap::new(),
             is_dead: false,
         };
-        self.lives.insert(self.current, life);
+        self.incarnations.insert(self.current, incarnation);
         self.carry_out(self.current, effects);
     }
 
     pub(super) fn give(&mut self, number: u64, input: Input) {
-        let Some(life) = self.lives.get_mut(&number).filter(|life| !life.is_dead) else {
+        let Some(incarnation) = self
+            .incarnations
+            .get_mut(&number)
+            .filter(|incarnation| !incarnation.is_dead)
+        else {
             return;
         };
-        life.is_dead = matches!(input, Input::WriteFailed(..));
+        incarnation.is_dead = matches!(input, Input::WriteFailed(..));
         let mut effects = Vec::new();
         let leaders = leaders(&self.leaderless);
         let now = Timestamp(self.now);
-        life.coordinator.handle(now, &leaders, input, &mut effects);
+        incarnation
+            .coordinator
+            .handle(now, &leaders, input, &mut effects);
         self.carry_out(number, effects);
     }
 
     fn carry_out(&mut self, number: u64, effects: Vec<Effect>) {
         for effect in effects {
-            let life = self.lives.get_mut(&number).unwrap();
+            let incarnation = self.incarnations.get_mut(&number).unwrap();
             match effect {
                 Effect::Append { write, records } => {
-                    life.in_flight.push_back((write, records));
-                    life.last_due = life.last_due.max(self.now + self.random.i64(1..15));
-                    let due = life.last_due;
+                    incarnation.in_flight.push_back((write, records));
+                    incarnation.last_due =
+                        incarnation.last_due.max(self.now + self.random.i64(1..15));
+                    let due = incarnation.last_due;
                     self.at(due, Event::Written(number, write));
                 }
                 Effect::Respond { ticket, response } => {
-                    let asker = life.waiting.remove(&ticket).expect("it is answered once");
-                    self.send(Event::Answer(number, asker, response));
+                    let requester = incarnation
+                        .waiting
+                        .remove(&ticket)
+                        .expect("it is answered once");
+                    self.send(Event::Answer(number, requester, response));
                 }
                 Effect::SendMarkers { to, markers } => {
                     for marker in markers {

@@ -1,5 +1,5 @@
-//! One life of the simulated process: the logs are opened and checked, actors use them, and a final
-//! phase checks liveness.
+//! One incarnation of the simulated process: the logs are opened and checked, actors use them, and
+//! a final phase checks liveness.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -25,25 +25,25 @@ const HEALING_ATTEMPTS: u32 = 60;
 /// The simulated time between two such attempts.
 const HEALING_STEP_MS: i64 = 100;
 
-/// The number of I/O points within which a scheduled crash occurs. A life without a crash passes
-/// about as many.
+/// The number of I/O points within which a scheduled crash occurs. An incarnation without a crash
+/// passes about as many.
 const CRASH_WITHIN: u64 = 900;
 
-/// One life of the process.
+/// One incarnation of the process.
 #[derive(Clone)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) world: World,
     pub(super) disk: MemoryDisk,
     pub(super) epoch: LeaderEpoch,
     pub(super) tasks: LocalTasks,
     pub(super) allowed: AllowedFaults,
-    /// Whether this is the last life, which has no faults and in which everything must work.
+    /// Whether this is the last incarnation, which has no faults and in which everything must work.
     pub(super) last: bool,
     /// The journals that the logs share, if they do.
     pub(super) journals: Option<Rc<Journals>>,
 }
 
-impl Life {
+impl Incarnation {
     pub(super) fn run(&self, logs: &[LogFixture]) -> Result<(), Violation> {
         trace!(self.world, "life {}: {:?}", self.epoch, self.allowed);
         self.disk.set_capacity(None);
@@ -71,7 +71,7 @@ impl Life {
         }
     }
 
-    /// Runs the actors and saves the state that persists into the next life.
+    /// Runs the actors and saves the state that persists into the next incarnation.
     fn work(
         &self,
         subjects: &[Subject],
@@ -89,8 +89,8 @@ impl Life {
         lived
     }
 
-    /// Ends the life with a power failure or a kill, and returns the disk as the next life finds
-    /// it.
+    /// Ends the incarnation with a power failure or a kill, and returns the disk as the next
+    /// incarnation finds it.
     pub(super) fn end(&self, rng: &mut fastrand::Rng) -> MemoryDisk {
         self.tasks.kill_all();
         // Kill more often with journals, because a killed process's leftovers matter most in a
@@ -136,7 +136,7 @@ impl Life {
         }
     }
 
-    /// Creates a storage with random limits on this life's disk.
+    /// Creates a storage with random limits on this incarnation's disk.
     pub(super) fn storage(&self) -> Storage<MemoryDisk> {
         let limits = StorageLimits {
             read_cache_bytes: 1 + self.world.below(100_000) as usize,
@@ -169,8 +169,8 @@ impl Life {
         Ok(subjects)
     }
 
-    /// Whether this life's faults explain the error.
-    pub(super) fn is_excused(&self, error: &DiskError) -> bool {
+    /// Whether this incarnation's faults explain the error.
+    pub(super) fn is_expected(&self, error: &DiskError) -> bool {
         match error.is_full() {
             true => self.allowed.full,
             false => self.allowed.errors,
@@ -184,7 +184,7 @@ impl Life {
         plan: Plan,
     ) -> Result<Option<Subject>, Violation> {
         if self.journals.as_ref().is_some_and(|it| !it.is_steady()) {
-            // Leave some logs closed in this life. The journal must continue without them.
+            // Leave some logs closed in this incarnation. The journal must continue without them.
             if !self.come_and_gone(storage, &plan).await? || self.world.one_in(5) {
                 return Ok(None);
             }
@@ -198,7 +198,7 @@ impl Life {
             Err(error) => {
                 trace!(self.world, "cannot open {}: {error}", plan.name);
                 let OpenError::Disk(disk) = &error;
-                let fine = self.is_excused(disk);
+                let fine = self.is_expected(disk);
                 ensure!(fine, "cannot open {}: {error}", plan.name);
                 return Ok(None);
             }
@@ -237,7 +237,7 @@ impl Life {
     }
 
     /// Occasionally removes the log, so that it is re-created with the same id. Returns `false` if
-    /// the log is not used in this life.
+    /// the log is not used in this incarnation.
     async fn come_and_gone(
         &self,
         storage: &Storage<MemoryDisk>,
@@ -261,7 +261,7 @@ impl Life {
 
     /// Determines which uncertain batches survived, and checks that all guaranteed ones did.
     /// Returns `false` if a disk error prevents reading, in which case the log is not used in this
-    /// life.
+    /// incarnation.
     async fn check_reopened(subject: &Subject) -> Result<bool, Violation> {
         let (start, end) = (subject.log.log_start(), subject.log.accepted_end());
         let open = {
@@ -342,15 +342,15 @@ impl Life {
         self.tasks.spawn(async move { world.note(actor.await) })
     }
 
-    /// Ends a life without a crash by making all accepted batches durable and reading them. Unless
-    /// a fault prevents it, the log must still accept appends.
+    /// Ends an incarnation without a crash by making all accepted batches durable and reading them.
+    /// Unless a fault prevents it, the log must still accept appends.
     pub(super) async fn settle(&self, subject: &Subject) -> Result<(), Violation> {
         self.disk.set_capacity(None);
         if !subject.is_damaged() && !subject.ledger.borrow().is_rotten() && !subject.allowed.errors
         {
             self.must_append(subject).await?;
         }
-        let flushed = subject.log.vouch().await;
+        let flushed = subject.log.confirm_last_write().await;
         subject.observe()?;
         if flushed.is_ok() && subject.log.latched().is_none() {
             let (readable, end) = (subject.log.readable_end(), subject.log.accepted_end());
@@ -381,7 +381,7 @@ impl Life {
     }
 }
 
-/// A life's own copy of a log's configuration and model.
+/// An incarnation's own copy of a log's configuration and model.
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) name: usize,

@@ -23,7 +23,7 @@ pub struct Remembered {
 /// Bit sets of the operations that were checked and of those that are allowed.
 #[derive(Clone, Copy, Debug, Default)]
 struct CachedOperations {
-    asked: u16,
+    checked: u16,
     allowed: u16,
 }
 
@@ -32,7 +32,7 @@ impl Remembered {
     pub fn allows(
         &mut self,
         rules: &Rules,
-        who: Subject<'_>,
+        subject: Subject<'_>,
         operation: Operation,
         id: TopicId,
         name: &str,
@@ -42,15 +42,19 @@ impl Remembered {
             self.topics.clear();
         }
         let bit = 1 << operation.number();
-        if let Some(known) = self.topics.get(&id).filter(|known| known.asked & bit != 0) {
+        if let Some(known) = self
+            .topics
+            .get(&id)
+            .filter(|known| known.checked & bit != 0)
+        {
             return known.allowed & bit != 0;
         }
         if self.topics.len() >= MAX_TOPICS {
             self.topics.clear();
         }
-        let is_allowed = rules.allows(who, operation, Resource::topic(name));
+        let is_allowed = rules.allows(subject, operation, Resource::topic(name));
         let known = self.topics.entry(id).or_default();
-        known.asked |= bit;
+        known.checked |= bit;
         known.allowed |= if is_allowed { bit } else { 0 };
         is_allowed
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// The largest `replica.lag.time.max.ms` of any climate. A stalled follower can delay an
+/// The largest `replica.lag.time.max.ms` of any profile. A stalled follower can delay an
 /// acknowledgement for this long.
 pub(super) const LONGEST_LAG_MS: u32 = 30_000;
 
@@ -19,7 +19,7 @@ pub(super) const LONG: usize = 25_000;
     clippy::struct_excessive_bools,
     reason = "each flag is chosen independently"
 )]
-pub(super) struct Climate {
+pub(super) struct Profile {
     /// Whether shards have little memory, which producers sometimes exceed.
     pub(super) is_tight: bool,
     /// How long a follower may lag and stay in sync.
@@ -30,7 +30,7 @@ pub(super) struct Climate {
     pub(super) fault_every_ms: u64,
     /// Whether one machine is overloaded and nearly out of space, with a topic that has short
     /// retention.
-    pub(super) is_burdened: bool,
+    pub(super) is_overloaded: bool,
     /// Whether faults are injected during ISR changes; see [`super::ambush`].
     pub(super) has_ambushes: bool,
     /// Whether topics are repeatedly created and deleted.
@@ -41,12 +41,12 @@ pub(super) struct Climate {
     pub(super) deletes_cached: bool,
 }
 
-impl Climate {
+impl Profile {
     pub(super) fn draw(random: &mut fastrand::Rng) -> Self {
         let mut one_in = |count: u8| random.u8(..count) == 0;
         Self {
             is_tight: one_in(4),
-            is_burdened: one_in(4),
+            is_overloaded: one_in(4),
             has_ambushes: one_in(3),
             has_passing_topics: one_in(4),
             strikes_coordinators: one_in(3),
@@ -64,7 +64,7 @@ impl Climate {
             true => "512KiB",
             false => "8MiB",
         };
-        let retention_check = match self.is_burdened {
+        let retention_check = match self.is_overloaded {
             true => "100",
             false => "5m",
         };

@@ -19,7 +19,7 @@ pub(crate) enum FilteredFrame {
 
 /// Removes obsolete records from frames, reusing its buffers between them.
 pub(crate) struct FrameCleaner {
-    pub(crate) judge: RecordFilter,
+    pub(crate) record_filter: RecordFilter,
     pub(crate) filter: FrameFilter,
     pub(crate) seed: u32,
     pub(crate) aborted: Arc<Aborted>,
@@ -56,14 +56,14 @@ impl FrameCleaner {
             let delete_horizon = Timestamp::default();
             return FilteredFrame::Whole { delete_horizon };
         }
-        let is_copied = header.next_offset() <= self.judge.tombstones_from;
-        match is_copied && self.judge.is_over(header.delete_horizon) {
+        let is_copied = header.next_offset() <= self.record_filter.tombstones_from;
+        match is_copied && self.record_filter.is_over(header.delete_horizon) {
             true => FilteredFrame::Nothing {
                 removed: header.record_count,
             },
             false => FilteredFrame::Whole {
                 delete_horizon: self
-                    .judge
+                    .record_filter
                     .delete_horizon(header.delete_horizon, header.next_offset()),
             },
         }
@@ -73,11 +73,13 @@ impl FrameCleaner {
         let header = frame.header();
         let (known, mut has_deletion) = (header.delete_horizon, false);
         let filtered = self.filter.filter(frame, |records, stays| {
-            has_deletion |= self.judge.judge(records, known, stays)?;
+            has_deletion |= self.record_filter.select_records(records, known, stays)?;
             Ok(())
         });
         let delete_horizon = match has_deletion {
-            true => self.judge.delete_horizon(known, header.next_offset()),
+            true => self
+                .record_filter
+                .delete_horizon(known, header.next_offset()),
             false => Timestamp::default(),
         };
         match filtered {

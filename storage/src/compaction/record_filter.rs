@@ -40,7 +40,7 @@ impl RecordFilter {
     ///
     /// # Errors
     /// [`BatchError`] if a record cannot be read.
-    pub(crate) fn judge(
+    pub(crate) fn select_records(
         &self,
         records: Records<'_>,
         delete_horizon: Timestamp,

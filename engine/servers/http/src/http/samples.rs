@@ -34,17 +34,17 @@ impl<T> Samples<T> {
         window: Duration,
         look: Rc<T>,
     ) -> Option<(Duration, Rc<T>)> {
-        let mut looks = self.0.borrow_mut();
+        let mut samples = self.0.borrow_mut();
         let age = |then: &Instant| now.saturating_duration_since(*then);
-        looks.retain(|(then, _)| age(then) < OLDEST);
-        let useful = || looks.iter().filter(|(then, _)| age(then) >= APART);
+        samples.retain(|(then, _)| age(then) < OLDEST);
+        let useful = || samples.iter().filter(|(then, _)| age(then) >= APART);
         let nearest = useful().rev().find(|(then, _)| age(then) >= window);
         let earlier = nearest.or_else(|| useful().next());
         let earlier = earlier.map(|(then, look)| (age(then), Rc::clone(look)));
-        if looks.back().is_none_or(|(then, _)| age(then) >= APART) {
-            looks.push_back((now, look));
-            if looks.len() > KEPT {
-                looks.pop_front();
+        if samples.back().is_none_or(|(then, _)| age(then) >= APART) {
+            samples.push_back((now, look));
+            if samples.len() > KEPT {
+                samples.pop_front();
             }
         }
         earlier
@@ -57,11 +57,11 @@ mod tests {
 
     #[test]
     fn a_look_is_compared_with_one_that_is_old_enough() {
-        let (looks, begun) = (Samples::default(), Instant::now());
+        let (samples, started_at) = (Samples::default(), Instant::now());
         let second = Duration::from_secs(1);
         let window = 4 * second;
         let look = |at: u32| {
-            let earlier = looks.compare(begun + second * at, window, Rc::new(at));
+            let earlier = samples.compare(started_at + second * at, window, Rc::new(at));
             earlier.map(|(age, look)| (age.as_secs(), *look))
         };
         assert_eq!(look(0), None);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_console::answers::{Broker, Severity, Trouble};
+use millrace_console::answers::{Broker, ClusterProblem, Severity};
 use millrace_console::commands;
 use millrace_console::health::{
     Coverage, Facts, Finding, Level, LongTransactions, Member, Subject,
@@ -22,7 +22,7 @@ use super::{Request, transactions};
 use crate::http::console::Brokers;
 
 /// Maximum number of problems in a response. The most severe are kept.
-const MAX_TROUBLES: usize = 50;
+const MAX_PROBLEMS: usize = 50;
 
 /// Maximum topics, or logs of one broker, that are reported individually.
 const MAX_NAMED: usize = 3;
@@ -34,8 +34,8 @@ const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) fn findings(
     request: &Request<'_>,
     status: &ControllerStatus,
-    glance: &ClusterSummary,
-    heard: &Brokers,
+    summary: &ClusterSummary,
+    brokers: &Brokers,
 ) -> Vec<Finding> {
     let (shard, caller) = (request.shard, request.caller());
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
@@ -46,14 +46,14 @@ pub(super) fn findings(
             BrokerState::Active => BrokerMode::Active,
             BrokerState::ShuttingDown => BrokerMode::ShuttingDown,
         },
-        replicas: glance.brokers.get(&it.id).map_or(0, |counts| counts.1),
+        replicas: summary.brokers.get(&it.id).map_or(0, |counts| counts.1),
     };
     let members = shard.metadata().cluster().brokers().map(member).collect();
-    let reports = heard
+    let reports = brokers
         .now
         .iter()
         .map(|(id, it)| (*id, Ok(it.report(&may_describe, MAX_NAMED))));
-    let mut single_replicas = glance.single_replicas.clone();
+    let mut single_replicas = summary.single_replicas.clone();
     if let Some(single) = &mut single_replicas {
         single.examples.retain(|name| may_describe(name));
     }
@@ -71,22 +71,22 @@ pub(super) fn findings(
 /// Returns the findings that need no action.
 pub(super) fn notes(findings: &[Finding]) -> Vec<String> {
     let notes = findings.iter().filter(|it| it.level == Level::Note);
-    notes.map(sentence).take(MAX_TROUBLES).collect()
+    notes.map(sentence).take(MAX_PROBLEMS).collect()
 }
 
 /// Returns the cluster's problems, most severe first.
 pub(super) async fn all(
     request: &Request<'_>,
     brokers: &[Broker],
-    glance: &ClusterSummary,
+    summary: &ClusterSummary,
     findings: &[Finding],
-) -> Vec<Trouble> {
+) -> Vec<ClusterProblem> {
     let caller = request.caller();
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     let (risks, faults): (Vec<_>, Vec<_>) =
         findings.iter().partition(|it| it.level >= Level::Warning);
     let mut others: Vec<_> = faults.into_iter().filter_map(present).collect();
-    others.extend(of_topics(&glance.ill, &may_describe));
+    others.extend(of_topics(&summary.unhealthy, &may_describe));
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
         let text = "The check for hanging transactions timed out.".to_owned();
@@ -94,7 +94,7 @@ pub(super) async fn all(
     };
     others.extend(or(of_transactions(request, brokers), timeout).await);
     others.extend(risks.into_iter().filter_map(present));
-    others.sort_by_key(|trouble| trouble.severity);
+    others.sort_by_key(|problem| problem.severity);
     let severity = others
         .first()
         .map_or(Severity::Warn, |worst| worst.severity);
@@ -104,39 +104,39 @@ pub(super) async fn all(
         .map(|broker| {
             let Broker { id, replicas, .. } = broker;
             let text = format!("Broker {id} is unavailable. Its {replicas} replicas are offline.");
-            Trouble {
+            ClusterProblem {
                 broker: Some(*id),
-                ..trouble(severity, text, "millctl cluster describe")
+                ..cluster_problem(severity, text, "millctl cluster describe")
             }
         });
-    gone.chain(others).take(MAX_TROUBLES).collect()
+    gone.chain(others).take(MAX_PROBLEMS).collect()
 }
 
 /// Adds a link and a command to a finding. Notes and unavailable brokers are listed separately.
-fn present(finding: &Finding) -> Option<Trouble> {
+fn present(finding: &Finding) -> Option<ClusterProblem> {
     let severity = match finding.level {
         Level::Failure => Severity::Bad,
         Level::Degraded | Level::Warning => Severity::Warn,
         Level::Note => return None,
     };
-    let with = |command: &str| trouble(severity, sentence(finding), command);
+    let with = |command: &str| cluster_problem(severity, sentence(finding), command);
     Some(match &finding.subject {
         Subject::Unavailable(_) => return None,
-        Subject::Storage(_) => Trouble {
+        Subject::Storage(_) => ClusterProblem {
             page: Some("disks"),
             ..with("millctl storage status")
         },
         Subject::Cluster => with("millctl cluster describe"),
-        Subject::Broker(id) | Subject::OtherReplicas(id) => Trouble {
+        Subject::Broker(id) | Subject::OtherReplicas(id) => ClusterProblem {
             broker: Some(id.0),
             ..with("millctl cluster health")
         },
-        Subject::Replica(id, topic) => Trouble {
+        Subject::Replica(id, topic) => ClusterProblem {
             topic: Some(topic.clone()),
             broker: Some(id.0),
             ..with(&commands::describe_topic(topic))
         },
-        Subject::SetAside(id) => Trouble {
+        Subject::SetAside(id) => ClusterProblem {
             broker: Some(id.0),
             ..with("millctl log set-aside --help")
         },
@@ -159,7 +159,7 @@ fn sentence(finding: &Finding) -> String {
     text
 }
 
-fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec<Trouble> {
+fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec<ClusterProblem> {
     use millrace_wire::Trouble::{Leaderless, UnderMinInSync, UnderReplicated};
     let mut all = Vec::new();
     for (kind, severity, problem) in [
@@ -175,7 +175,7 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
             PartitionProblem::UnderReplicated,
         ),
     ] {
-        let topics: Vec<_> = unhealthy.iter().filter(|it| it.trouble == kind).collect();
+        let topics: Vec<_> = unhealthy.iter().filter(|it| it.problem == kind).collect();
         if topics.len() > MAX_NAMED || topics.iter().any(|it| !may_describe(&it.name)) {
             let others = counted(topics.len() as u64 - 1, "other topic");
             let names = match may_describe(&topics[0].name) {
@@ -184,27 +184,28 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
             };
             let count = topics.iter().map(|it| it.count).sum();
             let partitions = topics.iter().map(|it| it.partitions).sum();
-            let text = sentences::ill(&names, problem, count, partitions);
-            all.push(Trouble {
+            let text = sentences::partition_problem(&names, problem, count, partitions);
+            all.push(ClusterProblem {
                 page: Some("topics"),
-                ..trouble(severity, text, "millctl cluster health")
+                ..cluster_problem(severity, text, "millctl cluster health")
             });
             continue;
         }
         for topic in topics {
-            let text = sentences::ill(&topic.name, problem, topic.count, topic.partitions);
-            all.push(Trouble {
+            let text =
+                sentences::partition_problem(&topic.name, problem, topic.count, topic.partitions);
+            all.push(ClusterProblem {
                 topic: Some(topic.name.to_string()),
-                ..trouble(severity, text, commands::describe_topic(&topic.name))
+                ..cluster_problem(severity, text, commands::describe_topic(&topic.name))
             });
         }
     }
     all
 }
 
-async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Trouble> {
+async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<ClusterProblem> {
     let found = transactions::held_back(request).await;
-    let coverage = match found.is_truncated || !found.unheard.is_empty() {
+    let coverage = match found.is_truncated || !found.failed_brokers.is_empty() {
         true => Coverage::Partial,
         false => Coverage::Complete,
     };
@@ -218,7 +219,10 @@ async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Troub
     }
     // An unavailable broker is reported already.
     let is_reported = |id| brokers.iter().any(|it| it.id == id && !it.answers);
-    let mut failed = found.unheard.iter().filter(|it| !is_reported(it.broker.0));
+    let mut failed = found
+        .failed_brokers
+        .iter()
+        .filter(|it| !is_reported(it.broker.0));
     if let Some(first) = failed.next() {
         let text = format!(
             "The check for hanging transactions failed on {}. Broker {}: {}.",
@@ -231,15 +235,15 @@ async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<Troub
     all
 }
 
-fn about_transactions(severity: Severity, text: String) -> Trouble {
-    Trouble {
+fn about_transactions(severity: Severity, text: String) -> ClusterProblem {
+    ClusterProblem {
         page: Some("transactions"),
-        ..trouble(severity, text, "millctl transactions hanging")
+        ..cluster_problem(severity, text, "millctl transactions hanging")
     }
 }
 
-fn trouble(severity: Severity, text: String, command: impl Into<String>) -> Trouble {
-    Trouble {
+fn cluster_problem(severity: Severity, text: String, command: impl Into<String>) -> ClusterProblem {
+    ClusterProblem {
         severity,
         text,
         topic: None,

@@ -72,13 +72,13 @@ impl From<Outcome> for AppendResult {
 /// Receives the results of batches, including rejections with their details.
 pub(crate) trait ResultSink: Settle {
     /// Records the result of the batch at `place`.
-    fn set(&self, place: LaneSlot, fate: AppendResult);
+    fn set(&self, place: LaneSlot, result: AppendResult);
 }
 
 /// The results of a request's batches, one slot per batch.
 pub(crate) struct AppendResults {
     /// `None` once the results are taken.
-    fates: RefCell<Option<PerBatch<Option<AppendResult>>>>,
+    results: RefCell<Option<PerBatch<Option<AppendResult>>>>,
     missing: Cell<usize>,
     waiter: RefCell<Option<Waker>>,
     /// The last batch that was stored.
@@ -99,7 +99,7 @@ pub(super) struct SlowestBatch {
 impl AppendResults {
     pub(crate) fn new(count: usize) -> Self {
         Self {
-            fates: RefCell::new(Some(PerBatch::repeat(None, count))),
+            results: RefCell::new(Some(PerBatch::repeat(None, count))),
             missing: Cell::new(count),
             waiter: RefCell::new(None),
             last: Cell::new(None),
@@ -131,7 +131,9 @@ impl AppendResults {
     /// Takes the results in request order; `None` where still pending. Later results are discarded.
     pub(super) fn take(&self) -> PerBatch<Option<AppendResult>> {
         self.waiter.take();
-        self.fates.take().expect("the results are taken only once")
+        self.results
+            .take()
+            .expect("the results are taken only once")
     }
 
     /// Returns the batch that was stored last, on any shard.
@@ -141,15 +143,15 @@ impl AppendResults {
 }
 
 impl ResultSink for AppendResults {
-    fn set(&self, place: LaneSlot, fate: AppendResult) {
-        if let Some((trace, due)) = fate.settled
+    fn set(&self, place: LaneSlot, result: AppendResult) {
+        if let Some((trace, due)) = result.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {
             self.last.set(Some(SlowestBatch { place, trace, due }));
         }
         let at = usize::try_from(place.0).expect("the batch index is small");
-        if let Some(fates) = &mut *self.fates.borrow_mut() {
-            let before = fates[at].replace(fate);
+        if let Some(results) = &mut *self.results.borrow_mut() {
+            let before = results[at].replace(result);
             assert!(before.is_none(), "each batch has only one result");
         }
         self.missing.set(self.missing.get() - 1);

@@ -1,7 +1,7 @@
 //! Requests every route of the HTTP server as each kind of caller.
 //!
-//! A route must refuse strangers and users without permissions, unless this file lists it as an
-//! exception. A new route is therefore tested without any change here.
+//! A route must refuse anonymous clients and users without permissions, unless this file lists it
+//! as an exception. A new route is therefore tested without any change here.
 
 use millrace_client::AccessRule;
 use millrace_engine::config::{KafkaListener, ListenerProtocol};
@@ -17,7 +17,7 @@ use crate::rig::Rig;
 
 const PROBES: [&str; 2] = ["GET /healthz", "GET /readyz"];
 
-/// The other routes that serve strangers.
+/// The other routes that serve anonymous clients.
 const PUBLIC: [&str; 7] = [
     "GET /",
     "GET /ui",
@@ -111,7 +111,7 @@ fn assert_no_leak(route: &str, text: &str) {
     );
 }
 
-fn assert_stranger(browser: &Browser) {
+fn assert_unauthenticated(browser: &Browser) {
     for route in all_routes() {
         let (status, text) = request(browser, &route, "", "");
         assert_no_leak(&route, &text);
@@ -149,8 +149,8 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
     .await;
     let id = site.admin.topic(TOPIC).await.unwrap().id.to_string();
     let anonymous = Browser::anonymous(&site);
-    assert_stranger(&anonymous);
-    assert_stranger(&anonymous.with_token(&site.keys.token("admin", -600)));
+    assert_unauthenticated(&anonymous);
+    assert_unauthenticated(&anonymous.with_token(&site.keys.token("admin", -600)));
     for method in Method::ALL {
         for may_describe in [false, true] {
             let rules = may_describe.then_some((Permission::Allow, Operation::Describe));
@@ -214,7 +214,7 @@ async fn no_route_takes_a_proxy_or_a_foreign_host_for_a_local_client() {
         ("host", "console.example.com"),
         ("host", "203.0.113.7:443"),
     ] {
-        assert_stranger(&local.with(name, value));
+        assert_unauthenticated(&local.with(name, value));
     }
 }
 
@@ -229,7 +229,7 @@ async fn no_route_bypasses_a_sasl_listener_without_an_authorizer() {
     })
     .await;
     let anonymous = Browser::anonymous(&site);
-    assert_stranger(&anonymous);
+    assert_unauthenticated(&anonymous);
     let cluster = anonymous
         .with_password("app", SECRET)
         .get("/api/v1/cluster")

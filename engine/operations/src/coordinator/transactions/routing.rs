@@ -61,7 +61,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Sends a request to its coordinator, which must be on this broker.
-    pub async fn ask_here(self, request: Request) -> Response {
+    pub async fn call_local(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
             (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
@@ -72,7 +72,7 @@ impl<'a> Transactions<'a> {
             }
         };
         let answer = match log {
-            Ok(log) => self.ask_patiently(log, request).await,
+            Ok(log) => self.call_with_retries(log, request).await,
             Err(refusal) => Err(refusal),
         };
         answer.unwrap_or_else(|refusal| Response::Failed(code_of_unasked(&refusal)))
@@ -80,10 +80,10 @@ impl<'a> Transactions<'a> {
 
     /// Retries while a freshly loaded coordinator has no producer ids yet. A client that got the
     /// error would wait half a second.
-    async fn ask_patiently(self, log: LogId, request: Request) -> Result<Response, Refusal> {
+    async fn call_with_retries(self, log: LogId, request: Request) -> Result<Response, Refusal> {
         let until = millrace_runtime::now() + PRODUCER_ID_TIMEOUT;
         loop {
-            let response = self.ask_log(log, request.clone()).await?;
+            let response = self.call_log(log, request.clone()).await?;
             let is_early = matches!(request, Request::Init(_))
                 && response == Response::Failed(ErrorCode::CoordinatorLoadInProgress);
             if !is_early || millrace_runtime::now() >= until {
@@ -97,7 +97,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// The coordinator rejects the request or is unreachable.
-    pub async fn ask(self, request: TransactionRequest) -> Result<TransactionResponse, Refusal> {
+    pub async fn call(self, request: TransactionRequest) -> Result<TransactionResponse, Refusal> {
         let id = match &request {
             TransactionRequest::Begin { id, .. }
             | TransactionRequest::End { id, .. }
@@ -120,7 +120,7 @@ impl<'a> Transactions<'a> {
         match leader {
             Some(broker) if broker == self.shard.broker() => {
                 let request = wire::request(request).expect("the request has a transactional id");
-                let response = self.ask_patiently(log, request).await;
+                let response = self.call_with_retries(log, request).await;
                 let code = |refusal| Refusal::new(code_of(&refusal), refusal.message);
                 wire::response(response.map_err(code)?).map_err(refusal_of)
             }
@@ -147,20 +147,20 @@ impl<'a> Transactions<'a> {
         Ok(all)
     }
 
-    async fn ask_log(self, log: LogId, request: Request) -> Result<Response, Refusal> {
+    async fn call_log(self, log: LogId, request: Request) -> Result<Response, Refusal> {
         self.shard.metadata().led(log)?;
-        let ask = async move |shard: Rc<Shard>| {
+        let query = async move |shard: Rc<Shard>| {
             let coordinators = shard.coordinators::<TransactionMachine>();
             let coordinator = coordinators.loaded(&shard, log).await?;
             let response = coordinator
-                .ask(|ticket| Input::Request { ticket, request })
+                .call(|ticket| Input::Request { ticket, request })
                 .await;
             if is_from_memory(&response) && !shard.still_leads(coordinator.partition()).await {
                 return Ok(TransactionMachine::moved());
             }
             Ok(response)
         };
-        self.shard.on(self.shard.owner(log), ask).await?
+        self.shard.on(self.shard.owner(log), query).await?
     }
 
     async fn pass_on(
@@ -180,13 +180,17 @@ impl<'a> Transactions<'a> {
             let message = format!("broker {broker} did not answer in time");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
-        or(self.shard.ask_about_transaction(broker, to, request), late).await
+        or(
+            self.shard.send_transaction_request(broker, to, request),
+            late,
+        )
+        .await
     }
 
     /// Returns the coordinator's log, if the transaction topic exists.
-    fn log_of(self, id: &str, asker: ClientKind) -> Result<LogId, Refusal> {
+    fn log_of(self, id: &str, client_kind: ClientKind) -> Result<LogId, Refusal> {
         let topic = TransactionMachine::TOPIC.find(self.shard);
-        let unknown = || match asker {
+        let unknown = || match client_kind {
             ClientKind::Observer => refusal_of(ErrorCode::InvalidProducerIdMapping),
             ClientKind::Producer => {
                 let message = "the transaction state topic is not yet known to this broker";
@@ -227,7 +231,7 @@ async fn list_here(
         let walked = coordinator.machine(|machine| machine.0.walked_by(&filter));
         pace.steps(walked).await;
         let request = Request::List(filter.clone());
-        let listed = coordinator.ask(|ticket| Input::Request { ticket, request });
+        let listed = coordinator.call(|ticket| Input::Request { ticket, request });
         let current = coordinator.once_stalled(shard, |machine| {
             let now = shard.coordinators::<TransactionMachine>().now();
             Response::Listed(machine.0.list(now, &filter))

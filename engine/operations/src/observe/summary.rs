@@ -16,7 +16,7 @@ use super::count_partition;
 pub struct UnhealthyTopic {
     pub name: Arc<str>,
     /// The most severe problem.
-    pub trouble: Trouble,
+    pub problem: Trouble,
     /// Number of partitions with that problem.
     pub count: u32,
     /// Total number of partitions.
@@ -26,7 +26,7 @@ pub struct UnhealthyTopic {
 /// The unhealthy topics, per-broker replica counts and reassignments of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
-    pub ill: Vec<UnhealthyTopic>,
+    pub unhealthy: Vec<UnhealthyTopic>,
     /// The number of leaders and of replicas on each broker.
     pub brokers: BTreeMap<BrokerId, (u32, u32)>,
     /// Number of partitions being reassigned. `moves` lists the first of them.
@@ -52,8 +52,8 @@ pub struct Move {
 }
 
 /// Builds the summary from all partitions, yielding periodically.
-pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
-    let (mut glance, mut pace) = (ClusterSummary::default(), shard.pace());
+pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
+    let (mut summary, mut pace) = (ClusterSummary::default(), shard.pace());
     let mut single = SingleReplicas {
         brokers: cluster.brokers().filter(|broker| !broker.cordoned).count(),
         ..SingleReplicas::default()
@@ -67,9 +67,9 @@ pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
             let remaining = partition.replicas.len() - partition.removing.len();
             single.partitions += u64::from(remaining == 1);
             if !(partition.adding.is_empty() && partition.removing.is_empty()) {
-                glance.moving += 1;
-                if glance.moves.len() < NAMED {
-                    glance.moves.push(Move {
+                summary.moving += 1;
+                if summary.moves.len() < NAMED {
+                    summary.moves.push(Move {
                         topic: Arc::clone(&topic.name),
                         partition: log.partition,
                         adding: partition.adding.clone(),
@@ -78,10 +78,10 @@ pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
                 }
             }
             for replica in &partition.replicas {
-                glance.brokers.entry(*replica).or_default().1 += 1;
+                summary.brokers.entry(*replica).or_default().1 += 1;
             }
             if let Some(leader) = partition.leader {
-                glance.brokers.entry(leader).or_default().0 += 1;
+                summary.brokers.entry(leader).or_default().0 += 1;
             }
             pace.step().await;
         }
@@ -96,15 +96,15 @@ pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
             (Trouble::UnderMinInSync, counts.under_min_in_sync),
             (Trouble::UnderReplicated, counts.under_replicated),
         ];
-        if let Some((trouble, count)) = worst.into_iter().find(|(_, count)| *count > 0) {
-            glance.ill.push(UnhealthyTopic {
+        if let Some((problem, count)) = worst.into_iter().find(|(_, count)| *count > 0) {
+            summary.unhealthy.push(UnhealthyTopic {
                 name: Arc::clone(&topic.name),
-                trouble,
+                problem,
                 count,
                 partitions: counts.total,
             });
         }
     }
-    glance.single_replicas = (single.brokers > 1 && single.partitions > 0).then_some(single);
-    glance
+    summary.single_replicas = (single.brokers > 1 && single.partitions > 0).then_some(single);
+    summary
 }

@@ -39,7 +39,7 @@ fn a_change_is_published_before_it_is_answered() {
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
     let images = world.nodes[&ME].images.clone();
-    let answer = world.ask(async move {
+    let answer = world.run_to_completion(async move {
         let answer = client.request(create("orders", 1, 3, 1)).await;
         assert_eq!(images.borrow().len(), 2, "the first image, and the topic's");
         answer
@@ -49,7 +49,8 @@ fn a_change_is_published_before_it_is_answered() {
     assert_eq!(image.changes, [Changed::TopicCreated(TopicId([1; 16]))]);
     assert!(leads_everything(&image.cluster));
     let client = world.nodes[&ME].client.clone();
-    let refusal = world.ask(async move { client.request(create("orders", 2, 3, 1)).await });
+    let refusal =
+        world.run_to_completion(async move { client.request(create("orders", 2, 3, 1)).await });
     assert_eq!(refusal.unwrap_err().code, ErrorCode::TopicAlreadyExists);
     assert_eq!(world.nodes[&ME].images.borrow().len(), 2);
 }
@@ -60,7 +61,7 @@ fn many_changes_share_a_write() {
     world.start(ME);
     let before = world.disks[&ME].io_points();
     let client = world.nodes[&ME].client.clone();
-    world.ask(async move {
+    world.run_to_completion(async move {
         let creating = (1..=100).map(|id| {
             let client = client.clone();
             async move { client.request(create(&format!("t{id}"), id, 1, 1)).await }
@@ -101,12 +102,12 @@ async fn join<T>(all: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
 }
 
 #[test]
-fn each_life_leads_in_later_epochs() {
+fn each_incarnation_leads_in_later_epochs() {
     let mut world = World::new(3, 1);
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
     world
-        .ask(async move { client.request(create("orders", 1, 5, 1)).await })
+        .run_to_completion(async move { client.request(create("orders", 1, 5, 1)).await })
         .unwrap();
     let mut last = leader_epochs(&world.nodes[&ME].image().cluster);
     let mut broker_epoch = world.nodes[&ME].image().broker_epoch;
@@ -132,9 +133,9 @@ fn a_full_disk_refuses_until_there_is_space() {
     let disk = world.disks[&ME].clone();
     disk.set_capacity(Some(disk.allocated()));
     let client = world.nodes[&ME].client.clone();
-    let asking = client.clone();
+    let caller = client.clone();
     // The log has preallocated space. Writes fail only after it is used up.
-    let refusal = world.ask(async move {
+    let refusal = world.run_to_completion(async move {
         for id in 1..=255 {
             let name = format!("{}{id}", "x".repeat(200));
             let request = ClusterRequest::CreateTopic {
@@ -145,7 +146,7 @@ fn a_full_disk_refuses_until_there_is_space() {
                 overrides: Vec::new(),
                 internal: false,
             };
-            if let Err(refusal) = asking.request(request).await {
+            if let Err(refusal) = caller.request(request).await {
                 return refusal;
             }
         }
@@ -161,7 +162,7 @@ fn a_full_disk_refuses_until_there_is_space() {
     disk.set_capacity(None);
     world.pass(1_000);
     world
-        .ask(async move { client.request(create("orders", 255, 1, 1)).await })
+        .run_to_completion(async move { client.request(create("orders", 255, 1, 1)).await })
         .unwrap();
 }
 
@@ -172,18 +173,22 @@ fn after_any_other_failure_nothing_is_changed_until_a_restart() {
     world.disks[&ME].fail(memory::Operation::Write, 0);
     for _ in 0..2 {
         let client = world.nodes[&ME].client.clone();
-        let refusal = world.ask(async move { client.request(create("orders", 1, 1, 1)).await });
+        let refusal =
+            world.run_to_completion(async move { client.request(create("orders", 1, 1, 1)).await });
         let refusal = refusal.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::KafkaStorageError);
         assert!(refusal.message.contains("restart the broker"), "{refusal}");
     }
     let client = world.nodes[&ME].client.clone();
-    let status = world.ask(async move { client.status().await }).unwrap();
+    let status = world
+        .run_to_completion(async move { client.status().await })
+        .unwrap();
     assert!(status.failure.is_some());
     world.kill(ME);
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
-    let again = world.ask(async move { client.request(create("later", 2, 1, 1)).await });
+    let again =
+        world.run_to_completion(async move { client.request(create("later", 2, 1, 1)).await });
     assert_eq!(again, Ok(CommandResult::Done));
 }
 
@@ -228,7 +233,7 @@ fn crash_at_each_moment_of_a_start(topics: u8) {
                 let client = world.nodes[&ME].client.clone();
                 let request = create(&format!("topic-{id}"), id, 2, 1);
                 world
-                    .ask(async move { client.request(request).await })
+                    .run_to_completion(async move { client.request(request).await })
                     .unwrap();
             }
             world.kill(ME);
@@ -272,7 +277,9 @@ fn commands_are_forgotten_behind_a_snapshot() {
     for id in 1..=120 {
         let client = world.nodes[&ME].client.clone();
         world
-            .ask(async move { client.request(create(&format!("t{id}"), id, 1, 1)).await })
+            .run_to_completion(
+                async move { client.request(create(&format!("t{id}"), id, 1, 1)).await },
+            )
             .unwrap();
     }
     world.kill(ME);
@@ -283,7 +290,7 @@ fn commands_are_forgotten_behind_a_snapshot() {
 }
 
 #[test]
-fn who_asks_to_stop_alone_may() {
+fn a_standalone_broker_may_stop_on_request() {
     let mut world = World::new(1, 1);
     world.start(ME);
     world.stop(ME);

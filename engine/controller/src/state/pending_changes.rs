@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, Timestamp};
-use millrace_replication::cluster::Ask;
+use millrace_replication::cluster::MetadataChange;
 use millrace_replication::quorum::{Index, ProposalId};
 
 use super::lifecycle::OwnProposal;
@@ -25,7 +25,7 @@ pub(crate) enum ChangeOrigin {
 
 #[derive(Debug)]
 pub(crate) struct Pending {
-    pub(crate) ask: Ask,
+    pub(crate) change: MetadataChange,
     pub(crate) from: ChangeOrigin,
     pub(crate) deadline: Timestamp,
     pub(crate) not_before: Timestamp,
@@ -49,9 +49,9 @@ pub(crate) struct PendingChanges {
     pub(crate) waiting: VecDeque<Pending>,
     pub(crate) proposed: BTreeMap<ProposalId, Pending>,
     pub(crate) called: BTreeMap<u64, (BrokerId, Pending)>,
-    pub(crate) told: Vec<WithheldOutcome>,
+    pub(crate) withheld: Vec<WithheldOutcome>,
     pub(crate) last_proposal: ProposalId,
-    /// Commands that go to the quorum together, at the end of `tend_asks`.
+    /// Commands that go to the quorum together, at the end of `advance_changes`.
     pub(crate) batch: Vec<(ProposalId, Bytes)>,
     pub(crate) projection: Projection,
     pub(crate) deletions: RecentDeletions,
@@ -68,15 +68,15 @@ impl PendingChanges {
         });
         let others = self.proposed.values();
         let others = others.chain(self.called.values().map(|(_, it)| it));
-        let told = self.told.iter().map(|it| it.deadline);
+        let withheld_deadlines = self.withheld.iter().map(|it| it.deadline);
         waiting
             .chain(others.map(|it| it.deadline))
-            .chain(told)
+            .chain(withheld_deadlines)
             .min()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.proposed.len() + self.called.len() + self.told.len()
+        self.waiting.len() + self.proposed.len() + self.called.len() + self.withheld.len()
     }
 }
 

@@ -34,7 +34,7 @@ fn created_by_kafka(kafka: &mut Kafka, name: &str, settings: &[(&str, &str)]) ->
         timeout_ms: 10_000,
         validate_only: false,
     };
-    match kafka.ask(7, request) {
+    match kafka.call(7, request) {
         Response::CreateTopics(response) => ErrorCode::from_i16(response.topics[0].error_code),
         other => panic!("{other:?}"),
     }
@@ -49,7 +49,7 @@ fn deleted_by_kafka(kafka: &mut Kafka, name: &str) -> ErrorCode {
         timeout_ms: 10_000,
         ..DeleteTopicsRequest::default()
     };
-    match kafka.ask(6, request) {
+    match kafka.call(6, request) {
         Response::DeleteTopics(response) => ErrorCode::from_i16(response.responses[0].error_code),
         other => panic!("{other:?}"),
     }
@@ -123,10 +123,13 @@ async fn records_are_deleted_and_found_alike_on_every_shard() {
             }],
             timeout_ms: 10_000,
         };
-        match kafka.ask(2, request) {
+        match kafka.call(2, request) {
             Response::DeleteRecords(response) => {
-                let told = &response.topics[0].partitions[0];
-                (ErrorCode::from_i16(told.error_code), told.low_watermark)
+                let partition_response = &response.topics[0].partitions[0];
+                (
+                    ErrorCode::from_i16(partition_response.error_code),
+                    partition_response.low_watermark,
+                )
             }
             other => panic!("{other:?}"),
         }

@@ -27,29 +27,30 @@ fn it_is_a_quorum_of_one() {
             partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
         }],
     };
-    let Response::DescribeQuorum(told) = kafka.ask(2, request) else {
+    let Response::DescribeQuorum(response) = kafka.call(2, request) else {
         panic!("another response");
     };
-    assert_eq!(told.error_code, 0, "{told:?}");
-    let partition = &told.topics[0].partitions[0];
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let partition = &response.topics[0].partitions[0];
     assert_eq!(
         (partition.current_voters.len(), partition.observers.len()),
         (1, 0)
     );
     assert_eq!(partition.current_voters[0].replica_id, partition.leader_id);
     let me = partition.leader_id;
-    let Response::UnregisterBroker(told) = kafka.ask(0, UnregisterBrokerRequest { broker_id: me })
+    let Response::UnregisterBroker(response) =
+        kafka.call(0, UnregisterBrokerRequest { broker_id: me })
     else {
         panic!("another response");
     };
     assert_eq!(
-        ErrorCode::from_i16(told.error_code),
+        ErrorCode::from_i16(response.error_code),
         ErrorCode::InvalidRequest
     );
 }
 
 #[test]
-fn nothing_moves_and_nobody_is_elected() {
+fn reassignments_and_elections_change_nothing() {
     let (_rig, mut kafka) = start();
     let mut reassign = |replicas: Option<Vec<i32>>| {
         let request = AlterPartitionReassignmentsRequest {
@@ -62,10 +63,10 @@ fn nothing_moves_and_nobody_is_elected() {
             }],
             ..Default::default()
         };
-        let Response::AlterPartitionReassignments(told) = kafka.ask(1, request) else {
+        let Response::AlterPartitionReassignments(response) = kafka.call(1, request) else {
             panic!("another response");
         };
-        ErrorCode::from_i16(told.responses[0].partitions[0].error_code)
+        ErrorCode::from_i16(response.responses[0].partitions[0].error_code)
     };
     assert_eq!(
         reassign(Some(vec![77])),
@@ -73,21 +74,21 @@ fn nothing_moves_and_nobody_is_elected() {
     );
     assert_eq!(reassign(None), ErrorCode::NoReassignmentInProgress);
     let all = ListPartitionReassignmentsRequest::default();
-    let Response::ListPartitionReassignments(told) = kafka.ask(0, all) else {
+    let Response::ListPartitionReassignments(response) = kafka.call(0, all) else {
         panic!("another response");
     };
-    assert_eq!((told.error_code, told.topics), (0, vec![]));
+    assert_eq!((response.error_code, response.topics), (0, vec![]));
     for (election_type, code) in [(0, 0), (1, 0), (7, ErrorCode::InvalidRequest as i16)] {
         let request = ElectLeadersRequest {
             election_type,
             topic_partitions: None,
             ..Default::default()
         };
-        let Response::ElectLeaders(told) = kafka.ask(2, request) else {
+        let Response::ElectLeaders(response) = kafka.call(2, request) else {
             panic!("another response");
         };
         assert_eq!(
-            (told.error_code, told.replica_election_results),
+            (response.error_code, response.replica_election_results),
             (code, vec![])
         );
     }
@@ -101,7 +102,7 @@ fn it_serves_every_rack() {
         rack_id: "somewhere".to_owned(),
         ..fetch_request("t", [(0, 0)])
     };
-    let data = fetched(kafka.ask(FETCH, request))
+    let data = fetched(kafka.call(FETCH, request))
         .responses
         .remove(0)
         .partitions
@@ -112,7 +113,7 @@ fn it_serves_every_rack() {
 
 /// Kafka's reassignment tool removes any throttles that it may have set.
 #[test]
-fn what_was_never_set_can_be_taken_back() {
+fn an_unset_setting_can_be_deleted() {
     let (_rig, mut kafka) = start();
     let id = kafka.topic("t").partitions[0].leader_id.to_string();
     let mut alter = |kind, name: &str, setting: &str, operation, value: Option<&str>| {
@@ -128,10 +129,10 @@ fn what_was_never_set_can_be_taken_back() {
             }],
             validate_only: false,
         };
-        let Response::IncrementalAlterConfigs(told) = kafka.ask(1, request) else {
+        let Response::IncrementalAlterConfigs(response) = kafka.call(1, request) else {
             panic!("another response");
         };
-        ErrorCode::from_i16(told.responses[0].error_code)
+        ErrorCode::from_i16(response.responses[0].error_code)
     };
     let (topic, broker) = (2, 4);
     let (set, reset) = (0, 1);

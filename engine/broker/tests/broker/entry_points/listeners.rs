@@ -28,7 +28,7 @@ enum Identity {
 
 /// A kind of listener, and how its clients connect.
 #[derive(Clone, Copy, Debug)]
-struct Door {
+struct ListenerCase {
     protocol: ListenerProtocol,
     client_auth: ClientAuth,
     uses_tls: bool,
@@ -45,12 +45,12 @@ enum Outcome {
 struct KafkaClient(Box<dyn Connection>);
 
 /// Returns each protocol with each way to use it.
-fn doors() -> Vec<Door> {
+fn listener_cases() -> Vec<ListenerCase> {
     use ClientAuth::{Requested, Required};
     use Identity::{Anonymous, Certificate, Password};
     use ListenerProtocol::{Adaptive, Plaintext, SaslPlaintext, SaslSsl, Ssl};
     let none = ClientAuth::None;
-    let doors = [
+    let cases = [
         (Adaptive, none, false, Password),
         (Adaptive, none, true, Password),
         (Adaptive, Required, true, Certificate),
@@ -61,16 +61,16 @@ fn doors() -> Vec<Door> {
         (SaslPlaintext, none, false, Password),
         (SaslSsl, none, true, Password),
     ];
-    let door = |(protocol, client_auth, uses_tls, identity)| Door {
+    let case = |(protocol, client_auth, uses_tls, identity)| ListenerCase {
         protocol,
         client_auth,
         uses_tls,
         identity,
     };
-    doors.into_iter().map(door).collect()
+    cases.into_iter().map(case).collect()
 }
 
-impl Door {
+impl ListenerCase {
     async fn start(self) -> Site {
         Site::start(|keys, config| {
             keys.enforce_acls(config);
@@ -113,7 +113,7 @@ impl Door {
     }
 
     /// Returns what a client without credentials gets while it has no ACLs.
-    fn stranger_gets(self, uses_tls: bool) -> Outcome {
+    fn anonymous_outcome(self, uses_tls: bool) -> Outcome {
         let is_anonymous = match self.protocol {
             ListenerProtocol::Plaintext => !uses_tls,
             ListenerProtocol::Ssl => uses_tls && self.client_auth != ClientAuth::Required,
@@ -135,7 +135,7 @@ impl KafkaClient {
         Self(connect(site.rig.broker().kafka().unwrap(), tls.as_ref()))
     }
 
-    fn ask(&mut self, version: i16, request: impl Into<Request>) -> io::Result<Response> {
+    fn call(&mut self, version: i16, request: impl Into<Request>) -> io::Result<Response> {
         let request = request.into();
         let api = request.api();
         let header = RequestHeader {
@@ -158,14 +158,14 @@ impl KafkaClient {
 
     fn log_in(&mut self, password: &str) -> io::Result<bool> {
         let mechanism = "PLAIN".to_owned();
-        self.ask(1, SaslHandshakeRequest { mechanism })?;
+        self.call(1, SaslHandshakeRequest { mechanism })?;
         let auth_bytes = format!("\0alice\0{password}").into_bytes().into();
-        let response = self.ask(2, SaslAuthenticateRequest { auth_bytes })?;
+        let response = self.call(2, SaslAuthenticateRequest { auth_bytes })?;
         Ok(matches!(response, Response::SaslAuthenticate(it) if it.error_code == 0))
     }
 
     fn read(&mut self) -> Outcome {
-        let response = self.ask(FETCH, fetch_request(TOPIC, [(0, 0)]));
+        let response = self.call(FETCH, fetch_request(TOPIC, [(0, 0)]));
         Outcome::of(response.map(|response| {
             let partition = fetched(response).responses.remove(0).partitions.remove(0);
             let has_value = records(&partition).iter().any(|(_, value)| value == VALUE);
@@ -176,7 +176,7 @@ impl KafkaClient {
 
     fn write(&mut self) -> Outcome {
         let request = produce_request(-1, TOPIC, [(0, Some(batch(&["x"])))]);
-        Outcome::of(self.ask(PRODUCE, request).map(|it| only(it).error_code))
+        Outcome::of(self.call(PRODUCE, request).map(|it| only(it).error_code))
     }
 }
 
@@ -194,37 +194,37 @@ impl Outcome {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kafka_listener_serves_only_callers_with_permissions() {
-    for door in doors() {
-        let site = door.start().await;
+    for case in listener_cases() {
+        let site = case.start().await;
         for uses_tls in [false, true] {
-            let stranger = || KafkaClient::connect(&site, uses_tls, None);
-            for outcome in [stranger().read(), stranger().write()] {
+            let anonymous = || KafkaClient::connect(&site, uses_tls, None);
+            for outcome in [anonymous().read(), anonymous().write()] {
                 assert_eq!(
                     outcome,
-                    door.stranger_gets(uses_tls),
-                    "{door:?}, TLS: {uses_tls}"
+                    case.anonymous_outcome(uses_tls),
+                    "{case:?}, TLS: {uses_tls}"
                 );
             }
         }
-        if door.identity == Identity::Password {
-            let mut guesser = KafkaClient::connect(&site, door.uses_tls, None);
-            assert!(!guesser.log_in("wrong").unwrap(), "{door:?}");
-            assert_eq!(guesser.read(), Outcome::Disconnected, "{door:?}");
+        if case.identity == Identity::Password {
+            let mut guesser = KafkaClient::connect(&site, case.uses_tls, None);
+            assert!(!guesser.log_in("wrong").unwrap(), "{case:?}");
+            assert_eq!(guesser.read(), Outcome::Disconnected, "{case:?}");
         }
-        let mut client = door.enter(&site);
+        let mut client = case.enter(&site);
         for (rules, expected) in [
             (&[][..], Outcome::Denied),
             (&[MAY_READ], Outcome::Served),
             (&[MAY_READ, MUST_NOT_READ], Outcome::Denied),
             (&[MAY_READ], Outcome::Served),
         ] {
-            site.set_acls(door.principal(), rules).await;
-            assert_eq!(client.read(), expected, "{door:?}, {rules:?}");
-            assert_eq!(client.write(), Outcome::Denied, "{door:?}, {rules:?}");
+            site.set_acls(case.principal(), rules).await;
+            assert_eq!(client.read(), expected, "{case:?}, {rules:?}");
+            assert_eq!(client.write(), Outcome::Denied, "{case:?}, {rules:?}");
         }
-        if door.identity == Identity::Password {
+        if case.identity == Identity::Password {
             site.admin.delete_user("alice").await.unwrap();
-            assert_eq!(client.read(), Outcome::Disconnected, "{door:?}");
+            assert_eq!(client.read(), Outcome::Disconnected, "{case:?}");
         }
     }
 }
@@ -242,13 +242,13 @@ async fn assert_refused(client: &Client, case: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_native_port_is_no_way_around_a_listener() {
-    let closed = |door: &Door| {
-        door.protocol != ListenerProtocol::Adaptive
-            && door.stranger_gets(door.uses_tls) == Outcome::Disconnected
+    let closed = |case: &ListenerCase| {
+        case.protocol != ListenerProtocol::Adaptive
+            && case.anonymous_outcome(case.uses_tls) == Outcome::Disconnected
     };
-    for door in doors().into_iter().filter(closed) {
-        let site = door.start().await;
-        assert_refused(&site.rig.client().await, &format!("{door:?}")).await;
+    for case in listener_cases().into_iter().filter(closed) {
+        let site = case.start().await;
+        assert_refused(&site.rig.client().await, &format!("{case:?}")).await;
     }
 }
 

@@ -7,8 +7,8 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 
 use super::client::{Client, Link, pause};
-use super::passing::{PRODUCE, UNANSWERED, batch, create, delete};
 use super::setting::ClientContext;
+use super::transient_topics::{PRODUCE, UNANSWERED, batch, create, delete};
 use crate::trace::{Violation, ensure};
 
 const DELETE_RECORDS: i16 = 2;
@@ -25,7 +25,7 @@ pub(super) async fn delete_at_once(setting: ClientContext) {
     }
     let mut link = leader_that_takes(&setting.client, NAME, 0).await;
     for _ in 0..20 {
-        let Some(Response::Produce(done)) = link.ask(PRODUCE, batch(NAME, 0, 1, 1)).await else {
+        let Some(Response::Produce(done)) = link.call(PRODUCE, batch(NAME, 0, 1, 1)).await else {
             return;
         };
         let done = &done.responses[0].partition_responses[0];
@@ -43,7 +43,8 @@ pub(super) async fn delete_at_once(setting: ClientContext) {
             }],
             timeout_ms: 2_000,
         };
-        let Some(Response::DeleteRecords(deleted)) = link.ask(DELETE_RECORDS, request).await else {
+        let Some(Response::DeleteRecords(deleted)) = link.call(DELETE_RECORDS, request).await
+        else {
             return;
         };
         let code = ErrorCode::from_i16(deleted.topics[0].partitions[0].error_code);
@@ -99,7 +100,7 @@ async fn pour(mut link: Link, topic: &str, partition: i32) -> Result<(), Violati
 pub(super) async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
     loop {
         if let Some((mut link, _)) = client.leader(topic, partition).await
-            && let Some(answer) = link.ask(PRODUCE, batch(topic, partition, -1, 1)).await
+            && let Some(answer) = link.call(PRODUCE, batch(topic, partition, -1, 1)).await
             && code_of(&answer) == ErrorCode::None
         {
             return link;

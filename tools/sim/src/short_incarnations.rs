@@ -1,6 +1,7 @@
-//! Histories of many lives that end after a few steps, with logs that share journals.
+//! Histories of many incarnations that end after a few steps, with logs that share journals.
 //!
-//! In a long life, a later write or flush usually repairs a missing sync before the crash comes.
+//! In a long incarnation, a later write or flush usually repairs a missing sync before the crash
+//! comes.
 
 use std::rc::Rc;
 
@@ -9,13 +10,13 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
 use super::history::{LogFixture, world};
+use super::incarnation::{Incarnation, Plan, plans};
 use super::journals::Journals;
-use super::life::{Life, Plan, plans};
 use super::trace::{Trace, Violation};
 use super::world::{AllowedFaults, Subject, trace};
 use super::{admin, producer};
 
-const LIVES: u32 = 10;
+const INCARNATIONS: u32 = 10;
 const LOGS: usize = 3;
 const MAX_STEPS: u64 = 6;
 
@@ -34,8 +35,8 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
         true => Journals::steady(&world),
         false => Journals::without_rot(&world),
     });
-    for epoch in 0..LIVES {
-        let life = Life {
+    for epoch in 0..INCARNATIONS {
+        let incarnation = Incarnation {
             world: world.clone(),
             disk,
             epoch: LeaderEpoch(epoch),
@@ -47,38 +48,46 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
             last: false,
             journals: Some(Rc::clone(&journals)),
         };
-        match life.tasks.block_on(live(life.clone(), plans(&logs))) {
+        match incarnation
+            .tasks
+            .block_on(live(incarnation.clone(), plans(&logs)))
+        {
             Ok(result) => result?,
-            Err(_) if life.disk.is_crashed() => {}
+            Err(_) if incarnation.disk.is_crashed() => {}
             Err(stalled) => return Err(Violation(format!("deadlock: {stalled}"))),
         }
-        disk = life.end(&mut rng);
+        disk = incarnation.end(&mut rng);
         disk.set_capacity(None);
         world.violation.take().map_or(Ok(()), Err)?;
     }
     Ok(())
 }
 
-async fn live(life: Life, plans: Vec<Plan>) -> Result<(), Violation> {
-    let (subjects, world) = (life.clone().open_all(plans).await?, &life.world);
+async fn live(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
+    let (subjects, world) = (
+        incarnation.clone().open_all(plans).await?,
+        &incarnation.world,
+    );
     if subjects.is_empty() {
         return Ok(());
     }
-    if life.allowed.full {
-        life.disk.set_capacity(Some(life.disk.allocated()));
+    if incarnation.allowed.full {
+        incarnation
+            .disk
+            .set_capacity(Some(incarnation.disk.allocated()));
         subjects
             .iter()
             .for_each(|it| it.ledger.borrow_mut().was_full());
     }
     for left in (0..world.below(MAX_STEPS + 1)).rev() {
         if left == 0 && world.one_in(2) {
-            life.disk.crash_after(world.below(4));
+            incarnation.disk.crash_after(world.below(4));
         }
         let subject = &subjects[world.below(subjects.len() as u64) as usize];
         match world.below(7) {
             0 => admin::delete_records(subject).await?,
             1 => write_unsynced(subject).await,
-            2 | 3 => append_to_all(&life, &subjects).await,
+            2 | 3 => append_to_all(&incarnation, &subjects).await,
             _ => producer::append_one(subject).await.map(drop)?,
         }
         subject.observe()?;
@@ -97,17 +106,17 @@ async fn write_unsynced(subject: &Subject) {
 }
 
 /// Appends to all logs concurrently, so that cores queue runs behind each other's writes.
-async fn append_to_all(life: &Life, subjects: &[Subject]) {
+async fn append_to_all(incarnation: &Incarnation, subjects: &[Subject]) {
     let start = |subject: Subject| {
-        life.act(async move {
+        incarnation.act(async move {
             subject.world.pause().await;
             producer::append_one(&subject).await.map(drop)
         })
     };
     let actors: Vec<_> = subjects.iter().cloned().map(start).collect();
     // On a full disk, a log's own write fails while the journal has the same frames.
-    for subject in subjects.iter().filter(|_| life.allowed.full) {
-        life.world.pause().await;
+    for subject in subjects.iter().filter(|_| incarnation.allowed.full) {
+        incarnation.world.pause().await;
         subject.log.write_pending().await;
     }
     for actor in actors {

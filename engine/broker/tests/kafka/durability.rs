@@ -83,7 +83,7 @@ fn commit(kafka: &mut Kafka, topic: &str, committed_offset: i64) {
         coordinator_keys: vec!["readers".to_owned()],
         ..Default::default()
     };
-    kafka.ask(4, coordinator);
+    kafka.call(4, coordinator);
     let request = OffsetCommitRequest {
         group_id: "readers".to_owned(),
         generation_id_or_member_epoch: -1,
@@ -97,7 +97,7 @@ fn commit(kafka: &mut Kafka, topic: &str, committed_offset: i64) {
         }],
         ..Default::default()
     };
-    match kafka.ask(8, request) {
+    match kafka.call(8, request) {
         Response::OffsetCommit(response) => {
             assert_eq!(response.topics[0].partitions[0].error_code, 0);
         }
@@ -115,7 +115,7 @@ fn committed(kafka: &mut Kafka) -> Vec<i64> {
         }],
         ..Default::default()
     };
-    match kafka.ask(8, request) {
+    match kafka.call(8, request) {
         Response::OffsetFetch(response) => {
             assert_eq!(response.groups[0].error_code, 0);
             let topics = response.groups[0].topics.iter();
@@ -127,7 +127,7 @@ fn committed(kafka: &mut Kafka) -> Vec<i64> {
 }
 
 #[test]
-fn groups_keep_their_offsets_whatever_is_set_for_all_topics() {
+fn groups_keep_their_offsets_under_any_topic_defaults() {
     let mut rig = Rig::start_with(|config| {
         config.num_partitions = 1.try_into().unwrap();
         config.log_retention_check = Period(Duration::from_millis(300));
@@ -169,7 +169,7 @@ fn create(kafka: &mut Kafka, name: &str, policy: &str) {
         timeout_ms: 20_000,
         ..Default::default()
     };
-    match kafka.ask(5, request) {
+    match kafka.call(5, request) {
         Response::CreateTopics(response) => assert_eq!(response.topics[0].error_code, 0),
         other => panic!("{other:?}"),
     }
@@ -186,7 +186,7 @@ fn delete(kafka: &mut Kafka, topic: &str, offset: i64) -> ErrorCode {
         }],
         timeout_ms: 20_000,
     };
-    match kafka.ask(2, request) {
+    match kafka.call(2, request) {
         Response::DeleteRecords(response) => {
             ErrorCode::from_i16(response.topics[0].partitions[0].error_code)
         }
@@ -220,7 +220,7 @@ fn segment(rig: &Rig) -> PathBuf {
 }
 
 #[test]
-fn a_consumer_is_told_once_of_a_damaged_batch_and_then_taken_over_it() {
+fn a_damaged_batch_is_reported_once_and_then_skipped() {
     let mut rig = Rig::start_with(|config| config.num_partitions = 1.try_into().unwrap());
     let mut kafka = connect(&rig);
     kafka.topic("t");
@@ -242,8 +242,8 @@ fn a_consumer_is_told_once_of_a_damaged_batch_and_then_taken_over_it() {
     let mut kafka = connect(&rig);
     let first = kafka.fetch("t", 0, 0);
     assert_eq!(records(&first), from(0, &["a", "b"]));
-    let told = kafka.fetch("t", 0, 2);
-    assert_eq!(told.error_code, ErrorCode::CorruptMessage as i16);
+    let response = kafka.fetch("t", 0, 2);
+    assert_eq!(response.error_code, ErrorCode::CorruptMessage as i16);
     // The same holds after a restart.
     let mut kafka = connect(&rig);
     let rest = kafka.fetch("t", 0, 2);

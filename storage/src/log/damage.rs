@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
         let draining = DrainRequest::new(self);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
-        let _ = self.vouch().await;
+        let _ = self.confirm_last_write().await;
         let _alone = (
             self.without_compaction().await,
             self.shared.device.enter().await,
@@ -86,7 +86,7 @@ impl<D: Disk> Log<D> {
             );
             all
         };
-        self.begin_mending(|end| end).await?;
+        self.begin_repair(|end| end).await?;
         drop(draining);
         let unprepared = self.shared.ahead.enter().await;
         if let Some(source) = source {
@@ -102,20 +102,20 @@ impl<D: Disk> Log<D> {
                 return Err(error.into());
             }
         }
-        let mending = RepairPlan {
+        let repair_plan = RepairPlan {
             suspects,
             ..RepairPlan::default()
         };
-        let mut mended = self.recover_anew(Some(mending)).await;
+        let mut result = self.rerun_recovery(Some(repair_plan)).await;
         drop(unprepared);
-        if mended.is_ok() && !self.is_latched() && self.life() != 0 {
+        if result.is_ok() && !self.is_latched() && self.generation() != 0 {
             // Invalidate the log's runs in any journal, because they do not continue the repaired
             // log.
             let end = self.accepted_end();
             self.shared.state.borrow_mut().truncating = Some(end);
-            mended = self.begin_next_life().await;
+            result = self.begin_next_generation().await;
         }
-        self.end_mending(mended)?;
+        self.end_repair(result)?;
         let mut lost = self.lost();
         lost.retain(|lost| !known.contains(lost));
         Ok(lost)
@@ -146,14 +146,14 @@ impl<D: Disk> Log<D> {
             deleted.epochs = self.leader_epochs();
             deleted.epochs.truncate_end(to);
         }
-        self.begin_mending(|end| to.min(end)).await?;
+        self.begin_repair(|end| to.min(end)).await?;
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = {
             let state = self.shared.state.borrow();
             match to > state.local_start() {
                 true => StartFile {
                     truncate_to: Some(to),
-                    life: self.next_life(),
+                    generation: self.next_generation(),
                     ..state.start_file()
                 },
                 // No data remains.
@@ -165,27 +165,27 @@ impl<D: Disk> Log<D> {
                         evicted_to: to,
                         ..tier
                     }),
-                    life: self.next_life(),
+                    generation: self.next_generation(),
                 },
             }
         };
         let cut = match self.intend(&start_file).await {
-            Ok(()) => self.recover_anew(None).await,
+            Ok(()) => self.rerun_recovery(None).await,
             Err(error) => Err(error),
         };
-        self.end_mending(cut)
+        self.end_repair(cut)
     }
 
     /// Marks a segment as damaged. Returns whether it was not marked before.
     pub(super) fn suspect(&self, base: Offset) -> bool {
         let mut state = self.shared.state.borrow_mut();
-        let is_news = state.segment(base).is_some() && !state.suspects.contains(&base);
-        if is_news {
+        let is_new = state.segment(base).is_some() && !state.suspects.contains(&base);
+        if is_new {
             state.suspects.push(base);
             drop(state);
             self.shared.watch.notify();
         }
-        is_news
+        is_new
     }
 
     /// Returns the base offsets of the segments with known damage.
@@ -200,7 +200,7 @@ impl<D: Disk> Log<D> {
 
     /// Writes the pending frames, then rejects appends, and reads at or above the offset that
     /// `until` computes from the log end.
-    pub(super) async fn begin_mending(
+    pub(super) async fn begin_repair(
         &self,
         until: impl FnOnce(Offset) -> Offset,
     ) -> Result<(), ChangeError> {
@@ -223,7 +223,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn end_mending(&self, done: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
+    fn end_repair(&self, done: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
         self.end_truncating();
         done.inspect_err(|error| {
             if !error.is_full() {

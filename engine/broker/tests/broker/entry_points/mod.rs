@@ -1,5 +1,5 @@
-//! Tests every way into the broker with strangers, users without permissions, and users who lose
-//! their permissions while they read.
+//! Tests every way into the broker with anonymous clients, users without permissions, and users who
+//! lose their permissions while they read.
 //!
 //! | file | purpose |
 //! | --- | --- |

@@ -63,7 +63,7 @@ pub(super) async fn create(
     let Some(mut link) = client.any().await else {
         return false;
     };
-    match link.ask_for(CREATE_TOPICS, request, CHANGE).await {
+    match link.call_within(CREATE_TOPICS, request, CHANGE).await {
         Some(Response::CreateTopics(response)) => response.topics.first().is_some_and(|topic| {
             let code = ErrorCode::from_i16(topic.error_code);
             matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists)
@@ -149,7 +149,7 @@ pub(super) async fn delete(client: &Client, name: &str) -> bool {
     let Some(mut link) = client.any().await else {
         return false;
     };
-    match link.ask_for(DELETE_TOPICS, request, CHANGE).await {
+    match link.call_within(DELETE_TOPICS, request, CHANGE).await {
         Some(Response::DeleteTopics(response)) => response.responses.first().is_some_and(|topic| {
             let code = ErrorCode::from_i16(topic.error_code);
             matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition)
