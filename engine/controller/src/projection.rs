@@ -1,4 +1,4 @@
-//! The cluster as it will be once the proposed changes of topics, users and ACLs are committed.
+//! The cluster as it will be once the proposed changes of topics, brokers, users and ACLs are committed.
 //!
 //! Many requests share one write of the metadata log, so the leader plans a request before the earlier ones are applied. On the
 //! committed state alone, all new topics of a batch would go to the same broker, and colliding names would pass.
@@ -26,13 +26,15 @@ struct Cached {
 }
 
 impl Projection {
-    /// Records a proposed command, if it creates, grows or deletes a topic, or if it may delete a user
-    /// or an ACL.
+    /// Records a proposed command, if it creates, grows or deletes a topic, takes a broker out of
+    /// service, or may delete a user or an ACL.
     pub(super) fn proposed(&mut self, id: ProposalId, command: Command) {
         let affects_planning = match &command {
             Command::CreateTopic(_)
             | Command::CreatePartitions { .. }
-            | Command::DeleteTopic { .. } => true,
+            | Command::DeleteTopic { .. }
+            | Command::Fence { .. }
+            | Command::BeginShutdown { .. } => true,
             Command::AlterUser { changes, .. } => changes.iter().any(|it| it.credential.is_none()),
             Command::AlterAcls { remove, .. } => !remove.is_empty(),
             _ => false,
