@@ -106,8 +106,19 @@ impl<D: Disk> Log<D> {
             suspects,
             ..RepairPlan::default()
         };
+        let known_end = self.durable_end();
         let mut result = self.rerun_recovery(Some(repair_plan)).await;
         drop(unprepared);
+        if result.is_ok() && !self.is_latched() && self.accepted_end() < known_end {
+            // To recovery, an active segment that was cut short looks like a torn write.
+            let end = self.accepted_end();
+            self.shared.state.borrow_mut().truncating = Some(end);
+            result = async {
+                self.skip_to(known_end).await?;
+                self.write_all().await
+            }
+            .await;
+        }
         if result.is_ok() && !self.is_latched() && self.generation() != 0 {
             // Invalidate the log's runs in any journal, because they do not continue the repaired
             // log.

@@ -314,7 +314,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
-    async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
+    pub(super) async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
         let (seed, mut lost, place) = {
             let state = self.shared.state.borrow();
             let place = state.appender.accepted().clone();

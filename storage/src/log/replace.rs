@@ -214,7 +214,7 @@ impl<D: Disk> Log<D> {
             }
             self.shared.state.borrow_mut().merged.pop();
         }
-        Ok(())
+        storage.disk.sync_dir(dir).await
     }
 
     fn last_merged(&self) -> Option<Offset> {

@@ -20,7 +20,7 @@ use super::{Shard, dynamic, partition_count};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
-use crate::partition::{Directory, Partition, Remedy, partition_name};
+use crate::partition::{Comparison, Directory, Partition, Remedy, partition_name};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
@@ -369,7 +369,7 @@ async fn recover(
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
             shard.check_mounted(&directory).await?;
-            if is_alone() {
+            if is_alone() && !log.settings().tiers() {
                 Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
             }
             let partition = Partition::new(id, log, directory, shard.replicas());
@@ -379,6 +379,14 @@ async fn recover(
             // A slow store must not delay the opening of other logs.
             drop(turn);
             shard.continue_from_store(&partition, head).await?;
+            if is_alone() && partition.comparison() == Comparison::Matches {
+                Box::pin(high_watermarks::check_end(
+                    &partition.directory(),
+                    &name,
+                    partition.log(),
+                ))
+                .await?;
+            }
             shard.assign(&partition);
             partition.note_problem();
             partition.note_held();

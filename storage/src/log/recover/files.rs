@@ -6,13 +6,16 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Trailer;
 use crate::layout::{
     CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, LOST_FILE, NEW_LOST_FILE, NEW_START_FILE,
-    START_FILE, START_MARKER_SUFFIX, offset_in, segment_base, segment_name, start_marker_name,
+    START_FILE, START_MARKER_SUFFIX, damaged_name, offset_in, segment_base, segment_name,
+    start_marker_name,
 };
 use crate::log::seal::SPARE_SUFFIX;
 use crate::log::set_aside::SetAside;
 use crate::planted::{Planted, is_planted};
+use crate::position::Position;
 use crate::segment::{Segment, Stage};
 use millrace_model::{Offset, Timestamp};
+use std::ops::Range;
 
 /// A segment file and its trailer, if it has a valid one.
 pub(super) struct SegmentFile {
@@ -73,25 +76,45 @@ impl<D: Disk> Recovery<'_, D> {
         &mut self,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
-        let (mut taken_in, mut merged) = (Offset::ZERO, Vec::new());
+        let (mut compacted, mut merged) = (Offset::ZERO..Offset::ZERO, Vec::new());
         let mut left = files;
         left.retain(|file| {
-            let stays = file.base >= taken_in;
+            let stays = file.base >= compacted.end;
             match &file.trailer {
-                _ if !stays => merged.push(file.base),
-                Some(trailer) if trailer.compacted_to > Offset::ZERO => taken_in = trailer.next,
+                _ if !stays => merged.push((compacted.clone(), file.base)),
+                Some(trailer) if trailer.compacted_to > Offset::ZERO => {
+                    compacted = file.base..trailer.next
+                }
                 _ => {}
             }
             stays
         });
-        if !merged.is_empty() {
+        for sources in merged.chunk_by(|a, b| a.0 == b.0) {
             // The compacted segment's name may not be durable yet.
             self.storage.disk.sync_dir(self.dir).await?;
-        }
-        for base in merged {
-            let name = segment_name(base);
-            self.storage.disk.remove_file(&self.dir.join(&name)).await?;
-            self.note(format!("{name}: left over from a compaction, removed"));
+            let Range { start, end } = sources[0].0;
+            let file = self.open(start, OpenMode::Read).await?;
+            let scanned = self
+                .storage
+                .scan_readable(&file, self.seed, start, None, |_, _| {})
+                .await?;
+            for &(_, base) in sources {
+                let name = segment_name(base);
+                let path = self.dir.join(&name);
+                if scanned.scanner.expected() >= end {
+                    self.storage.disk.remove_file(&path).await?;
+                    self.note(format!("{name}: left over from a compaction, removed"));
+                } else {
+                    let kept = damaged_name(base, Position::ZERO);
+                    self.storage
+                        .disk
+                        .rename(&path, &self.dir.join(&kept))
+                        .await?;
+                    self.note(format!(
+                        "{name}: its compacted copy is damaged, so it is kept as {kept}"
+                    ));
+                }
+            }
         }
         Ok(left)
     }

@@ -28,8 +28,8 @@ pub(in crate::shard) async fn repair_only_replica(
     })?;
     if !log.settings().tiers() {
         skip_damage(name, log, None).await;
-        return Ok(());
     }
+    // A rebuild also separates a damaged compacted segment from the leftovers that it overlaps.
     let sources = Sources::new(Rc::new(PeerReplicas(Rc::downgrade(shard))), log.id());
     while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
     if log.has_damage() {

@@ -31,7 +31,7 @@ use crate::{clock, join, tasks};
 /// How long a candidate waits for replicas without which it could accept writes.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
-/// How long it waits for an eligible one if the others are behind.
+/// How long it waits for an eligible one if the others are behind or ahead.
 const ELIGIBLE_WAIT: Duration = Duration::from_secs(30);
 
 /// The bounds of the pause between rounds, which doubles while nothing changes.
@@ -256,8 +256,36 @@ fn decide(
         }
     }
     rivals.sort_by_key(|it| !it.is_witness());
-    if let Some(plan) = rivals.iter().find_map(|it| it.plan(own, election.epoch)) {
+    let plan = rivals.iter().find_map(|it| it.plan(own, election.epoch));
+    if let Some(plan) = &plan {
         this.unverified.borrow_mut().insert(log, Some(plan.broker));
+    }
+    let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
+    let lacks_witness = !awaited.is_empty() && !rivals.iter().any(Rival::is_witness);
+    let awaits_eligible = awaited.iter().any(|it| state.eligible.contains(it));
+    // A handover to a stale replica would end the eligibility of the awaited one.
+    if lacks_witness && (plan.is_none() || awaits_eligible) {
+        let better = this.unverified.borrow().get(&log).copied().flatten();
+        let expects_more = is_opening
+            || plan.is_none() && !losses.is_empty()
+            || better.is_some_and(|it| awaited.contains(&it));
+        // Only a replica that has responded with an equal log suggests that this one is complete.
+        let is_unconfirmed =
+            awaits_eligible && (better.is_some() || !rivals.iter().any(|it| it.contains_all(own)));
+        let wait = match (expects_more, is_unconfirmed) {
+            (true, _) => RESTART_TIMEOUT,
+            (false, true) => ELIGIBLE_WAIT,
+            (false, false) => SHORT_WAIT,
+        };
+        election.started_at.update(|it| it.or(Some(now())));
+        if election.started_at.get().map(elapsed)
+            < Some(max_wait(shard, log, &state, &awaited, wait))
+        {
+            election.awaited.replace(awaited);
+            return;
+        }
+    }
+    if let Some(plan) = plan {
         election.awaited.take();
         if this.catching_up.borrow().len() < MAX_CATCHING_UP {
             this.catching_up.borrow_mut().insert(log);
@@ -272,26 +300,7 @@ fn decide(
         }
         return;
     }
-    let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
-    if !awaited.is_empty() && !rivals.iter().any(Rival::is_witness) {
-        let better = this.unverified.borrow().get(&log).copied().flatten();
-        let expects_more =
-            is_opening || !losses.is_empty() || better.is_some_and(|it| awaited.contains(&it));
-        // No replica that has responded reaches as far, so none shows that this log is complete.
-        let is_unconfirmed = !rivals.iter().any(|it| it.contains_all(own))
-            && awaited.iter().any(|it| state.eligible.contains(it));
-        let wait = match (expects_more, is_unconfirmed) {
-            (true, _) => RESTART_TIMEOUT,
-            (false, true) => ELIGIBLE_WAIT,
-            (false, false) => SHORT_WAIT,
-        };
-        election.started_at.update(|it| it.or(Some(now())));
-        if election.started_at.get().map(elapsed)
-            < Some(max_wait(shard, log, &state, &awaited, wait))
-        {
-            election.awaited.replace(awaited);
-            return;
-        }
+    if lacks_witness {
         let partition = shard.replicas().name_of(log);
         millrace_log::warn!(%partition, ?awaited, "leading without a comparison with the logs of unavailable replicas");
     }

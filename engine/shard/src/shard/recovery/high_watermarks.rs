@@ -21,7 +21,7 @@ pub(in crate::shard) async fn load(shard: &Shard, directory: &Directory) {
 }
 
 /// Reports the records that an only replica lacks at its end, and continues after them. A tiered
-/// log is compared with its bucket instead.
+/// log must have been compared with its bucket.
 pub(in crate::shard) async fn check_end(
     directory: &Directory,
     name: &str,
@@ -31,7 +31,7 @@ pub(in crate::shard) async fn check_end(
         log.accepted_end(),
         directory.stored_high_watermark(log.id()),
     );
-    if from >= end || log.is_latched() || log.settings().tiers() {
+    if from >= end || log.is_latched() {
         return Ok(());
     }
     millrace_log::error!(

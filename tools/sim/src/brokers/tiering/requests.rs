@@ -138,13 +138,17 @@ impl Script {
     /// Sends one `read_committed` fetch to a broker.
     #[must_use]
     pub fn fetch(&self, broker: u32, from: u64) -> PartitionData {
+        self.fetch_at_most(broker, from, 1 << 20)
+    }
+
+    fn fetch_at_most(&self, broker: u32, from: u64, max_bytes: i32) -> PartitionData {
         let params = FetchParams {
             topic: TOPIC,
             partition: 0,
             from,
             view: IsolationLevel::Committed,
             leader_epoch: -1,
-            max_bytes: 1 << 20,
+            max_bytes,
             wait: Duration::from_millis(100),
         };
         partition_of(self.call(broker, FETCH, params.request()))
@@ -155,13 +159,13 @@ impl Script {
     #[must_use]
     #[track_caller]
     pub fn read(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
-        self.read_from(broker, offsets, |next, _| next)
+        self.read_from(broker, offsets, 1 << 20, |next, _| next)
     }
 
     /// Like [`Self::read`], but passes over offsets whose records are lost.
     #[must_use]
     pub fn read_remaining(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
-        self.read_from(broker, offsets, |next, data| {
+        self.read_from(broker, offsets, 1, |next, data| {
             let batches = data.records.clone().into_bytes();
             batches
                 .first_chunk()
@@ -175,11 +179,12 @@ impl Script {
         &self,
         broker: u32,
         offsets: Range<u64>,
+        max_bytes: i32,
         start: fn(u64, &PartitionData) -> u64,
     ) -> Vec<u64> {
         let (mut next, mut values) = (offsets.start, Vec::new());
         self.until("all records are read", || {
-            let data = self.fetch(broker, next);
+            let data = self.fetch_at_most(broker, next, max_bytes);
             let code = ErrorCode::from_i16(data.error_code);
             assert_ne!(
                 code,

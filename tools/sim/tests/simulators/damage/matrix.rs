@@ -127,8 +127,13 @@ fn run(number: usize, cell: Cell) {
             let outcome = standalone::check(&cluster, log, damage, &flushed);
             // Without current high watermarks, the end of a log can disappear without a trace.
             let has_high_watermarks = stop != Stop::AllKilled && target != Target::WholeDisk;
-            let is_detectable = has_high_watermarks
-                || matches!(target, Target::Segment(_)) && topic != Topic::Tiered;
+            let sealed_segments = match topic {
+                Topic::Tiered => 0,
+                Topic::Compacted => 1,
+                _ => 2,
+            };
+            let is_detectable =
+                has_high_watermarks || matches!(target, Target::Segment(n) if n < sealed_segments);
             assert!(
                 outcome != Outcome::SilentLoss || !is_detectable,
                 "the loss is not reported"
