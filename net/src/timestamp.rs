@@ -130,9 +130,7 @@ mod tests {
     #[test]
     fn a_message_without_a_timestamp_has_no_arrival() {
         // SAFETY: an all-zero `msghdr` is valid, and has no control data.
-        assert_eq!(
-            unsafe { Clocks::reference().arrival(&std::mem::zeroed()) },
-            None
-        );
+        let arrival = unsafe { Clocks::reference().arrival(&std::mem::zeroed()) };
+        assert_eq!(arrival, None);
     }
 }

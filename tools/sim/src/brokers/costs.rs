@@ -64,7 +64,10 @@ impl Scenario {
     /// If a request fails.
     #[must_use]
     pub fn measure(self) -> (Counts, u64) {
-        let (world, brokers) = (World::new(SEED), u32::from(self.brokers));
+        // Other seeds show how much a count depends on the schedule.
+        let seed = std::env::var("MILLRACE_COSTS_SEED")
+            .map_or(SEED, |it| it.parse().expect("the seed is a number"));
+        let (world, brokers) = (World::new(seed), u32::from(self.brokers));
         let machine = |id| Machine::new(id, self.shards, brokers, SETTINGS.to_owned(), SEED);
         let machines: Vec<_> = (1..=brokers).map(machine).collect();
         machines.iter().for_each(|it| it.start(&world));

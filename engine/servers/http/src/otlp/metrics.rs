@@ -29,12 +29,12 @@ pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
                 help: help.to_owned(),
                 ..Family::default()
             };
-            metrics.extend(std::mem::replace(&mut family, next).to_json(started, now));
+            metrics.extend(std::mem::replace(&mut family, next).into_json(started, now));
         } else if let Some(sample) = Sample::read(line) {
             family.take(sample);
         }
     }
-    metrics.extend(family.to_json(started, now));
+    metrics.extend(family.into_json(started, now));
     metrics
 }
 
@@ -163,7 +163,7 @@ impl Family {
         }
     }
 
-    fn to_json(self, started: &str, now: &str) -> Option<Value> {
+    fn into_json(self, started: &str, now: &str) -> Option<Value> {
         if self.samples.is_empty() && self.histograms.is_empty() {
             return None;
         }
