@@ -18,7 +18,13 @@ const FOLDERS: [&str; 8] = [
 ];
 
 /// The pages outside `docs`.
-const PAGES: [&str; 6] = [
+const PAGES: [&str; 12] = [
+    "engine/shard/README.md",
+    "engine/operations/README.md",
+    "engine/controller/README.md",
+    "engine/servers/kafka/README.md",
+    "engine/base/runtime/README.md",
+    "tools/sim/README.md",
     "README.md",
     "CONTRIBUTING.md",
     "storage/FORMAT.md",

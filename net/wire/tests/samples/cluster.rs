@@ -44,6 +44,13 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("cluster.add_voter", ClusterAsk::AddVoter { broker }),
         ("cluster.remove_voter", ClusterAsk::RemoveVoter { broker }),
         ("cluster.compare", ClusterAsk::Compare),
+        (
+            "cluster.pin",
+            ClusterAsk::Pin {
+                topic: log().topic,
+                pinned: true,
+            },
+        ),
     ];
     requests
         .map(|(name, request)| (name, Request::Cluster(request)))
