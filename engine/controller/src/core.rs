@@ -28,6 +28,7 @@ use super::state::lifecycle::Lifecycle;
 use super::state::pending_changes::PendingChanges;
 use super::state::port_probes::PortProbes;
 use super::state::replies::Inquiries;
+use super::stored::RecordedReplicas;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// A request to another controller. The response is matched by `id`.
@@ -73,6 +74,7 @@ pub(super) struct Core {
     pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
+    pub(super) recorded_replicas: RecordedReplicas,
     network: NetworkEffects,
     /// Writes to make durable, in order.
     writes: Vec<Write>,
@@ -94,6 +96,7 @@ impl Core {
         quorum: Quorum,
         cluster: Cluster,
         foundings: Foundings,
+        recorded_replicas: RecordedReplicas,
         now: Timestamp,
     ) -> Self {
         let applied = quorum.status().applied;
@@ -115,6 +118,7 @@ impl Core {
             port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
             foundings,
+            recorded_replicas,
             network: NetworkEffects::default(),
             writes: Vec::new(),
             changes: Vec::new(),
@@ -333,6 +337,7 @@ impl Core {
             cluster: self.cluster.clone(),
             changes: std::mem::take(&mut self.changes),
             broker_epoch: self.broker_epoch(),
+            recorded_replicas: self.recorded_replicas.clone(),
         })
     }
 
@@ -380,6 +385,7 @@ impl Core {
         match effect {
             Effect::Persist(write) => {
                 self.log_founding(&write);
+                self.recorded_replicas.forget_replaced(&write);
                 self.writes.push(write);
             }
             Effect::Send(message) => self.network.messages.push(message),

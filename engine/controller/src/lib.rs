@@ -94,6 +94,8 @@ pub struct Published {
     pub changes: Vec<Changed>,
     /// The broker epoch, once this broker is registered. Until then it serves no partitions.
     pub broker_epoch: Option<BrokerEpoch>,
+    /// The partitions whose logs may be removed if `cluster` does not assign them to this broker.
+    pub recorded_replicas: RecordedReplicas,
 }
 
 /// This broker's identity and controller configuration.

@@ -61,7 +61,6 @@ pub struct Controller<J, T> {
     pub(super) time: T,
     pub(super) client: ControllerClient,
     pub(super) inbox: Inbox,
-    pub(super) recorded_replicas: super::RecordedReplicas,
 }
 
 impl<J: MetadataLog, T: Time> Controller<J, T> {
@@ -71,12 +70,6 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         self.client.clone()
     }
 
-    /// Returns the partitions that the stored metadata had assigned to this broker at startup.
-    #[must_use]
-    pub fn recorded_replicas(&self) -> super::RecordedReplicas {
-        self.recorded_replicas.clone()
-    }
-
     /// Returns the current state, from which the shards start.
     #[must_use]
     pub fn published(&self) -> Published {
@@ -84,6 +77,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             cluster: self.core.cluster().clone(),
             changes: Vec::new(),
             broker_epoch: self.core.broker_epoch(),
+            recorded_replicas: self.core.recorded_replicas.clone(),
         }
     }
 
@@ -101,7 +95,6 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             time,
             client,
             inbox,
-            ..
         } = self;
         drop(client);
         let out = Rc::new(out);

@@ -1,33 +1,59 @@
 //! Reads the stored metadata without a quorum, as if all its entries were committed.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::{BrokerId, LogId, PartitionId, TopicId};
 use millrace_replication::cluster::{Cluster, Command, RemoteChange};
-use millrace_replication::quorum::{Entry, Index, Payload, Recovered};
+use millrace_replication::quorum::{Entry, Index, Payload, Recovered, Write};
 
 use super::ControllerError;
 
 /// The partitions that the stored metadata had assigned to this broker at startup. If later
 /// metadata does not, they have been deleted or reassigned.
-pub type RecordedReplicas = Arc<BTreeSet<LogId>>;
+#[derive(Clone, Debug)]
+pub struct RecordedReplicas {
+    /// The index of each partition's last assignment, or zero for the snapshot.
+    assigned_at: Arc<BTreeMap<LogId, Index>>,
+    /// The last stored entry that no leader has replaced since. A majority with an older disk can
+    /// replace even committed entries, which is not a decision to delete their logs.
+    last_kept: Index,
+}
 
-pub(super) fn recorded_replicas(
-    broker: BrokerId,
-    snapshot: &Cluster,
-    entries: &[Entry],
-) -> RecordedReplicas {
-    let logs = snapshot.topics().flat_map(|topic| topic.logs());
-    let mut recorded: BTreeSet<_> = logs
-        .filter_map(|(log, it)| it.replicas.contains(&broker).then_some(log))
-        .collect();
-    for (topic, first, assignments) in entries.iter().filter_map(assignments) {
-        let numbered = (first..u32::MAX).map(PartitionId).zip(assignments);
-        let own = numbered.filter(|(_, replicas)| replicas.contains(&broker));
-        recorded.extend(own.map(|(partition, _)| LogId { topic, partition }));
+impl RecordedReplicas {
+    pub(super) fn new(broker: BrokerId, snapshot: &Cluster, entries: &[Entry]) -> Self {
+        let logs = snapshot.topics().flat_map(|topic| topic.logs());
+        let mut assigned_at: BTreeMap<_, _> = logs
+            .filter_map(|(log, it)| it.replicas.contains(&broker).then_some((log, Index::ZERO)))
+            .collect();
+        for entry in entries {
+            let Some((topic, first, assignments)) = assignments(entry) else {
+                continue;
+            };
+            let numbered = (first..u32::MAX).map(PartitionId).zip(assignments);
+            let own = numbered.filter(|(_, replicas)| replicas.contains(&broker));
+            assigned_at.extend(own.map(|(partition, _)| (LogId { topic, partition }, entry.index)));
+        }
+        Self {
+            assigned_at: Arc::new(assigned_at),
+            last_kept: entries.last().map_or(Index::ZERO, |it| it.index),
+        }
     }
-    Arc::new(recorded)
+
+    /// Returns whether the current metadata descends from an assignment of `log` to this broker.
+    #[must_use]
+    pub fn contains(&self, log: LogId) -> bool {
+        self.assigned_at
+            .get(&log)
+            .is_some_and(|it| *it <= self.last_kept)
+    }
+
+    /// Forgets the assignments in the entries that `write` replaces.
+    pub(super) fn forget_replaced(&mut self, write: &Write) {
+        if let Some(first) = write.entries.first() {
+            self.last_kept = self.last_kept.min(Index(first.index.0 - 1));
+        }
+    }
 }
 
 /// Returns the topic, the first partition and the replicas that an entry assigns.

@@ -9,7 +9,7 @@ use millrace_config::config::Config;
 use millrace_config::data_dir::{DirectorySet, METADATA_DIR};
 use millrace_controller::{
     Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published,
-    RecordedReplicas, ShardTime,
+    ShardTime,
 };
 use millrace_http_server::http;
 use millrace_http_server::otlp;
@@ -134,7 +134,6 @@ pub(crate) struct ShardSockets {
 #[derive(Clone)]
 pub(crate) struct InitialMetadata {
     pub(crate) published: Arc<Published>,
-    pub(crate) recorded_replicas: RecordedReplicas,
     pub(crate) controller: ControllerClient,
 }
 
@@ -259,7 +258,6 @@ fn compose(
         directories,
         epoch: inputs.epoch,
         published: initial_metadata.published,
-        recorded_replicas: initial_metadata.recorded_replicas,
         controller: initial_metadata.controller,
         stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
@@ -362,7 +360,6 @@ async fn found(
             .await?;
             let initial_metadata = InitialMetadata {
                 published: Arc::new(controller.published()),
-                recorded_replicas: controller.recorded_replicas(),
                 controller: controller.client(),
             };
             bootstrap::check(&inputs.config, &initial_metadata.published.cluster).await?;

@@ -1,7 +1,7 @@
 //! Tests voter changes: adding and decommissioning brokers, growing from one broker to three, and
 //! rejoining after an absence.
 
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
 use millrace_replication::cluster::{BrokerState, Command, CommandResult, VoterChange};
 use millrace_replication::quorum::QuorumReport;
 use millrace_storage::disk::memory::Operation;
@@ -345,4 +345,30 @@ fn a_broker_without_the_address_of_the_leader_queries_others() {
     world.pass(10_000);
     assert_eq!(leader(&world), leads);
     request(&world, away, create("orders", 1, 1, 3)).unwrap();
+}
+
+#[test]
+fn an_assignment_that_a_leader_replaces_does_not_permit_a_removal() {
+    let mut world = started(1);
+    let former = leader(&world);
+    request(&world, former, create("kept", 1, 1, 3)).unwrap();
+    world.cut(former);
+    let client = world.nodes[&former].client.clone();
+    world.begin(async move { client.request(create("replaced", 2, 1, 3)).await });
+    world.pass(100);
+    world.kill(former);
+    let other = other_than(&world, former);
+    world.until("the fencing", |world| {
+        !image(world, other).is_active(former)
+    });
+    world.heal();
+    world.start(former);
+    let logs = [1, 2].map(|id| LogId {
+        topic: TopicId([id; 16]),
+        partition: PartitionId(0),
+    });
+    let recorded = || logs.map(|log| world.nodes[&former].image().recorded_replicas.contains(log));
+    assert_eq!(recorded(), [true, true]);
+    until_all_serve(&world);
+    assert_eq!(recorded(), [true, false]);
 }

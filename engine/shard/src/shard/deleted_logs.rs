@@ -34,7 +34,7 @@ const ENTRIES_PER_LOOKUP: usize = 100;
 /// Deleted logs whose directories have to be removed.
 pub(super) struct DeletedLogs {
     queues: RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>,
-    recorded_replicas: RecordedReplicas,
+    pub(super) recorded_replicas: RefCell<RecordedReplicas>,
     unexplained: RefCell<BTreeSet<LogId>>,
 }
 
@@ -42,7 +42,7 @@ impl DeletedLogs {
     pub(super) fn new(recorded_replicas: RecordedReplicas) -> Self {
         Self {
             queues: RefCell::default(),
-            recorded_replicas,
+            recorded_replicas: RefCell::new(recorded_replicas),
             unexplained: RefCell::default(),
         }
     }
@@ -104,7 +104,11 @@ impl Shard {
     /// Returns whether the metadata assigns a log to this broker, or did so until a deletion or
     /// reassignment.
     pub(super) fn is_explained(&self, log: LogId) -> bool {
-        let was_held = self.deleted_logs.recorded_replicas.contains(&log.parent());
+        let was_held = self
+            .deleted_logs
+            .recorded_replicas
+            .borrow()
+            .contains(log.parent());
         self.metadata.is_held(log)
             || was_held && !self.metadata.is_held(log.parent())
             || is_planted(Planted::UnknownLogsRemoved)

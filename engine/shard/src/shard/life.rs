@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use millrace_config::config::Config;
 use millrace_config::data_dir::DirectorySet;
-use millrace_controller::{ControllerClient, Published, RecordedReplicas};
+use millrace_controller::{ControllerClient, Published};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ShardEndpoint, Spinner};
@@ -79,7 +79,6 @@ pub struct ShardParts {
     pub epoch: LeaderEpoch,
     /// The initial cluster metadata.
     pub published: Arc<Published>,
-    pub recorded_replicas: RecordedReplicas,
     pub controller: ControllerClient,
     pub services: Services,
     pub stores: Stores,
@@ -184,7 +183,7 @@ impl Shard {
             moves: super::moves::Moves::default(),
             closed_sizes: super::load::ClosedSizes::default(),
             is_reporting_cordons: false.into(),
-            deleted_logs: DeletedLogs::new(parts.recorded_replicas),
+            deleted_logs: DeletedLogs::new(parts.published.recorded_replicas.clone()),
             candidates: Candidates::default(),
             scrubber: Scrubber::default(),
             is_releasing_spares: false.into(),

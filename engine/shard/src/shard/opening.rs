@@ -142,6 +142,9 @@ impl Shard {
     /// Applies a metadata change on this shard.
     pub fn apply(self: &Rc<Self>, published: &Published) {
         let begins = self.membership.set_broker_epoch(published.broker_epoch);
+        self.deleted_logs
+            .recorded_replicas
+            .replace(published.recorded_replicas.clone());
         self.presence().learn(
             &self.metadata.cluster(),
             &published.cluster,
