@@ -40,6 +40,8 @@ pub struct Directory {
     pub(crate) is_stalled: Cell<bool>,
     /// The stored high watermarks, which the first opening of a log loads.
     pub(crate) high_watermarks: RefCell<Option<HighWatermarks>>,
+    /// Whether they differ from their file.
+    pub(crate) high_watermarks_changed: Cell<bool>,
     /// Whether they are being written.
     pub(crate) is_storing: Cell<bool>,
     /// The shard's budget for requests.
@@ -74,6 +76,7 @@ impl Directory {
             intake: Cell::new(Intake::Open),
             is_stalled: Cell::new(false),
             high_watermarks: RefCell::default(),
+            high_watermarks_changed: Cell::new(false),
             is_storing: Cell::new(false),
             requests,
         })

@@ -163,7 +163,7 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
 async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
     if directory.is_online() && !shard.metadata.is_held(log) && !shard.partitions.is_in_use(log) {
         shard.partitions.block_opening(log);
-        remove_files_in(directory, log).await;
+        remove_files_in(shard, directory, log).await;
         shard.partitions.left(log);
         shard.deleted_logs.unexplained.borrow_mut().remove(&log);
     }

@@ -279,7 +279,7 @@ impl Shard {
             }
             if !self.partitions.is_in_use(log) && !self.metadata.is_held(log) {
                 // Remove any remaining files. This also drops the log's journal entries.
-                remove_files_in(directory, log).await;
+                remove_files_in(self, directory, log).await;
             }
             return true;
         }

@@ -382,7 +382,11 @@ async fn recover(
             // A slow store must not delay the opening of other logs.
             drop(turn);
             shard.continue_from_store(&partition, head).await?;
-            if is_alone() && partition.comparison() == Comparison::Matches {
+            // Skipped offsets would hide the records that leader recovery finds in the store.
+            if is_alone()
+                && partition.comparison() == Comparison::Matches
+                && !shard.must_recover(id)
+            {
                 Box::pin(high_watermarks::check_end(
                     &partition.directory(),
                     &name,
@@ -460,7 +464,7 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 /// Removes the files of a closed log, and allows it to be opened again.
 async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
     if let Some(directory) = shard.directory_of(id).filter(|it| it.is_online()) {
-        remove_files_in(directory, id).await;
+        remove_files_in(shard, directory, id).await;
     }
     shard.partitions.left(id);
     if shard.has_several_directories() {
@@ -469,7 +473,7 @@ async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
     }
 }
 
-pub(super) async fn remove_files_in(directory: &Directory, id: LogId) {
+pub(super) async fn remove_files_in(shard: &Shard, directory: &Directory, id: LogId) {
     match directory.storage().remove_log(id).await {
         Ok(()) => millrace_log::debug!(log = %id, "removed the log of a deleted topic"),
         // Remaining files are removed at the next start.
@@ -477,4 +481,5 @@ pub(super) async fn remove_files_in(directory: &Directory, id: LogId) {
             millrace_log::warn!(log = %id, %error, "cannot remove the log of a deleted topic")
         }
     }
+    high_watermarks::forget(shard, directory, id).await;
 }

@@ -156,3 +156,44 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
     }
     assert!(run(&new, &alice, "produce t", "x\n").is_err());
 }
+
+#[test]
+fn a_restored_topic_is_not_checked_against_its_former_high_watermark() {
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let mut broker = TestBroker::start_with(&[
+        "--remote-storage-url",
+        &url,
+        "--remote-storage-upload-interval-ms",
+        "100",
+        "--remote-storage-commit-interval-ms",
+        "20",
+        "--remote-storage-disk-limit-percent",
+        "100",
+    ]);
+    let run = |broker: &TestBroker, words: &str| broker.ok(&Vec::from_iter(words.split(' ')), b"");
+    run(
+        &broker,
+        "topic create t --partitions 1 --config remote.storage.enable=true",
+    );
+    broker.ok(&["produce", "t"], b"a\nb\n");
+    let reader = TestBroker::start_with(&[
+        "--remote-storage-sources",
+        &format!("old={url}"),
+        "--remote-storage-poll-interval-ms",
+        "100",
+    ]);
+    eventually("the descriptor", || {
+        let attached = reader.run(&["storage", "attach", "t", "--source", "old"], b"");
+        attached.status.success().then_some(())
+    });
+    eventually("the upload", || {
+        (reader.run(&["consume", "t"], b"").stdout == b"a\nb\n").then_some(())
+    });
+    broker.stop();
+    broker.start_again();
+    assert_eq!(run(&broker, "consume t"), b"a\nb\n");
+    run(&broker, "topic delete t");
+    run(&broker, "storage restore-topic t");
+    assert_eq!(run(&broker, "consume t"), b"a\nb\n");
+}

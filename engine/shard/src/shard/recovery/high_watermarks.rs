@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_replication::Refusal;
 
 use crate::partition::{Directory, Partition, PartitionLog};
@@ -17,6 +17,22 @@ pub(in crate::shard) async fn load(shard: &Shard, directory: &Directory) {
             .load_high_watermarks(shard.id(), |log| shard.owns(log))
             .await;
         directory.high_watermarks.borrow_mut().get_or_insert(loaded);
+    }
+}
+
+/// Forgets a removed log. A restored topic has the same ID, and begins with empty logs.
+pub(in crate::shard) async fn forget(shard: &Shard, directory: &Directory, log: LogId) {
+    load(shard, directory).await;
+    set(directory, log, Offset::ZERO);
+}
+
+/// Changes a loaded entry in memory.
+fn set(directory: &Directory, log: LogId, offset: Offset) {
+    if directory.stored_high_watermark(log) != offset
+        && let Some(entries) = directory.high_watermarks.borrow_mut().as_mut()
+    {
+        entries.insert(log, offset);
+        directory.high_watermarks_changed.set(true);
     }
 }
 
@@ -58,9 +74,6 @@ pub(in crate::shard) fn store_all(shard: &Rc<Shard>) {
 
 /// Stores a directory's high watermarks if they have changed.
 pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
-    let Some(mut entries) = directory.high_watermarks.borrow().clone() else {
-        return;
-    };
     if shard.joined().raised().is_none()
         || directory.is_stalled()
         || directory.is_storing.replace(true)
@@ -70,24 +83,36 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
     let update = |partition: Rc<Partition>| {
         if partition.directory().index() == directory.index() && !partition.is_faulty() {
             // After a restart, a replica does not know the high watermark at first.
-            let known = entries.entry(partition.id()).or_default();
-            *known = partition
-                .last_high_watermark()
-                .max(*known)
-                .min(partition.log().durable_end());
+            let stored = directory.stored_high_watermark(partition.id());
+            let known = partition.last_high_watermark().max(stored);
+            set(
+                directory,
+                partition.id(),
+                known.min(partition.log().durable_end()),
+            );
         }
     };
     shard.pace().for_each(shard.open_partitions(), update).await;
-    entries.retain(|log, offset| *offset > Offset::ZERO && shard.metadata.is_held(*log));
-    let has_changed = directory.high_watermarks.borrow().as_ref() != Some(&entries);
-    if has_changed && shard.check_mounted(directory).await.is_ok() {
-        match directory
+    let changed = &directory.high_watermarks_changed;
+    if let Some(entries) = directory.high_watermarks.borrow_mut().as_mut() {
+        let len = entries.len();
+        entries.retain(|log, offset| *offset > Offset::ZERO && shard.metadata.is_held(*log));
+        changed.set(changed.get() || entries.len() < len);
+    }
+    if changed.get() && shard.check_mounted(directory).await.is_ok() {
+        changed.set(false);
+        let entries = directory
+            .high_watermarks
+            .borrow()
+            .clone()
+            .unwrap_or_default();
+        if let Err(error) = directory
             .storage()
             .store_high_watermarks(shard.id(), &entries)
             .await
         {
-            Ok(()) => *directory.high_watermarks.borrow_mut() = Some(entries),
-            Err(error) => millrace_log::warn!(%error, "cannot store the high watermarks"),
+            changed.set(true);
+            millrace_log::warn!(%error, "cannot store the high watermarks");
         }
     }
     directory.is_storing.set(false);
