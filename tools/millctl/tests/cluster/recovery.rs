@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use millrace_model::{FRAME_HEADER_LEN, FrameHeader};
 use millrace_storage::read_only::id_of_directory;
@@ -138,4 +139,43 @@ fn verify_reports_a_valid_batch_that_differs_between_replicas() {
     wait_until_healthy(&cluster);
     let error = cluster.run(1, "cluster verify", "").unwrap_err();
     assert!(error.contains("differ between replicas"), "{error}");
+}
+
+#[test]
+fn a_waiting_leader_remembers_its_loss_across_a_restart() {
+    let mut cluster = Cluster::start_with(&[("journal", "\"off\"")]);
+    cluster.create("orders", &[1, 2]);
+    cluster.run(1, "produce orders", "a").unwrap();
+    let (logs, older) = (
+        data_dir(&cluster, 1).join("logs"),
+        cluster.dir().join("older"),
+    );
+    let copied = Command::new("cp").arg("-a").args([&logs, &older]).status();
+    assert!(copied.unwrap().success());
+    // Even a follower learns from the third record that the second is committed.
+    for value in ["b", "c"] {
+        cluster.run(1, "produce orders", value).unwrap();
+    }
+    let wait_for_report = |cluster: &Cluster, text: &str| {
+        eventually(text, || {
+            let report = cluster.api(1, "GET cluster", &Value::Null).1;
+            report.to_string().contains(text).then_some(())
+        });
+    };
+    cluster.signal(2, "-STOP");
+    wait_for_report(&cluster, "broker 2 is fenced");
+    cluster.stop(1);
+    fs::remove_dir_all(&logs).unwrap();
+    fs::rename(&older, &logs).unwrap();
+    cluster.start_missing();
+    wait_for_report(&cluster, "waits to compare");
+    cluster.restart(1);
+    let accept = "topic alter orders --config unclean.leader.election.enable=true";
+    eventually("the new setting", || cluster.run(1, accept, "").ok());
+    eventually("the report of the loss", || {
+        cluster
+            .log(1)
+            .contains("no available replica had them")
+            .then_some(())
+    });
 }

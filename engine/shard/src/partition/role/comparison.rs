@@ -14,6 +14,11 @@ impl Partition {
         self.role.awaits_comparison.set(awaits);
     }
 
+    /// Returns whether the replica has neither compared its log nor rejoined the ISR since the start.
+    pub(crate) fn awaits_comparison(&self) -> bool {
+        self.role.awaits_comparison.get()
+    }
+
     /// Returns whether a leader has verified this log since it was opened.
     pub(crate) fn has_followed(&self) -> bool {
         self.role.has_followed.get()

@@ -81,7 +81,9 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
         return;
     }
     let update = |partition: Rc<Partition>| {
-        if partition.directory().index() == directory.index() && !partition.is_faulty() {
+        // The entry is the only evidence that such a log has lost its end.
+        let may_be_short = partition.is_faulty() || partition.awaits_comparison();
+        if partition.directory().index() == directory.index() && !may_be_short {
             // After a restart, a replica does not know the high watermark at first.
             let stored = directory.stored_high_watermark(partition.id());
             let known = partition.last_high_watermark().max(stored);
