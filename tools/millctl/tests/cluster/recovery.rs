@@ -4,8 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use millrace_kafka::FetchRequest;
 use millrace_model::{FRAME_HEADER_LEN, FrameHeader};
 use millrace_storage::read_only::id_of_directory;
+use millrace_testkit::client;
 use serde_json::Value;
 
 use super::rig::{Cluster, eventually};
@@ -178,4 +180,16 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
             .contains("no available replica had them")
             .then_some(())
     });
+
+    // Without a follower, the leader cannot tell which of its records are committed.
+    let fetched = eventually("a fetch", || {
+        let request = FetchRequest {
+            max_wait_ms: 100,
+            ..client::fetch_request("orders", [(0, 0)])
+        };
+        let mut response = client::fetched(cluster.connect(1).call(12, request));
+        let data = response.responses.remove(0).partitions.remove(0);
+        (data.error_code == 0).then_some(data)
+    });
+    assert_eq!(fetched.high_watermark, -1);
 }

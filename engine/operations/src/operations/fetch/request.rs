@@ -56,7 +56,7 @@ pub enum Portion {
     TooLarge(usize),
     /// The records are being loaded from the object store or from a stalled disk.
     Loading,
-    /// A read-only partition waits for its first head, so its offsets are unknown.
+    /// A read-only partition waits for its first head, or a restarted leader for its followers.
     OffsetsUnknown,
     /// Frames. If compaction has emptied all of them, no records can be read after them now.
     Frames {
@@ -170,6 +170,12 @@ async fn portion(
         && let Some(nearer) = nearer(shard, partition, location, offset)
     {
         return Ok(Portion::Nearer(nearer));
+    }
+    // Otherwise a consumer that reads to the end would take the partition for empty.
+    if partition.last_high_watermark() <= partition.log_start()
+        && partition.promised_end().is_none()
+    {
+        return Ok(Portion::OffsetsUnknown);
     }
     let offset = match wanted.resume_at {
         // The next request reports the loss or waits for the store.
