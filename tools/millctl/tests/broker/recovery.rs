@@ -160,3 +160,30 @@ fn empty_files_beside_the_segments_cost_no_record() {
     broker.start_again();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
 }
+
+#[test]
+fn a_zeroed_batch_is_skipped_or_restored_from_a_backup() {
+    let mut broker = TestBroker::start_with(&[]);
+    let id = fill(&broker);
+    run(&broker, "produce orders", "damaged\n");
+    run(&broker, "produce orders", "c\n");
+    broker.stop();
+    let dir = broker.data_dir().to_owned();
+    let backup = dir.with_file_name("backup");
+    let copied = Command::new("cp").arg("-a").args([&dir, &backup]).status();
+    assert!(copied.unwrap().success());
+    let segment = dir.join(format!("logs/{id}-0/00000000000000000000.log"));
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(7).position(|it| it == b"damaged").unwrap();
+    bytes[at..at + 7].fill(0);
+    fs::write(&segment, bytes).unwrap();
+    run(&broker, "log repair DIR orders-0 --skip", "");
+    broker.start_again();
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\nc\n");
+
+    broker.stop();
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&backup, &dir).unwrap();
+    broker.start_again();
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\ndamaged\nc\n");
+}
