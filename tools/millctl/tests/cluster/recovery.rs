@@ -158,19 +158,16 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
     for value in ["b", "c"] {
         cluster.run(1, "produce orders", value).unwrap();
     }
-    let wait_for_report = |cluster: &Cluster, text: &str| {
-        eventually(text, || {
-            let report = cluster.api(1, "GET cluster", &Value::Null).1;
-            report.to_string().contains(text).then_some(())
-        });
-    };
     cluster.signal(2, "-STOP");
-    wait_for_report(&cluster, "broker 2 is fenced");
+    eventually("the fencing", || cluster.is_fenced(2).then_some(()));
     cluster.stop(1);
     fs::remove_dir_all(&logs).unwrap();
     fs::rename(&older, &logs).unwrap();
     cluster.start_missing();
-    wait_for_report(&cluster, "waits to compare");
+    eventually("the election", || {
+        let report = cluster.api(1, "GET cluster", &Value::Null).1.to_string();
+        report.contains("waits to compare").then_some(())
+    });
     cluster.restart(1);
     let accept = "topic alter orders --config unclean.leader.election.enable=true";
     eventually("the new setting", || cluster.run(1, accept, "").ok());
