@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
+use millrace_kafka::FetchRequest;
 use millrace_model::{FRAME_HEADER_LEN, FrameHeader};
 use millrace_storage::read_only::id_of_directory;
+use millrace_testkit::client;
 use serde_json::Value;
 
 use super::rig::{Cluster, eventually};
@@ -138,4 +141,52 @@ fn verify_reports_a_valid_batch_that_differs_between_replicas() {
     wait_until_healthy(&cluster);
     let error = cluster.run(1, "cluster verify", "").unwrap_err();
     assert!(error.contains("differ between replicas"), "{error}");
+}
+
+#[test]
+fn a_waiting_leader_remembers_its_loss_across_a_restart() {
+    let mut cluster = Cluster::start_with(&[("journal", "\"off\"")]);
+    cluster.create("orders", &[1, 2]);
+    cluster.run(1, "produce orders", "a").unwrap();
+    let (logs, older) = (
+        data_dir(&cluster, 1).join("logs"),
+        cluster.dir().join("older"),
+    );
+    let copied = Command::new("cp").arg("-a").args([&logs, &older]).status();
+    assert!(copied.unwrap().success());
+    // Even a follower learns from the third record that the second is committed.
+    for value in ["b", "c"] {
+        cluster.run(1, "produce orders", value).unwrap();
+    }
+    cluster.signal(2, "-STOP");
+    eventually("the fencing", || cluster.is_fenced(2).then_some(()));
+    cluster.stop(1);
+    fs::remove_dir_all(&logs).unwrap();
+    fs::rename(&older, &logs).unwrap();
+    cluster.start_missing();
+    eventually("the election", || {
+        let report = cluster.api(1, "GET cluster", &Value::Null).1.to_string();
+        report.contains("waits to compare").then_some(())
+    });
+    cluster.restart(1);
+    let accept = "topic alter orders --config unclean.leader.election.enable=true";
+    eventually("the new setting", || cluster.run(1, accept, "").ok());
+    eventually("the report of the loss", || {
+        cluster
+            .log(1)
+            .contains("no available replica had them")
+            .then_some(())
+    });
+
+    // Without a follower, the leader cannot tell which of its records are committed.
+    let fetched = eventually("a fetch", || {
+        let request = FetchRequest {
+            max_wait_ms: 100,
+            ..client::fetch_request("orders", [(0, 0)])
+        };
+        let mut response = client::fetched(cluster.connect(1).call(12, request));
+        let data = response.responses.remove(0).partitions.remove(0);
+        (data.error_code == 0).then_some(data)
+    });
+    assert_eq!(fetched.high_watermark, -1);
 }
