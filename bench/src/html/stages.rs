@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use millrace_latency::chart::{Axis, COLOURS, Chart, Line, Scale};
+use millrace_latency::chart::{Axis, Chart, Line, Scale};
 use millrace_latency::page::look;
 use millrace_latency::words::{escape, micros, percentile};
 
@@ -49,8 +49,6 @@ struct Part {
     name: String,
     us: f64,
     class: String,
-    /// Distinguishes stages that share a colour.
-    opacity: f64,
 }
 
 /// Renders one stacked bar per run: the means of the produce stages, then the remainder of the
@@ -86,10 +84,9 @@ pub(super) fn means(reports: &[Report]) -> String {
             let width = part.us / longest * WIDTH;
             let _ = write!(
                 out,
-                "<rect class=\"{}\" opacity=\"{}\" x=\"{left:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{BAR}\">\
+                "<rect class=\"{}\" x=\"{left:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{BAR}\">\
                  <title>{}: {}</title></rect>",
                 part.class,
-                part.opacity,
                 escape(&part.name),
                 escape(&micros(part.us))
             );
@@ -110,9 +107,8 @@ fn legend(bars: &[(&Report, Vec<Part>)], out: &mut String) {
         shown.push(&part.name);
         let _ = write!(
             out,
-            "<span><svg viewBox=\"0 0 28 10\"><rect class=\"{}\" opacity=\"{}\" width=\"28\" height=\"10\"/></svg>{}</span>",
+            "<span><svg viewBox=\"0 0 28 10\"><rect class=\"{}\" width=\"28\" height=\"10\"/></svg>{}</span>",
             part.class,
-            part.opacity,
             escape(&part.name)
         );
     }
@@ -121,16 +117,15 @@ fn legend(bars: &[(&Report, Vec<Part>)], out: &mut String) {
 
 fn parts(report: &Report) -> Option<Vec<Part>> {
     let (broker, client) = (report.broker.as_ref()?, report.ack_latency.as_ref()?);
-    let produce = millrace_latency::Stage::PRODUCE;
     let mut parts = Vec::new();
-    for (colour, stage) in produce.iter().enumerate() {
+    for stage in millrace_latency::Stage::PRODUCE {
+        let (colour, _) = look(stage.name());
         let mut known = broker.stages.iter();
         if let Some(known) = known.find(|known| known.stage == stage.name()) {
             parts.push(Part {
                 name: known.stage.clone(),
                 us: known.latency.mean_us,
-                class: format!("f{}", colour % COLOURS),
-                opacity: if colour < COLOURS { 1.0 } else { 0.5 },
+                class: format!("f{colour}"),
             });
         }
     }
@@ -142,7 +137,33 @@ fn parts(report: &Report) -> Option<Vec<Part>> {
         name: "in the network and the client".to_owned(),
         us: (client.mean_us - inside).max(0.0),
         class: "rest".to_owned(),
-        opacity: 1.0,
     });
     Some(parts)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use millrace_latency::Stage;
+
+    use super::*;
+    use crate::options::Kind;
+    use crate::report::tests::{load, measured};
+
+    #[test]
+    fn each_stage_of_a_bar_has_its_own_colour_and_that_of_its_line() {
+        let mut report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
+        let rows = &mut report.broker.as_mut().unwrap().stages;
+        *rows = vec![rows[0].clone(); Stage::PRODUCE.len()];
+        for (row, stage) in rows.iter_mut().zip(Stage::PRODUCE) {
+            stage.name().clone_into(&mut row.stage);
+        }
+        let parts = parts(&report).unwrap();
+        let classes: BTreeSet<_> = parts.iter().map(|part| &part.class).collect();
+        assert_eq!(classes.len(), Stage::PRODUCE.len() + 1);
+        for (part, line) in parts.iter().zip(percentiles(&[report]).lines) {
+            assert_eq!(part.class, format!("f{}", line.colour));
+        }
+    }
 }

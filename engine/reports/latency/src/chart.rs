@@ -16,7 +16,7 @@ const TOP: f64 = 12.0;
 const BOTTOM: f64 = 42.0;
 
 /// Number of colours in the stylesheet. Further lines reuse them.
-pub const COLOURS: usize = 6;
+pub const COLOURS: usize = 7;
 
 /// Maximum points with a tooltip per line. More would overlap.
 const MAX_HINTS: usize = 150;
@@ -367,7 +367,7 @@ mod tests {
         };
         let line = Line {
             name: "a & b".to_owned(),
-            colour: 7,
+            colour: COLOURS + 1,
             stroke: Stroke::Solid,
             points: vec![(0.0, 1.0), (1.0, 0.0), (2.0, 10.0), (3.0, f64::NAN)],
         };

@@ -85,13 +85,15 @@ pub fn chart(stages: &[StageCounts]) -> Chart {
 /// Returns a stage's colour and stroke, which are the same in every chart.
 #[must_use]
 pub fn look(stage: &str) -> (usize, Stroke) {
-    let colour = match Stage::named(stage) {
-        Some(Stage::Socket) => Stage::COUNT,
+    // `socket` is grey, as in the console.
+    const GREY: usize = COLOURS - 1;
+    let index = match Stage::named(stage) {
+        Some(Stage::Socket) => return (GREY, Stroke::Solid),
         stage => stage.map_or(0, |stage| stage as usize - 1),
     };
-    match colour {
-        ..COLOURS => (colour, Stroke::Solid),
-        _ => (colour, Stroke::Dashed),
+    match index {
+        ..GREY => (index, Stroke::Solid),
+        _ => (index % GREY, Stroke::Dashed),
     }
 }
 
