@@ -71,7 +71,7 @@ impl fmt::Display for Kind {
 
 /// Generate load on Millrace or any Kafka-compatible broker and report the results.
 #[derive(Debug, Parser)]
-#[command(name = "millrace-bench", version, about, long_about = None)]
+#[command(name = "millrace-bench", version, about, long_about = None, args_override_self = true)]
 pub struct Options {
     /// The mode to run.
     #[command(subcommand)]
@@ -214,10 +214,10 @@ pub struct Compare {
     /// The load to run instead of reading files, such as `produce --rate 5000`.
     #[arg(last = true)]
     pub load: Vec<String>,
-    /// Options that the baseline adds to the load, separated by spaces.
+    /// Options that the baseline adds to the load or overrides, separated by spaces.
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
     pub baseline: Option<String>,
-    /// Options that the candidate adds to the load, separated by spaces.
+    /// Options that the candidate adds to the load or overrides, separated by spaces.
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
     pub candidate: Option<String>,
     /// Runs of each variant.

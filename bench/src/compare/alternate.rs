@@ -95,3 +95,17 @@ impl<'a> Variant<'a> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::AcksOption;
+    use crate::report::tests::load;
+
+    #[test]
+    fn a_variant_overrides_an_option_of_the_load() {
+        let common = ["produce", "--acks", "all", "--json"].map(str::to_owned);
+        let variant = Variant::new("candidate", &common, Some("--acks 1")).unwrap();
+        assert_eq!(load(&variant.arguments).acks, AcksOption::Leader);
+    }
+}
