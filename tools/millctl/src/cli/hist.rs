@@ -9,11 +9,12 @@ use millrace_client::Client;
 use millrace_latency::page::page;
 use millrace_latency::{Comparison, Document, VERSION};
 use millrace_model::Timestamp;
+use millrace_model::text::to_utf8;
 
 use super::exit::{Exit, Failure};
 use super::output::{Output, note};
 use super::scope::{EARLIER_RELEASE, Scope};
-use super::time::{parse_seconds, parse_timestamp};
+use super::time::{parse_duration_ms, parse_seconds, parse_timestamp};
 
 /// The windows that brokers keep.
 const WINDOWS: [&str; 4] = ["start", "1m", "5m", "10m"];
@@ -206,6 +207,17 @@ impl Hist {
     }
 }
 
+impl Slow {
+    fn check_range(&self) -> Result<(), Failure> {
+        match (self.since, self.until) {
+            (Some(since), Some(until)) if since.0 > until.0 => {
+                Err(Failure::usage("--since must be earlier than --until"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 pub(super) async fn hist(client: &Client, hist: &Hist, output: &Output) -> Result<(), Failure> {
     let format = match output.is_json() {
         true => Format::Json,
@@ -258,7 +270,7 @@ pub(super) fn compare_files(hist: &Hist, output: &Output) -> Result<(), Failure>
 }
 
 fn parse(text: &str) -> Option<Document> {
-    let document: Document = serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()?;
+    let document: Document = serde_json::from_str(text).ok()?;
     (document.version == VERSION).then_some(document)
 }
 
@@ -268,9 +280,9 @@ fn json(value: &impl serde::Serialize) -> String {
 
 fn load(file: &std::path::Path) -> Result<Document, Failure> {
     let name = file.display();
-    let text = std::fs::read_to_string(file)
+    let bytes = std::fs::read(file)
         .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    parse(&text).ok_or_else(|| {
+    parse(&String::from_utf8_lossy(&to_utf8(bytes))).ok_or_else(|| {
         Failure::usage(format!(
             "{name} was not written by `millctl hist --save` or `--json`"
         ))
@@ -290,11 +302,15 @@ fn write(file: &std::path::Path, text: &str) -> Result<(), Failure> {
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     match parse_seconds(text) {
         Ok(age) => Ok(Timestamp(super::time::now_ms() - age.as_millis() as i64)),
-        Err(_) => parse_timestamp(text),
+        Err(_) => parse_timestamp(text).or_else(|error| {
+            let age = parse_duration_ms(text).map_err(|_| error)?;
+            Ok(Timestamp(super::time::now_ms().saturating_sub(age).max(0)))
+        }),
     }
 }
 
 pub(super) async fn slow(client: &Client, slow: &Slow, output: &Output) -> Result<(), Failure> {
+    slow.check_range()?;
     let path = Path::new("/slow")
         .with(
             "format",
@@ -346,5 +362,34 @@ mod tests {
         };
         let path = "/hist?format=hgrm&stage=device&shard=1&window=5m&per=shard";
         assert_eq!(hist.path(hist.format), path);
+    }
+
+    #[test]
+    fn saved_histograms_may_have_a_byte_order_mark_or_be_utf_16() {
+        let document = Document {
+            version: VERSION,
+            ..Document::default()
+        };
+        let text = format!("\u{feff}{}\r\n", json(&document));
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [wide, text.into_bytes()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(load(file.path()).unwrap().version, VERSION);
+        }
+    }
+
+    #[test]
+    fn a_reversed_time_range_is_refused() {
+        let slow = |since: &str, until: &str| Slow {
+            shard: None,
+            topic: None,
+            since: Some(parse_time(since).unwrap()),
+            until: Some(parse_time(until).unwrap()),
+            limit: 1,
+            scope: Scope::default(),
+        };
+        assert!(slow("2d", "30s").check_range().is_ok());
+        assert!(slow("30s", "2d").check_range().is_err());
     }
 }
