@@ -287,6 +287,31 @@ fn pauses_and_cpu_quotas_are_not_blamed_on_the_disk() {
 }
 
 #[test]
+fn a_starved_broker_is_not_blamed_on_the_disk() {
+    check(&[StolenCpu], |it| {
+        it.is_disk_slow = true;
+        record(it, 1, Stage::Device, 900);
+        for shard in &mut it.shards {
+            shard.paused_us.insert("run_queue".to_owned(), 900_000);
+            shard.counters.log_write_us += 1 << 30;
+        }
+    });
+}
+
+#[test]
+fn a_cpu_quota_is_not_blamed_on_neighbours_or_the_network() {
+    let symptoms = |it: &mut BrokerSample| {
+        it.shards[0].counters.run_queue_us = 500_000;
+        (it.host.tcp_retransmitted, it.host.tcp_sent) = (20, 1000);
+    };
+    check(&[StolenCpu, PacketLoss], symptoms);
+    check(&[CpuQuota], |it| {
+        symptoms(it);
+        it.host.throttled_us = 400_000;
+    });
+}
+
+#[test]
 fn one_slow_disk_is_named_despite_cpu_contention() {
     check(&[StolenCpu, SlowDevice], |it| {
         record(it, 50, Stage::Socket, 2);

@@ -87,7 +87,7 @@ impl<'a> Consumers<'a> {
         let topic =
             example.filter(|_| produced >= MIN_EVENTS && ratio(committed, produced) < KEEPS_UP)?;
         Some(format!(
-            "group {group} committed {committed} records while {produced} were produced, and its lag grew to {lag}, including topic {topic}"
+            "in the partitions where it is far behind, group {group} committed {committed} records while {produced} were produced, and its lag grew to {lag}, including topic {topic}"
         ))
     }
 }

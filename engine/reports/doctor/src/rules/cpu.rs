@@ -25,6 +25,9 @@ const THROTTLED: f64 = 0.03;
 const PAUSED_US: u64 = 200_000;
 const PAUSED: f64 = 0.01;
 
+/// A shard that is paused for lack of a CPU for this fraction of the time cannot time its disk.
+const STARVED: f64 = 0.5;
+
 pub(super) fn quota(broker: &Interval) -> Option<String> {
     let throttled = broker.host.throttled_us;
     any_of([
@@ -58,7 +61,14 @@ fn paused(broker: &Interval, cause: &str, reason: &str) -> Option<String> {
 
 /// Returns whether the broker stood still at times, which inflates whichever stage was under way.
 pub(super) fn is_interrupted(broker: &Interval) -> bool {
-    quota(broker).is_some() || pauses(broker).is_some()
+    is_starved(broker) || pauses(broker).is_some()
+}
+
+/// Returns whether the lack of CPU time makes even a healthy disk look slow.
+pub(super) fn is_starved(broker: &Interval) -> bool {
+    let causes = ["run_queue", "steal"].into_iter();
+    let time: u64 = causes.filter_map(|it| broker.paused_us.get(it)).sum();
+    quota(broker).is_some() || broker.fraction(time) >= STARVED
 }
 
 pub(super) fn stolen(broker: &Interval) -> Option<String> {
@@ -67,11 +77,13 @@ pub(super) fn stolen(broker: &Interval) -> Option<String> {
         .iter()
         .max_by_key(|it| it.counters.run_queue_us)?;
     let waiting = broker.fraction(shard.counters.run_queue_us);
+    // The kernel counts throttled time as time in the run queue.
+    let contended = waiting - broker.fraction(broker.host.throttled_us);
     let steal = ratio(broker.host.steal_ticks, broker.host.demand_ticks);
     // An idle machine demands so little that any steal time is a large part of it.
     let is_steal_relevant = broker.rate(broker.host.steal_ticks) >= MIN_EVENTS as f64;
     any_of([
-        (waiting >= RUN_QUEUE).then(|| {
+        (contended >= RUN_QUEUE).then(|| {
             format!(
                 "shard {} waited for a CPU {} of the time",
                 shard.id,

@@ -77,11 +77,13 @@ pub(super) fn packet_loss(broker: &Interval) -> Option<String> {
             total.quic_sent,
             "QUIC packets that it sent were lost",
         ),
+        // A paused broker acknowledges late, so clients on its host retransmit without any loss.
         loss(
             host.tcp_retransmitted,
             host.tcp_sent,
             "TCP segments of its host were retransmitted",
-        ),
+        )
+        .filter(|_| !cpu::is_interrupted(broker)),
         loss(
             host.udp_dropped,
             datagrams,

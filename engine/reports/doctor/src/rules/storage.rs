@@ -91,7 +91,7 @@ pub(super) fn exhausted_iops(broker: &Interval, peers: &Peers) -> Option<String>
 
 pub(super) fn slow_device(broker: &Interval, peers: &Peers) -> Option<String> {
     let probe = "the disk probe reports a slow or hung disk";
-    let probe = (broker.is_disk_slow && cpu::quota(broker).is_none()).then(|| probe.to_owned());
+    let probe = (broker.is_disk_slow && !cpu::is_starved(broker)).then(|| probe.to_owned());
     let stall = stages::stall(broker, Stage::Device).filter(|_| !cpu::is_interrupted(broker));
     any_of([slow_writes(broker, peers).or(stall), probe])
         .filter(|_| exhausted_iops(broker, peers).is_none())
@@ -114,8 +114,8 @@ fn write_us(broker: &Interval) -> Option<f64> {
 }
 
 fn slow_writes(broker: &Interval, peers: &Peers) -> Option<String> {
-    // A quota also throttles the threads that perform the writes.
-    let latency = write_us(broker).filter(|_| cpu::quota(broker).is_none())?;
+    // A lack of CPU time also delays the threads that perform the writes.
+    let latency = write_us(broker).filter(|_| !cpu::is_starved(broker))?;
     let (total, is_outlier) = (&broker.total, peers.are_faster(broker, latency));
     let comparison = match is_outlier {
         true => format!(" (other brokers: {})", micros(peers.write_us)),
