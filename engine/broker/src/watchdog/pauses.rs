@@ -3,6 +3,7 @@
 //! A shard with traffic reports its own pauses. For an idle shard, the watchdog's lateness stands
 //! in, if its cause affects the whole process.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,8 +13,15 @@ use millrace_net::pauses::{MIN_PAUSE, Pause, PauseCause};
 use millrace_net::task_watch::TaskWatch;
 use millrace_shard::metrics::{SchedulerStats, ThreadTimes};
 
-/// The host's counters are compared with a reading that is one to two times this old.
-const BASELINE_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between readings of the host's counters under traffic. Steal time and throttling since
+/// the last reading before a pause count as part of it, so that reading must be recent.
+const BASELINE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The same without traffic.
+const IDLE_BASELINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The readings that are kept, which cover a pause of ten seconds in one shard.
+const BASELINES: usize = 20;
 
 /// A shard logs one pause in this time, and any that is twice as long as the last one logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,8 +33,8 @@ pub(super) struct PauseMonitor {
     times: ThreadTimes,
     /// The watchdog's last delay.
     delay: Option<Range<Instant>>,
-    /// The older and the newer reading.
-    baselines: [HostTimes; 2],
+    /// At least one reading, the newest first.
+    baselines: VecDeque<HostTimes>,
     interval: Duration,
 }
 
@@ -37,7 +45,6 @@ struct ShardState {
     logged: Option<Pause>,
 }
 
-#[derive(Clone)]
 struct HostTimes {
     at: Instant,
     throttled: Duration,
@@ -79,7 +86,7 @@ impl PauseMonitor {
             times: scheduler.read(),
             scheduler,
             delay: None,
-            baselines: [host.clone(), host],
+            baselines: VecDeque::from([host]),
             interval,
         }
     }
@@ -108,9 +115,14 @@ impl PauseMonitor {
                 self.shards[shard].count(shard, pause, cause);
             }
         }
-        if now - self.baselines[1].at >= BASELINE_INTERVAL {
-            self.baselines.swap(0, 1);
-            self.baselines[1] = host.unwrap_or_else(|| HostTimes::read(now));
+        let interval = match self.shards.iter().any(|it| it.had_timer) {
+            true => BASELINE_INTERVAL,
+            false => IDLE_BASELINE_INTERVAL,
+        };
+        if now - self.baselines[0].at >= interval {
+            self.baselines.truncate(BASELINES - 1);
+            self.baselines
+                .push_front(host.unwrap_or_else(|| HostTimes::read(now)));
             self.times = self.scheduler.read();
         }
     }
@@ -126,8 +138,12 @@ impl PauseMonitor {
     }
 
     fn surroundings(&self, pause: &Pause, host: &HostTimes) -> Surroundings {
-        let baseline =
-            &self.baselines[usize::from(self.baselines[1].at + MIN_PAUSE < pause.span.start)];
+        let baseline = self
+            .baselines
+            .iter()
+            .find(|it| it.at + MIN_PAUSE < pause.span.start)
+            .or(self.baselines.back())
+            .expect("there is always a reading");
         let stolen = host.stolen.iter().zip(&baseline.stolen);
         let overlaps = |it: &Range<Instant>| it.start < pause.span.end && pause.span.start < it.end;
         Surroundings {
@@ -229,5 +245,34 @@ mod tests {
             };
             assert_eq!(attribute(&pause, around), expected, "{millis:?}");
         }
+    }
+
+    #[test]
+    fn steady_steal_time_does_not_explain_a_stop() {
+        let watch = Arc::new(TaskWatch::default());
+        watch.pauses().has_timer = true;
+        let mut monitor = PauseMonitor::new(&[watch], Duration::from_millis(125));
+        let start = monitor.baselines[0].at;
+        let at = |ms: u64| start + Duration::from_millis(ms);
+        for ms in (125..=4000).step_by(125) {
+            monitor.poll(at(ms)..at(ms));
+        }
+        // A tenth of the time is stolen.
+        let reading = |at: Instant| HostTimes {
+            at,
+            throttled: Duration::ZERO,
+            stolen: vec![(at - start) / 10],
+        };
+        for baseline in &mut monitor.baselines {
+            *baseline = reading(baseline.at);
+        }
+        let pause = Pause {
+            span: at(4010)..at(4410),
+            running: Duration::ZERO,
+            waiting: Duration::ZERO,
+        };
+        monitor.delay = Some(pause.span.clone());
+        let around = monitor.surroundings(&pause, &reading(pause.span.end));
+        assert_eq!(attribute(&pause, around), PauseCause::Stopped);
     }
 }
