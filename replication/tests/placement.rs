@@ -9,7 +9,7 @@ use millrace_replication::cluster::{
     Cluster, ClusterRequest, Command, FeatureRange, LARGE_METADATA, Registration,
 };
 
-use crate::balancer::world::World;
+use crate::balancer::world::{GIB, World};
 
 const TOPIC: TopicId = TopicId([9; 16]);
 
@@ -159,4 +159,38 @@ fn a_broker_that_an_operator_keeps_from_leading_gets_no_leaders() {
     let mut world = World::new(1, &[6; 3]);
     create(&mut world.cluster, round_robin(2));
     assert_eq!(world.run(60), 0);
+}
+
+#[test]
+fn new_partitions_avoid_a_nearly_full_broker_unless_they_need_it() {
+    let (mut world, full) = (World::new(1, &[1, 2, 4]), BrokerId(2));
+    world.create(1, 3, GIB);
+    let used: u64 = world.sizes.values().sum();
+    world.capacities.insert(full, used + used / 10);
+    let nearly_full = world.plan().nearly_full();
+    assert_eq!(nearly_full, BTreeSet::from([full]));
+    for replication in 1..=3 {
+        let mut state = world.cluster.clone();
+        let creation = ClusterRequest::CreateTopic {
+            name: "t".to_owned(),
+            id: TOPIC,
+            partitions: 14,
+            replication,
+            overrides: Vec::new(),
+            internal: false,
+        };
+        let growth = ClusterRequest::CreatePartitions {
+            name: "t".to_owned(),
+            total: 28,
+            assignments: None,
+        };
+        for request in [creation, growth] {
+            let command = state.plan_avoiding(request, &nearly_full).unwrap();
+            apply(&mut state, &command);
+        }
+        for (_, partition) in state.topic(TOPIC).unwrap().logs() {
+            assert_eq!(partition.replicas.len(), replication);
+            assert_eq!(partition.replicas.contains(&full), replication == 3);
+        }
+    }
 }

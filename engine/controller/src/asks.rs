@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::balancer::Plan;
 use millrace_replication::cluster::{
     Cluster, ClusterRequest, Command, CommandResult, LARGE_METADATA, MetadataChange,
     PartitionOutcome, PeerAnswer, PeerRequest, VoterChange,
@@ -255,8 +256,10 @@ impl Core {
             return Some(Err(refusal));
         }
         let guard = self.identity().access_guard;
+        let latest = self.balancing.plan.as_deref();
+        let nearly_full = latest.map(Plan::nearly_full).unwrap_or_default();
         let plan = |cluster: &Cluster| {
-            let command = cluster.plan(request.clone())?;
+            let command = cluster.plan_avoiding(request.clone(), &nearly_full)?;
             guard.check(cluster, request).map(|()| command)
         };
         let committed = self.cluster().clone();

@@ -5,13 +5,16 @@
 //! topic's partitions per core, and then by all partitions per core. The preferred leader is the
 //! broker that leads the fewest. The other replicas go to the brokers with the fewest replicas, in
 //! racks that the partition does not use yet, if there are any. Ties rotate from a starting point
-//! that depends on the topic.
+//! that depends on the topic. A broker whose disks are nearly full gets a replica only if the racks
+//! or the replication factor require it.
 //!
 //! With unequal core counts, that can leave a shard with more than one leader above the mean. A new
 //! topic is then placed again, with each broker leading ranges of consecutive partitions.
 //!
 //! An offline broker gets replicas if too few brokers are running, so that a topic can be created
 //! during a restart. It is also made the preferred leader of its share, for when it returns.
+
+use std::collections::BTreeSet;
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
 
@@ -26,6 +29,7 @@ pub(super) struct Load {
     rack: Option<String>,
     pub(super) shards: u64,
     pub(super) is_active: bool,
+    is_nearly_full: bool,
     pub(super) leaders: u64,
     pub(super) replicas: u64,
     /// The counts for the topic being placed.
@@ -65,7 +69,22 @@ impl Cluster {
         count: u32,
         replication: usize,
     ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        self.place_avoiding(topic, count, replication, &BTreeSet::new())
+    }
+
+    pub(super) fn place_avoiding(
+        &self,
+        topic: TopicId,
+        count: u32,
+        replication: usize,
+        nearly_full: &BTreeSet<BrokerId>,
+    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
         let mut loads = self.loads();
+        if loads.iter().any(|load| !nearly_full.contains(&load.broker)) {
+            for load in &mut loads {
+                load.is_nearly_full = nearly_full.contains(&load.broker);
+            }
+        }
         let none_runs = !loads.iter().any(|load| load.is_active);
         if none_runs || replication == 0 || replication > loads.len().min(MAX_REPLICAS) {
             return refuse(
@@ -83,7 +102,10 @@ impl Cluster {
             count_present(&mut loads, log, &partition.target());
             present += 1;
         }
-        let may_use_ranges = present == 0 && loads.iter().all(|load| load.is_active);
+        let may_use_ranges = present == 0
+            && loads
+                .iter()
+                .all(|load| load.is_active && !load.is_nearly_full);
         let initial = may_use_ranges.then(|| loads.clone());
         let place = |index| {
             let partition = PartitionId(present + index);
@@ -115,6 +137,7 @@ impl Cluster {
                 rack: broker.rack.clone(),
                 shards: u64::from(broker.shards.max(1)),
                 is_active: is_well(broker.id) || !any_is_well && self.is_active(broker.id),
+                is_nearly_full: false,
                 own_leaders: ShardCounts::new(broker),
                 own_replicas: ShardCounts::new(broker),
                 leaders: self.tally.share(broker.id).leaders,
@@ -231,6 +254,7 @@ fn place_one(
             (
                 !load.is_active,
                 shared.count(),
+                load.is_nearly_full,
                 leaders,
                 load.replica_rank(log),
             )
@@ -251,8 +275,8 @@ fn place_one(
     chosen
 }
 
-/// Moves the broker that leads the least to the front. If all are active, that is the one chosen
-/// first.
+/// Moves the broker that leads the least to the front. If all are active and have space, that is
+/// the one chosen first.
 fn put_leader_first(loads: &mut [Load], log: LogId, chosen: &mut [BrokerId]) {
     let load_of = |broker: BrokerId| {
         let load = loads.iter().find(|load| load.broker == broker)?;

@@ -5,6 +5,8 @@
 //! applied, because the state has changed or by a check that all versions share. To validate a
 //! request without executing it, [`Cluster::rehearse`] therefore applies it to a copy.
 
+use std::collections::BTreeSet;
+
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicName, is_internal_topic};
 
 use super::configs::canonical_changes;
@@ -117,6 +119,18 @@ impl Cluster {
     /// A name or setting is invalid, a limit is exceeded, or a resource already exists or does not
     /// exist.
     pub fn plan(&self, request: ClusterRequest) -> Result<Command, Refusal> {
+        self.plan_avoiding(request, &BTreeSet::new())
+    }
+
+    /// Like [`Self::plan`], but places new replicas on other brokers than `nearly_full` if it can.
+    ///
+    /// # Errors
+    /// Those of [`Self::plan`].
+    pub fn plan_avoiding(
+        &self,
+        request: ClusterRequest,
+        nearly_full: &BTreeSet<BrokerId>,
+    ) -> Result<Command, Refusal> {
         self.check_policy(&request)?;
         match request {
             ClusterRequest::CreateTopic {
@@ -130,7 +144,7 @@ impl Cluster {
                 self.check_name(&name, internal)?;
                 self.check_topic_count()?;
                 self.check_room(partitions, 0)?;
-                let assignments = self.place(id, partitions, replication)?;
+                let assignments = self.place_avoiding(id, partitions, replication, nearly_full)?;
                 self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::CreateAssignedTopic {
@@ -154,7 +168,7 @@ impl Cluster {
                 name,
                 total,
                 assignments,
-            } => self.plan_partitions(&name, total, assignments),
+            } => self.plan_partitions(&name, total, assignments, nearly_full),
             ClusterRequest::AlterTopicConfigs { name, changes } => {
                 let topic = self.named(&name)?;
                 self.merged(&topic.overrides, changes.clone())?;
@@ -243,6 +257,7 @@ impl Cluster {
         name: &str,
         total: u32,
         assignments: Option<Vec<Vec<BrokerId>>>,
+        nearly_full: &BTreeSet<BrokerId>,
     ) -> Result<Command, Refusal> {
         refuse_internal(name)?;
         let topic = self.named(name)?;
@@ -277,7 +292,7 @@ impl Cluster {
                     .partitions
                     .first()
                     .map_or(1, |first| first.target().len());
-                self.place(topic.id, more, replication)?
+                self.place_avoiding(topic.id, more, replication, nearly_full)?
             }
         };
         Ok(Command::CreatePartitions {

@@ -13,7 +13,7 @@ use super::replies::PeerReply;
 pub(crate) struct Balancing {
     pub(crate) phase: Phase,
     pub(crate) balancer: Balancer,
-    /// The latest plan, for previews.
+    /// The latest plan, for previews and the placement of new partitions.
     pub(crate) plan: Option<Arc<Plan>>,
     /// Brokers that do not support load reports. Each request would cause a warning in their log.
     pub(crate) unsupported: BTreeMap<BrokerId, BrokerEpoch>,

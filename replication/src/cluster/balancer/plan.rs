@@ -5,6 +5,7 @@ use std::fmt;
 
 use millrace_model::{BrokerId, LogId, PartitionEpoch, TopicId};
 
+use super::space::RELIEF_LIMIT;
 use crate::cluster::{Cluster, Command};
 
 /// Maximum moves in a plan. Later plans continue the work.
@@ -104,6 +105,18 @@ pub enum Obstacle {
         /// The required duration.
         seconds: u64,
     },
+}
+
+impl Plan {
+    /// Returns the brokers whose disks are so full that replicas should leave them.
+    #[must_use]
+    pub fn nearly_full(&self) -> BTreeSet<BrokerId> {
+        self.brokers
+            .iter()
+            .filter(|it| it.disk_usage.is_some_and(|usage| usage > RELIEF_LIMIT))
+            .map(|it| it.broker)
+            .collect()
+    }
 }
 
 impl Move {
