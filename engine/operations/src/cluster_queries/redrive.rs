@@ -342,6 +342,14 @@ impl RedriveRun {
             topic,
             partition: PartitionId(letter.source_partition),
         };
+        let is_read_only = shard
+            .metadata()
+            .cluster()
+            .topic(topic)
+            .is_some_and(|it| it.remote_source().is_some());
+        if is_read_only {
+            return Ok(Err("it comes from a read-only topic"));
+        }
         let settings = records::admit_producer(&shard, &as_broker(&shard), log)?.settings;
         // A search for newer values would race with the topic's producers.
         if settings.cleanup_policy.compacts()
