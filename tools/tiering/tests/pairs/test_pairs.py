@@ -1,0 +1,108 @@
+"""The table of pairs: kinds of topic and reader against each other and against events, with librdkafka and MinIO.
+
+    tools/tiering/run --pairs [-v] [-k EVENT]
+
+A cell is an event (`EVENTS`), a topic with up to two kinds (`Kind`) and a reader (`Reader`); `-v` lists them.
+All cells share three brokers, and another cluster owns the read-only topics.
+Each event happens once: a backlog is written, the event occurs, earlier dead letters are sent back, and more records are written.
+A cell passes if its reader then receives exactly the expected records, in any order, with their partitions, keys and values.
+Where a topic refuses an event, the event checks the error and the cell checks that the records are unaffected.
+The events build on each other, so look at the first failure.
+"""
+
+import contextlib
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+from cluster import Violation
+from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, KafkaError, KafkaException, TopicPartition
+from events import EVENTS
+from faults import wait
+from readers import DEAD_LETTERS, Reader, consumer, original, scan, worker
+from stage import ACCEPTS_LETTERS, Stage, create, millctl
+from test_minio import DEADLINE
+from topics import SETTINGS, Kind, all_topics, producer, send
+
+
+@pytest.fixture(scope="module")
+def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    with contextlib.ExitStack() as stack:
+        yield Stage(tmp_path_factory.mktemp("pairs"), stack)
+
+
+@pytest.fixture(scope="module", params=EVENTS)
+def after_event(stage: Stage, request: pytest.FixtureRequest) -> Stage:
+    stage.reset_deliveries()
+    stage.write_backlog()
+    request.param(stage)
+    if stage.letters:
+        stage.redrive()
+    stage.write_to_all_partitions()
+    stage.read(stage.expected)
+    stage.cluster.healthy(DEADLINE)
+    return stage
+
+
+@pytest.mark.parametrize("reader", Reader)
+@pytest.mark.parametrize("topic", [topic.name for topic in all_topics()])
+def test_cell(after_event: Stage, topic: str, reader: Reader) -> None:
+    expected = Counter(each for each in after_event.expected[reader].elements() if each.topic == topic)
+    received = Counter(each for each in after_event.received[reader].elements() if each.topic == topic)
+    assert expected and received == expected
+
+
+def reject_one(stage: Stage, group: str, topic: str, letters: str) -> None:
+    """Rejects one job, and checks its dead letter."""
+    settings = (f"errors.deadletterqueue.topic.name={letters}", "errors.deadletterqueue.copy.record.enable=true")
+    stage.configure(group, "share.auto.offset.reset=earliest", *settings)
+    with contextlib.closing(worker(stage.cluster, group)) as client:
+        client.subscribe([topic])
+        messages = []
+        wait(lambda: messages.extend(client.poll(1)) or messages, DEADLINE, "no job was delivered")
+        for index, message in enumerate(messages):
+            client.acknowledge(message, AcknowledgeType.ACCEPT if index else AcknowledgeType.REJECT)
+        client.commit_sync(DEADLINE)
+        record = original(messages[0])
+    wait(lambda: record in scan(stage.cluster, [TopicPartition(letters, 0, OFFSET_BEGINNING)]), DEADLINE, "the dead letter is missing")
+
+
+@pytest.mark.parametrize("kind", [Kind.COMPACTED, Kind.READ_ONLY])
+def test_redrive_is_refused(stage: Stage, kind: Kind) -> None:
+    group, letters = f"refusal-{next(stage.rounds)}", f"dlq.{next(stage.rounds)}"
+    create(stage.cluster, {letters: ACCEPTS_LETTERS})
+    stage.write_to_all_partitions()
+    reject_one(stage, group, kind, letters)
+    with pytest.raises(Violation, match=f"unusable because .* {kind} topic"):
+        millctl(stage.cluster, "queue", "redrive", group)
+
+
+def test_dead_letter_topic_with_delays(stage: Stage) -> None:
+    create(stage.cluster, {"dlq.delayed": ACCEPTS_LETTERS | SETTINGS[Kind.DELAYED]})
+    stage.write_to_all_partitions()
+    reject_one(stage, "delays", Kind.DELAYED, "dlq.delayed")
+
+
+@pytest.mark.parametrize("kind", [Kind.COMPACTED, Kind.READ_ONLY])
+def test_dead_letter_topic_is_refused(stage: Stage, kind: Kind) -> None:
+    name = f"dlq.{next(stage.rounds)}"
+    create(stage.owner if kind is Kind.READ_ONLY else stage.cluster, {name: ACCEPTS_LETTERS | SETTINGS[kind]})
+    if kind is Kind.READ_ONLY:
+        stage.attach(name)
+        millctl(stage.cluster, "topic", "alter", name, "--config", "errors.deadletterqueue.group.enable=true")
+    with pytest.raises(Violation, match=kind):
+        stage.configure("refusal", f"errors.deadletterqueue.topic.name={name}")
+
+
+def test_read_only_topics_refuse_records_and_tiering(stage: Stage) -> None:
+    errors = send(producer(stage.cluster, {}), [topic.record("refused") for topic in stage.attached])
+    assert [error.code() for error in errors] == [KafkaError.POLICY_VIOLATION] * len(stage.attached)
+    with pytest.raises(Violation, match="read-only topics cannot be tiered"):
+        millctl(stage.cluster, "topic", "alter", Kind.READ_ONLY, "--config", "remote.storage.enable=true")
+
+
+def test_share_group_refuses_a_consumers_offsets(stage: Stage) -> None:
+    stage.write_to_all_partitions()
+    reject_one(stage, "both", "plain", DEAD_LETTERS)
+    with consumer(stage.cluster, "both", {}) as client, pytest.raises(KafkaException, match="GROUP_ID_NOT_FOUND"):
+        client.commit(offsets=[TopicPartition("plain", 0, 0)], asynchronous=False)
