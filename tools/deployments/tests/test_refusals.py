@@ -25,6 +25,9 @@ CASES = {
     ),
     "broker without an id on zookeeper": (Options(ZOOKEEPER), ["ZooKeeper"]),
     "second broker on zookeeper": (Options({**ZOOKEEPER, "KAFKA_BROKER_ID": "2", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}), ["ZooKeeper"]),
+    "scaled service on zookeeper": (Options({"KAFKA_ZOOKEEPER_CONNECT": "127.0.0.1:2181", "KAFKA_ADVERTISED_HOST_NAME": "kafka"}), ["ZooKeeper"]),
+    "broker with topics on zookeeper": (Options({**ZOOKEEPER, "KAFKA_CREATE_TOPICS": "orders:1:1"}), ["ZooKeeper"]),
+    "second node on zookeeper": (Options({"KAFKA_CFG_ZOOKEEPER_CONNECT": "127.0.0.1:2181", "KAFKA_CFG_NODE_ID": "2"}), ["ZooKeeper"]),
     "a directory twice": (Options({"KAFKA_LOG_DIRS": "/tmp/a,/tmp/a"}), ["KAFKA_LOG_DIRS", "distinct directories"]),
     "dedicated controller": (
         Options(

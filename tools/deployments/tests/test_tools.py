@@ -29,7 +29,15 @@ def test_tools(engine: Engine) -> None:
     assert broker.output("kafka-cluster", "cluster-id", *server) == f"Cluster ID: {VARIABLES['CLUSTER_ID']}\n"
     for address, brokers, status in (("kafka:9092", "1", 0), ("kafka:9092", "2", 1), ("localhost:9093", "1", 1)):
         assert broker.execute("cub", "kafka-ready", "-b", address, brokers, "0").returncode == status
+    # The init container of Bitnami's chart needs this command.
+    assert broker.output("rev", stdin="kafka-12\n") == "21-akfak\n"
     assert "2 blank lines" in broker.execute("millctl", "produce", "orders", stdin="a\n\n \n").stderr
+
+
+def test_zookeeper_broker_on_localhost_needs_no_id(engine: Engine) -> None:
+    variables = {"KAFKA_ZOOKEEPER_CONNECT": "127.0.0.1:2181", "KAFKA_ADVERTISED_HOST_NAME": "localhost"}
+    engine.start("kafka", Options(variables, ports={9092: 9092})).wait_for()
+    Client("localhost:9092").check()
 
 
 def test_unsigned_tokens_stay_off_beside_other_mechanisms(engine: Engine) -> None:
