@@ -12,8 +12,8 @@ use crate::{Client, ClientError, control};
 /// Kafka's `retry.backoff.ms`.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The errors after which an operation is repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The errors after which an operation is repeated. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RetryOn {
     /// Those that show that the request was not sent.
     NotSent,
@@ -21,6 +21,8 @@ pub(crate) enum RetryOn {
     NotCoordinator,
     /// All errors of a failover.
     Failover,
+    /// Also the absence of a leader to which the broker forwards the request.
+    ForwardedFailover,
 }
 
 impl RetryOn {
@@ -38,6 +40,7 @@ impl RetryOn {
             _ => false,
         };
         match control::repeatable(request) && !needs_routing {
+            true if matches!(request, Request::Queue(_)) => Self::ForwardedFailover,
             true => Self::Failover,
             false => Self::NotSent,
         }
@@ -52,7 +55,8 @@ impl RetryOn {
             | ErrorCode::LeaderNotAvailable
             | ErrorCode::OffsetNotAvailable
             | ErrorCode::NotController
-            | ErrorCode::RequestTimedOut => self == Self::Failover,
+            | ErrorCode::RequestTimedOut => self >= Self::Failover,
+            ErrorCode::BrokerNotAvailable => self == Self::ForwardedFailover,
             _ => false,
         }
     }
@@ -73,7 +77,7 @@ impl Retries<'_> {
         let is_cluster = shared.directory().is_cluster();
         let is_transient = match error {
             ClientError::Connect { .. } => is_cluster,
-            ClientError::Disconnected { .. } => is_cluster && self.on == RetryOn::Failover,
+            ClientError::Disconnected { .. } => is_cluster && self.on >= RetryOn::Failover,
             ClientError::Broker { code, .. } => self.on.includes(*code),
             _ => false,
         };

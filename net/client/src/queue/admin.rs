@@ -7,6 +7,7 @@ use millrace_wire::{
     QueueResponse, Redriven, Request, Response, TopicConfig,
 };
 
+use crate::retry::RetryOn;
 use crate::{Client, ClientError, control};
 
 impl Client {
@@ -95,22 +96,22 @@ impl Client {
 
     /// Appends the records of the group's dead letters to their original partitions. The cluster
     /// stores the progress, so a later call continues without repeating records, also after an error.
+    /// The counts omit the work of a request that a failover interrupted.
     ///
     /// # Errors
     /// `INVALID_RECORD` at a letter that cannot be sent back, unless `skip_unusable` is set;
     /// `INVALID_CONFIG` if the group has no dead-letter topic.
     pub async fn redrive(&self, group: &str, skip_unusable: bool) -> Result<Redriven, ClientError> {
+        let once = self.without_retries();
         let mut total = Redriven::default();
         loop {
-            let (group, until) = (group.to_owned(), total.until);
-            total = match self
-                .call_queue(QueueRequest::Redrive {
-                    group,
-                    skip_unusable,
-                    until,
-                })
-                .await?
-            {
+            let request = QueueRequest::Redrive {
+                group: group.to_owned(),
+                skip_unusable,
+                until: total.until,
+            };
+            let attempt = || once.call_queue(request.clone());
+            total = match self.retrying(RetryOn::ForwardedFailover, attempt).await? {
                 QueueResponse::Redriven(step) => Redriven {
                     sent: total.sent.saturating_add(step.sent),
                     skipped: total.skipped.saturating_add(step.skipped),

@@ -23,6 +23,13 @@ fn commands_wait_for_the_new_leader_and_coordinator() {
             "",
         )
         .unwrap();
+    for command in [
+        "topic create dlq.orders --partitions 3 --config errors.deadletterqueue.group.enable=true",
+        "queue alter workers --config errors.deadletterqueue.topic.name=dlq.orders",
+        "queue reset workers --topic orders --to earliest --execute",
+    ] {
+        cluster.run(survivor, command, "").unwrap();
+    }
     // Without the controller, no broker is fenced until another one is elected.
     cluster.signal(controller, "-KILL");
     std::thread::scope(|scope| {
@@ -31,6 +38,8 @@ fn commands_wait_for_the_new_leader_and_coordinator() {
             ("offsets orders", "high_watermark"),
             ("group list", "\"g\""),
             ("group describe g", "orders"),
+            ("queue dead-letters workers", "[]"),
+            ("queue redrive workers", "sent"),
             ("transactions list", "[]"),
             ("cluster voters", "leader"),
             ("topic create other --replication-factor 2", "other"),
