@@ -133,9 +133,12 @@ fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> Process) {
     let fetched = connect(&nodes[leader]).fetch("t", 0, 0);
     assert_eq!(records(&fetched), from(0, &["before", "after"]));
 
-    // Only the killed broker is reported as gone.
-    brokers[survivor].logged("port is closed");
-    let log = brokers[survivor].log();
+    // Only the killed broker is reported as gone. A broker that learns of the fencing before its next
+    // probe reports nothing.
+    let log = eventually("the report of the closed port", || {
+        Some(brokers.each_ref().map(Process::log).concat())
+            .filter(|it| it.contains("port is closed"))
+    });
     let killed_id = format!("broker={}", nodes[killed].id);
     let mut reports = log.lines().filter(|line| line.contains("port is closed"));
     assert!(reports.all(|line| line.contains(&killed_id)), "{log}");
