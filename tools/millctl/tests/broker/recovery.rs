@@ -187,3 +187,31 @@ fn a_zeroed_batch_is_skipped_or_restored_from_a_backup() {
     broker.start_again();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\ndamaged\nc\n");
 }
+
+#[test]
+fn a_damaged_journal_is_restored() {
+    let mut broker = TestBroker::start_with(&["--journal", "on"]);
+    fill(&broker);
+    let backup = broker.data_dir().with_file_name("backup");
+    let mut expected = "a\nb\n".to_owned();
+    // The journal is created in the background.
+    let journal = (0..1000)
+        .find_map(|_| {
+            run(&broker, "produce orders", "c\n");
+            expected += "c\n";
+            let files = fs::read_dir(broker.data_dir().join("journal")).ok()?;
+            files
+                .flatten()
+                .map(|it| it.path())
+                .find(|it| it.extension().is_none())
+        })
+        .unwrap();
+    broker.kill();
+    fs::rename(&journal, &backup).unwrap();
+    fs::write(&journal, [1; 8192]).unwrap();
+    let error = broker.try_start().unwrap_err().to_string();
+    assert!(error.contains("Restore the file"), "{error}");
+    fs::rename(&backup, &journal).unwrap();
+    broker.start_again();
+    assert_eq!(run(&broker, "consume orders", ""), expected);
+}

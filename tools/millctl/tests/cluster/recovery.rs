@@ -57,9 +57,8 @@ fn check_records(cluster: &Cluster) {
 fn the_survivor_of_a_lost_quorum_restores_the_cluster() {
     let mut cluster = filled(10);
     cluster.kill_all();
-    for broker in [2, 3] {
-        fs::remove_dir_all(data_dir(&cluster, broker)).unwrap();
-    }
+    fs::remove_dir_all(data_dir(&cluster, 2)).unwrap();
+    fs::remove_dir_all(data_dir(&cluster, 3).join("metadata")).unwrap();
     let recover = format!(
         "cluster recover --yes --data-dir {}",
         data_dir(&cluster, 1).display()
@@ -189,4 +188,89 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
         (data.error_code == 0).then_some(data)
     });
     assert_eq!(fetched.high_watermark, -1);
+}
+
+#[test]
+fn a_cluster_without_metadata_is_recovered_from_the_logs_of_one_broker() {
+    let mut cluster = filled(10);
+    (1..=3).for_each(|it| cluster.stop(it));
+    for broker in 1..=3 {
+        fs::remove_dir_all(data_dir(&cluster, broker).join("metadata")).unwrap();
+        cluster.edit_config(broker, |text| {
+            let (others, end) = (text.find(",2@").unwrap(), text.find(",3@").unwrap());
+            text.replace_range(others..end + text[end..].find('"').unwrap(), "");
+        });
+    }
+    let log = id_of_directory(first_segment(&cluster, 1).parent().unwrap()).unwrap();
+    let recover = format!(
+        "cluster recover --yes --topic {}=orders --data-dir {}",
+        log.topic,
+        data_dir(&cluster, 1).display()
+    );
+    cluster.run(1, &recover, "").unwrap();
+    cluster.start_missing();
+    check_records(&cluster);
+}
+
+#[test]
+fn a_lost_metadata_directory_is_replaced() {
+    let mut cluster = filled(10);
+    let (lost, other) = (data_dir(&cluster, 3), cluster.dir().join("other"));
+    cluster.edit_config(3, |text| {
+        *text += &format!("data.dirs = \"{},{}\"\n", lost.display(), other.display())
+    });
+    cluster.restart(3);
+    cluster.stop(3);
+    let meta = fs::read_to_string(lost.join("meta.properties")).unwrap();
+    let id = meta
+        .lines()
+        .find_map(|it| it.strip_prefix("directory.id="))
+        .unwrap();
+    fs::remove_dir_all(&lost).unwrap();
+    fs::create_dir(&lost).unwrap();
+    cluster.edit_config(3, |text| *text += &format!("lost.log.dirs = \"{id}\"\n"));
+    cluster.start_missing();
+    check_records(&cluster);
+}
+
+#[test]
+fn records_that_an_unclean_election_drops_are_exported_and_purged() {
+    let mut cluster = Cluster::start();
+    cluster.create("orders", &[1, 2]);
+    let alter = "topic alter orders --config min.insync.replicas=1 --config unclean.leader.election.enable=true";
+    cluster.run(1, "produce orders", "a").unwrap();
+    cluster.run(1, alter, "").unwrap();
+    cluster.stop(2);
+    cluster.run(1, "produce orders", "b").unwrap();
+    cluster.signal(1, "-STOP");
+    cluster.start_missing();
+    eventually("the election", || {
+        (cluster.partition(2, "orders").leader_id == 2).then_some(())
+    });
+    cluster.run(2, "produce orders", "c").unwrap();
+    cluster.signal(1, "-CONT");
+    wait_until_healthy(&cluster);
+    cluster.stop(1);
+    let list = format!("log set-aside {}", data_dir(&cluster, 1).display());
+    let set_aside = |more: &str| -> Value {
+        cluster
+            .run(1, &format!("{list}{more}"), "")
+            .unwrap()
+            .parse()
+            .unwrap()
+    };
+    let entry = set_aside("")[0]["entry"].as_str().unwrap().to_owned();
+    assert_eq!(set_aside(&format!(" --export {entry}"))["value_hex"], "62");
+    set_aside(&format!(" --purge {entry}"));
+    assert_eq!(set_aside("").to_string(), "[]");
+    cluster.start_missing();
+    wait_until_healthy(&cluster);
+    assert_eq!(
+        cluster
+            .run(1, "consume orders", "")
+            .unwrap()
+            .lines()
+            .count(),
+        2
+    );
 }

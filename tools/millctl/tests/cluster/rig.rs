@@ -114,6 +114,15 @@ impl Cluster {
         cluster
     }
 
+    /// Changes the configuration file for a broker's next start.
+    pub(crate) fn edit_config(&self, broker: usize, edit: impl FnOnce(&mut String)) {
+        let cluster = LocalCluster::open_or_make(self.dir(), None, &[], Ports::Free).unwrap();
+        let path = cluster.config_file(cluster.nodes()[broker - 1].id);
+        let mut text = std::fs::read_to_string(&path).unwrap();
+        edit(&mut text);
+        std::fs::write(path, text).unwrap();
+    }
+
     /// Starts the brokers that are not running.
     pub(crate) fn start_missing(&mut self) {
         let up = ["cluster", "up", "--detach", "--json"];
