@@ -51,7 +51,11 @@ fn acknowledged_commits_survive_ten_kills() {
     rig.kafka().make_topic("t");
     let mut ledger = Ledger::new();
     let mut next = 0;
-    for round in 0..INCARNATIONS {
+    for round in 0..10 * INCARNATIONS {
+        // A busy machine needs more rounds for enough commits.
+        if round >= INCARNATIONS && next > 100 {
+            break;
+        }
         let done = Arc::new(AtomicBool::new(false));
         let threads: Vec<_> = (0..GROUPS)
             .map(|group| {
