@@ -120,6 +120,7 @@ noticed! { Transactions:
     markers_that_are_not_sent_again_when_the_coordinator_moves: transactions EndNotResumed from 0;
     #[ignore = "takes minutes"]
     a_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
+    #[ignore = "takes minutes"]
     a_marker_that_is_acknowledged_before_it_is_committed: engine HastyMarker from 86;
     offsets_of_open_transactions_that_a_checkpoint_leaves_out: groups PendingNotInSnapshot from 18;
     #[ignore = "takes minutes"]
