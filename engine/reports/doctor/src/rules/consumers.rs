@@ -55,7 +55,7 @@ impl<'a> Consumers<'a> {
         group: &String,
         commits: &BTreeMap<PartitionKey, Range<u64>>,
     ) -> Option<String> {
-        // An abandoned group delays nobody.
+        // An abandoned group delays no consumer.
         if !self.active.contains(group) && commits.values().all(Range::is_empty) {
             return None;
         }
