@@ -776,7 +776,12 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
         "import-deleted",
         Command::from(deleted).to_bytes_at(TIERED_STORAGE),
     ));
-    found.push(("snapshot", state.to_snapshot()));
+    // Without its one removal, the snapshot is that of earlier releases.
+    let mut earlier = state.to_snapshot();
+    let removals = earlier.drain(8..8 + 48).collect();
+    let read = Cluster::from_snapshot(&earlier).unwrap();
+    assert_eq!(read.deleted_topic(id), state.deleted_topic(id));
+    found.extend([("snapshot", earlier), ("removals", removals)]);
     check("remote_topics.txt", &found);
     assert_eq!(Cluster::from_snapshot(&state.to_snapshot()).unwrap(), state);
     for stale in [undelete, import, advance(11, DeletionStage::Purged)] {

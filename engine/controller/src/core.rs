@@ -385,7 +385,7 @@ impl Core {
         match effect {
             Effect::Persist(write) => {
                 self.log_founding(&write);
-                self.recorded_replicas.forget_replaced(&write);
+                self.recorded_replicas.note_replaced(&write);
                 self.writes.push(write);
             }
             Effect::Send(message) => self.network.messages.push(message),
@@ -449,6 +449,7 @@ impl Core {
         match Cluster::from_snapshot(&snapshot.data) {
             Ok(cluster) => {
                 self.changes.extend(self.cluster.changes_to(&cluster));
+                self.recorded_replicas.add_assignments(&self.cluster);
                 self.cluster = cluster;
                 self.commit_founding();
                 self.applied = snapshot.meta.index;

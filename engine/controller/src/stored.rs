@@ -9,23 +9,19 @@ use millrace_replication::quorum::{Entry, Index, Payload, Recovered, Write};
 
 use super::ControllerError;
 
-/// The partitions that the stored metadata had assigned to this broker at startup. If later
-/// metadata does not, they have been deleted or reassigned.
+/// The last known assignment of each partition to this broker. A majority with an older disk can
+/// lose even committed assignments, and an earlier removal then is no decision about the present log.
 #[derive(Clone, Debug)]
 pub struct RecordedReplicas {
-    /// The index of each partition's last assignment, or zero for the snapshot.
+    broker: BrokerId,
     assigned_at: Arc<BTreeMap<LogId, Index>>,
-    /// The last stored entry that no leader has replaced since. A majority with an older disk can
-    /// replace even committed entries, which is not a decision to delete their logs.
+    /// The last stored entry that no leader has replaced since.
     last_kept: Index,
 }
 
 impl RecordedReplicas {
     pub(super) fn new(broker: BrokerId, snapshot: &Cluster, entries: &[Entry]) -> Self {
-        let logs = snapshot.topics().flat_map(|topic| topic.logs());
-        let mut assigned_at: BTreeMap<_, _> = logs
-            .filter_map(|(log, it)| it.replicas.contains(&broker).then_some((log, Index::ZERO)))
-            .collect();
+        let mut assigned_at = BTreeMap::new();
         for entry in entries {
             let Some((topic, first, assignments)) = assignments(entry) else {
                 continue;
@@ -34,24 +30,42 @@ impl RecordedReplicas {
             let own = numbered.filter(|(_, replicas)| replicas.contains(&broker));
             assigned_at.extend(own.map(|(partition, _)| (LogId { topic, partition }, entry.index)));
         }
-        Self {
+        let mut recorded = Self {
+            broker,
             assigned_at: Arc::new(assigned_at),
             last_kept: entries.last().map_or(Index::ZERO, |it| it.index),
+        };
+        recorded.add_assignments(snapshot);
+        recorded
+    }
+
+    /// Returns whether `cluster` records a deletion or reassignment of this broker's replica after
+    /// its last assignment.
+    #[must_use]
+    pub fn is_removed(&self, cluster: &Cluster, log: LogId) -> bool {
+        cluster.removed_at(log, self.broker) > self.assigned_at.get(&log).copied()
+    }
+
+    /// Records the assignments of a state that a snapshot may replace.
+    pub(super) fn add_assignments(&mut self, cluster: &Cluster) {
+        let assigned_at = Arc::make_mut(&mut self.assigned_at);
+        for (log, partition) in cluster.topics().flat_map(|topic| topic.logs()) {
+            if partition.replicas.contains(&self.broker) {
+                let at = assigned_at.entry(log).or_default();
+                *at = cluster.applied().max(*at);
+            }
         }
     }
 
-    /// Returns whether the current metadata descends from an assignment of `log` to this broker.
-    #[must_use]
-    pub fn contains(&self, log: LogId) -> bool {
-        self.assigned_at
-            .get(&log)
-            .is_some_and(|it| *it <= self.last_kept)
-    }
-
-    /// Forgets the assignments in the entries that `write` replaces.
-    pub(super) fn forget_replaced(&mut self, write: &Write) {
-        if let Some(first) = write.entries.first() {
-            self.last_kept = self.last_kept.min(Index(first.index.0 - 1));
+    /// Dates the assignments in the entries that `write` replaces before their replacements.
+    pub(super) fn note_replaced(&mut self, write: &Write) {
+        if let Some(first) = write.entries.first()
+            && first.index <= self.last_kept
+        {
+            self.last_kept = Index(first.index.0 - 1);
+            for at in Arc::make_mut(&mut self.assigned_at).values_mut() {
+                *at = self.last_kept.min(*at);
+            }
         }
     }
 }

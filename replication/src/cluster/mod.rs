@@ -63,6 +63,7 @@ mod place;
 mod plan;
 mod reassign;
 mod remote_topics;
+mod removals;
 mod replica_faults;
 mod shard_counts;
 mod snapshot;
@@ -189,6 +190,7 @@ pub struct Cluster {
     topics: SharedMap<TopicId, Arc<ClusterTopic>>,
     names: TopicsImage,
     deleted: SharedMap<TopicId, DeletedTopic>,
+    removals: removals::Removals,
     tally: Tally,
     replica_faults: replica_faults::ReplicaFaults,
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,

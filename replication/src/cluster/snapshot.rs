@@ -9,6 +9,9 @@
 //! Version 6 prepends the deleted tiered topics and the faults of replicas, and is written from
 //! [`TIERED_STORAGE`].
 //!
+//! In every version, the [removals](super::removals) precede the archive. An archive is read from its
+//! end, so earlier releases skip them.
+//!
 //! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
 //! whole.
 
@@ -20,11 +23,12 @@ use rkyv::rancor;
 
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
+use super::removals::Removals;
 use super::{
     Broker, Cluster, ClusterTopic, ConfigOwner, DelegationToken, DeletedTopic, LARGE_METADATA,
     NamedOwner, Partition, PartitionFault, QUEUES, ReplicaFault, TIERED_STORAGE,
 };
-use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
+use crate::metadata::{MAX_PARTITIONS, Override, PREFIX_LEN, PrefixError, decode, encode};
 use crate::quorum::Index;
 
 const MAGIC: [u8; 4] = *b"MRCS";
@@ -132,6 +136,12 @@ impl Cluster {
     /// Encodes the state as a snapshot.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
+        let mut bytes = self.encode_archive();
+        bytes.splice(PREFIX_LEN..PREFIX_LEN, self.removals.to_section());
+        bytes
+    }
+
+    fn encode_archive(&self) -> Vec<u8> {
         let image = Image {
             id: self.id,
             feature_level: self.feature_level,
@@ -216,6 +226,8 @@ impl Cluster {
             next_producer_id: image.next_producer_id,
             access: Access::from_image(access).map_err(|refusal| damaged(refusal.message))?,
             replica_faults: Arc::new(replica_faults.into_iter().collect()),
+            removals: Removals::from_section(&bytes[PREFIX_LEN..])
+                .ok_or_else(|| damaged("the list of removals is cut"))?,
             ..Self::default()
         };
         state.brokers = Arc::new(brokers_of(image.brokers, state.applied)?);

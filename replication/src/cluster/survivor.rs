@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use millrace_model::{BrokerId, LeaderEpoch, LogId};
 
+use super::removals::Removals;
 use super::{Cluster, Command, ConfigOwner, FOUNDING_SETTING, Founding, NewTopic, Partition};
 use crate::metadata::Refusal;
 use crate::quorum::Index;
@@ -24,6 +25,8 @@ impl Cluster {
     pub fn refound(&mut self, survivor: BrokerId, founding: Founding) -> Result<(), Refusal> {
         self.applied = Index(self.applied.0 + SKIPPED_INDEXES);
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
+        // A log that was about to be removed may now be the last copy.
+        self.removals = Removals::default();
         if let Some(settings) = Arc::make_mut(&mut self.configs).get_mut(&ConfigOwner::AllBrokers) {
             settings.retain(|it| it.name != FOUNDING_SETTING);
         }

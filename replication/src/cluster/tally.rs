@@ -65,6 +65,7 @@ impl Cluster {
     pub(super) fn remove_topic(&mut self, id: TopicId) -> Option<Arc<ClusterTopic>> {
         let topic = self.topics.remove(&id)?;
         self.tally.count_topic(Step::Remove, &topic);
+        self.removals.add_topic(id, self.applied);
         self.partitions -= topic.partition_count();
         self.names.by_name.remove(&*topic.name);
         self.names.by_id.remove(&id);
@@ -91,6 +92,11 @@ impl Cluster {
         let partition = topic.partitions.get_mut(log.partition.0 as usize)?;
         self.tally.count_partition(Step::Remove, log, partition);
         self.tally.count_partition(Step::Add, log, &next);
+        for &broker in &partition.replicas {
+            if !next.replicas.contains(&broker) {
+                self.removals.add((log, broker), self.applied);
+            }
+        }
         *partition = Arc::new(next);
         Some(())
     }

@@ -8,7 +8,8 @@ use rkyv::util::AlignedVec;
 
 /// The latest version of a command.
 pub(crate) const VERSION: u16 = 2;
-const PREFIX_LEN: usize = 8;
+/// The length of the magic, the version and the padding.
+pub(crate) const PREFIX_LEN: usize = 8;
 
 /// A setting of a topic that differs from the broker's default.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

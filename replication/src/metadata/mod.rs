@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{ErrorCode, SettingError, TopicId, TopicSettings, is_internal_topic};
 
 pub use command::{CommandError, Override};
-pub(crate) use command::{PrefixError, VERSION as COMMAND_VERSION, decode, encode};
+pub(crate) use command::{PREFIX_LEN, PrefixError, VERSION as COMMAND_VERSION, decode, encode};
 pub use limits::{
     MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN,
     MAX_TOPICS, PRODUCER_ID_BLOCK,

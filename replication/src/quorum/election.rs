@@ -8,6 +8,11 @@ use super::role::{Candidate, Leader};
 use super::{Body, Effect, HardState, Index, Message, Payload, Quorum, Role, Term};
 use crate::planted::{Planted, is_planted};
 
+/// The least number of terms that a restarted majority skips if it has waited in vain. An absent
+/// voter may have entries of terms that an older disk has forgotten, and a reused term would make
+/// different entries look equal.
+const SKIPPED_TERMS: u64 = 1_000;
+
 /// A restarted node's wait for the pre-votes of all voters.
 #[derive(Debug)]
 pub(super) struct Unanimity {
@@ -74,7 +79,11 @@ impl Quorum {
     /// Starts an election in a new term. The node's own vote counts, and the requests are sent,
     /// only once that vote is durable.
     pub(super) fn stand(&mut self, now: Timestamp, transfer: bool) {
-        self.enter_term(self.hard.term.next());
+        self.stand_in(now, self.hard.term.next(), transfer);
+    }
+
+    fn stand_in(&mut self, now: Timestamp, term: Term, transfer: bool) {
+        self.enter_term(term);
         self.hard.vote = Some(self.id);
         self.role = Role::Candidate(Candidate::default());
         self.election_deadline = self.draw_deadline(now);
@@ -109,8 +118,12 @@ impl Quorum {
         if matches!(self.role, Role::PreCandidate(_))
             && granted < voters.len()
             && let Some(Unanimity { wait_ms, until }) = &mut self.unanimity
-            && now < *until.get_or_insert(later(now, *wait_ms))
         {
+            if now >= *until.get_or_insert(later(now, *wait_ms)) {
+                // The time varies the step, because a forgotten election may have skipped terms too.
+                let step = SKIPPED_TERMS + now.0.unsigned_abs() % SKIPPED_TERMS;
+                self.stand_in(now, Term(self.hard.term.0 + step), false);
+            }
             return;
         }
         match self.role {

@@ -15,6 +15,7 @@ use millrace_model::{
 };
 use millrace_net::PeerIdentity;
 use millrace_replication::cluster::Partition;
+use millrace_replication::quorum::QuorumSettings;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 use millrace_shard::partition::problems::ProblemKind;
@@ -49,6 +50,8 @@ pub struct Setup {
     pub identity: PeerIdentity,
     /// The cluster's object store, which needs no `remote.storage.url`.
     pub bucket: Option<Rc<dyn Bucket>>,
+    /// The settings of the metadata quorum.
+    pub quorum: QuorumSettings,
     /// The number of shards.
     pub shards: ShardCount,
     /// An epoch that increases with each start.
@@ -128,10 +131,12 @@ impl SimulatedBroker {
             endpoints: endpoints(&config, &addresses).expect("a simulated broker has one listener"),
             incarnation: setup.incarnation,
         };
+        let mut controller = controller_identity(&config, &startup);
+        controller.quorum = setup.quorum;
         let all_inputs = SharedShardInputs {
             shards,
             broker: BrokerId(config.node_id),
-            controller: controller_identity(&config, &startup),
+            controller,
             identity: Identity::Member(setup.identity),
             certificates: LoadedCertificates::default(),
             epoch: setup.epoch,

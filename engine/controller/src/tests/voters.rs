@@ -2,7 +2,9 @@
 //! rejoining after an absence.
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
-use millrace_replication::cluster::{BrokerState, Command, CommandResult, VoterChange};
+use millrace_replication::cluster::{
+    BrokerState, ClusterRequest, Command, CommandResult, VoterChange,
+};
 use millrace_replication::quorum::QuorumReport;
 use millrace_storage::disk::memory::Operation;
 
@@ -367,8 +369,13 @@ fn an_assignment_that_a_leader_replaces_does_not_permit_a_removal() {
         topic: TopicId([id; 16]),
         partition: PartitionId(0),
     });
-    let recorded = || logs.map(|log| world.nodes[&former].image().recorded_replicas.contains(log));
-    assert_eq!(recorded(), [true, true]);
     until_all_serve(&world);
-    assert_eq!(recorded(), [true, false]);
+    let removed = || {
+        let image = world.nodes[&former].image();
+        logs.map(|log| image.recorded_replicas.is_removed(&image.cluster, log))
+    };
+    assert_eq!(removed(), [false, false]);
+    let name = "kept".to_owned();
+    request(&world, former, ClusterRequest::DeleteTopic { name }).unwrap();
+    assert_eq!(removed(), [true, false]);
 }

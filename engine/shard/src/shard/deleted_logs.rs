@@ -5,8 +5,8 @@
 //! Directories left by a crash, or skipped while another disk removes its copy of the same log, are
 //! removed at the next start.
 //!
-//! **Invariant:** a log is removed only if the metadata shows its deletion or reassignment. A log
-//! that the metadata has never assigned to this broker is *unexplained*, and stays where it is.
+//! **Invariant:** a log is removed only if the metadata records its deletion or reassignment. Any
+//! other log that is not assigned to this broker is *unexplained*, and stays where it is.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ impl DeletedLogs {
         }
     }
 
-    /// Returns the logs that were unexplained when the broker joined its cluster.
+    /// Returns the logs that have been found to be unexplained.
     pub(super) fn unexplained(&self) -> Vec<LogId> {
         self.unexplained.borrow().iter().copied().collect()
     }
@@ -101,16 +101,13 @@ impl Shard {
         }
     }
 
-    /// Returns whether the metadata assigns a log to this broker, or did so until a deletion or
+    /// Returns whether the metadata assigns a log to this broker, or records its deletion or
     /// reassignment.
     pub(super) fn is_explained(&self, log: LogId) -> bool {
-        let was_held = self
-            .deleted_logs
-            .recorded_replicas
-            .borrow()
-            .contains(log.parent());
+        let recorded = self.deleted_logs.recorded_replicas.borrow();
         self.metadata.is_held(log)
-            || was_held && !self.metadata.is_held(log.parent())
+            || !self.metadata.is_held(log.parent())
+                && recorded.is_removed(&self.metadata.cluster(), log.parent())
             || is_planted(Planted::UnknownLogsRemoved)
     }
 
@@ -126,12 +123,8 @@ impl Shard {
                 Vec::new()
             });
         for log in found.into_iter().filter(|log| self.owns(*log)) {
-            if self.is_explained(log) {
+            if self.is_explained(log) || directory.storage().may_have_log(log).await {
                 remove_if_obsolete(self, directory, log).await;
-            } else if directory.storage().may_have_log(log).await && !self.partitions.is_in_use(log)
-            {
-                millrace_log::warn!(%log, "a log is not assigned to this broker, but no deletion is recorded, so it is kept; see `millctl log set-aside`");
-                self.deleted_logs.unexplained.borrow_mut().insert(log);
             }
         }
     }
@@ -161,10 +154,16 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
 }
 
 async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
-    if directory.is_online() && !shard.metadata.is_held(log) && !shard.partitions.is_in_use(log) {
+    if !directory.is_online() || shard.metadata.is_held(log) || shard.partitions.is_in_use(log) {
+        return;
+    }
+    let unexplained = &shard.deleted_logs.unexplained;
+    if shard.is_explained(log) {
         shard.partitions.block_opening(log);
         remove_files_in(shard, directory, log).await;
         shard.partitions.left(log);
-        shard.deleted_logs.unexplained.borrow_mut().remove(&log);
+        unexplained.borrow_mut().remove(&log);
+    } else if unexplained.borrow_mut().insert(log) {
+        millrace_log::warn!(%log, "a log is not assigned to this broker, but no deletion is recorded, so it is kept; see `millctl log set-aside`");
     }
 }

@@ -301,7 +301,11 @@ impl Shard {
     }
 
     /// Completes the files of a log that is kept without being served.
-    async fn destage_unexplained(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
+    pub(super) async fn destage_unexplained(
+        self: &Rc<Self>,
+        directory: &Directory,
+        log: LogId,
+    ) -> bool {
         if self.partitions.is_in_use(log) {
             return false;
         }

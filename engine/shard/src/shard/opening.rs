@@ -461,14 +461,20 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
     finish_removal(&shard, id).await;
 }
 
-/// Removes the files of a closed log, and allows it to be opened again.
+/// Removes the files of a closed log unless it is unexplained, and allows it to be opened again.
 async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
-    if let Some(directory) = shard.directory_of(id).filter(|it| it.is_online()) {
+    let directory = shard.directory_of(id).filter(|it| it.is_online());
+    let is_explained = shard.is_explained(id);
+    if let Some(directory) = directory.filter(|_| is_explained) {
         remove_files_in(shard, directory, id).await;
     }
     shard.partitions.left(id);
-    if shard.has_several_directories() {
-        // An interrupted move leaves a second copy.
+    if let Some(directory) = directory.filter(|_| !is_explained) {
+        // After a failure, the journal keeps the records until the next start.
+        shard.destage_unexplained(directory, id).await;
+    }
+    // An interrupted move leaves a second copy.
+    if shard.has_several_directories() || !is_explained {
         shard.remove_unopened(&[id]);
     }
 }

@@ -9,6 +9,7 @@ use millrace_engine::config::{ByteSize, Config, Layers};
 use millrace_engine::simulated::{ReplicaView, Setup, SimulatedBroker};
 use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
 use millrace_replication::cluster::NO_LOGS;
+use millrace_replication::quorum::QuorumSettings;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, World};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
@@ -37,6 +38,7 @@ pub(super) struct Machine {
     shards: Cell<u8>,
     /// Whether files on the disk were damaged on purpose.
     pub(super) is_damaged: Cell<bool>,
+    quorum: Cell<QuorumSettings>,
     /// The number of initial metadata voters, which are the first brokers.
     voters: u32,
     /// Additional settings for this history.
@@ -73,6 +75,7 @@ impl Machine {
             process: ProcessId(id),
             shards: Cell::new(shards),
             is_damaged: Cell::new(false),
+            quorum: Cell::default(),
             voters,
             settings,
             seed,
@@ -108,6 +111,15 @@ impl Machine {
     /// Sets the number of shards for the next start.
     pub(super) fn set_shards(&self, shards: u8) {
         self.shards.set(shards);
+    }
+
+    /// Makes the next runs replace their metadata log with a snapshot after a few entries.
+    pub(super) fn snapshot_frequently(&self) {
+        self.quorum.set(QuorumSettings {
+            entries_per_snapshot: 8,
+            entries_kept: 2,
+            ..QuorumSettings::default()
+        });
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -183,6 +195,7 @@ impl Machine {
             bucket: self.bucket.get().cloned(),
             config: self.config(),
             identity: identities::of(self.id),
+            quorum: self.quorum.get(),
             shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
             epoch: LeaderEpoch(self.incarnations.get()),
             clean_from: self.clean_from.take(),

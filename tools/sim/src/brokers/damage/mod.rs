@@ -21,6 +21,9 @@ pub(super) const SETTINGS: &str = "log.scrub.interval.ms = 1500\nmin.insync.repl
 impl History {
     pub(super) fn damage_disk(&self, random: &mut fastrand::Rng) -> Result<(), Violation> {
         let victim = &self.machines[random.usize(..self.machines.len())];
+        if random.u8(..3) == 0 {
+            self.machines.iter().for_each(|it| it.snapshot_frequently());
+        }
         self.pass(Duration::from_millis(random.u64(200..800)))?;
         let older = files::snapshot(&victim.disk());
         for _ in 0..random.u8(1..=2) {

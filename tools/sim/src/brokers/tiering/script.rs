@@ -198,6 +198,11 @@ impl Script {
         self.machine(broker).start(&self.world);
     }
 
+    /// Makes brokers take a metadata snapshot after a few entries, from their next start.
+    pub fn snapshot_frequently(&self) {
+        self.machines.iter().for_each(|it| it.snapshot_frequently());
+    }
+
     /// Restarts a broker that reports a log as read-only until a restart.
     pub fn restart_if_failed(&self, broker: u32) {
         let outcome = self.machine(broker).needs_restart(&self.world);

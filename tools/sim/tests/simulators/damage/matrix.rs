@@ -114,7 +114,7 @@ fn run(number: usize, cell: Cell) {
             Stop::Running | Stop::OneStopped => {}
         }
     }
-    let flushed = standalone::intact_offsets(&cluster, log, super::ALL_LOGS);
+    let flushed = standalone::intact_offsets(&cluster.script.disk(1), log, super::ALL_LOGS);
     match place {
         Place::Replica(broker) if cluster.damage(broker, target, damage) => cluster.check(),
         Place::AllReplicas => {

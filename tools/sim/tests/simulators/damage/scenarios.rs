@@ -9,7 +9,8 @@ use millrace_runtime::simulated::ProcessId;
 use millrace_storage::disk::Disk;
 use millrace_storage::planted as storage;
 
-use super::{Cluster, Damage, REPLICAS, Target, Topic, files};
+use super::standalone::intact_offsets;
+use super::{ALL_LOGS, Cluster, Damage, REPLICAS, Script, Target, Topic, files};
 
 fn passes_unless(plant: fn(), scenario: impl Fn() + Send + 'static) {
     scenario();
@@ -45,6 +46,7 @@ fn a_missing_first_segment_is_not_a_deletion() {
 fn a_rolled_back_leader_waits_for_a_second_replica() {
     for (topic, damage) in [
         (Topic::Plain, Damage::Older),
+        (Topic::Plain, Damage::Cut),
         (Topic::Delayed, Damage::Older),
         (Topic::Large, Damage::Missing),
     ] {
@@ -57,6 +59,24 @@ fn a_rolled_back_leader_waits_for_a_second_replica() {
                 cluster.script.pass(Duration::from_secs(5));
                 assert_ne!(cluster.script.metadata().state.leader, Some(BrokerId(2)));
                 cluster.check();
+            },
+        );
+    }
+}
+
+#[test]
+fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
+    for damage in [Damage::Flipped(50), Damage::Missing] {
+        passes_unless(
+            || engine::plant(Some(engine::Planted::LogsNotCompared)),
+            move || {
+                // Any of them may be elected first.
+                for broker in REPLICAS {
+                    let mut cluster = Cluster::start(2, Topic::Plain, "2");
+                    REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
+                    assert!(cluster.damage(broker, Target::Journal, damage));
+                    cluster.check();
+                }
             },
         );
     }
@@ -128,7 +148,7 @@ fn records_that_an_unclean_leader_lacks_are_set_aside() {
         ("remote.storage.enable", "false"),
         ("unclean.leader.election.enable", "true"),
     ];
-    let script = super::Script::start(1, &[2, 3], &settings);
+    let script = Script::start(1, &[2, 3], &settings);
     script.produce(0..10);
     script.stop(3);
     script.produce(10..30);
@@ -172,7 +192,7 @@ fn logs_survive_the_loss_of_all_metadata() {
 fn the_only_replica_is_repaired_from_the_bucket() {
     for is_running in [true, false] {
         let settings = [("local.retention.ms", "3600000"), ("segment.ms", "3600000")];
-        let script = super::Script::start_with(1, &[2], &settings, "log.scrub.interval.ms = 1000");
+        let script = Script::start_with(1, &[2], &settings, "log.scrub.interval.ms = 1000");
         (0..4).for_each(|it| assert_eq!(script.produce(10 * it..10 * it + 10), 10 * it));
         script.until("all records are uploaded", || {
             script.head().tiered_end.0 == 40
@@ -212,6 +232,81 @@ fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
     );
 }
 
+/// Starts three voters and a topic on `replicas`.
+fn with_frequent_snapshots(seed: u64, replicas: &[u32]) -> Script {
+    let settings = [("remote.storage.enable", "false")];
+    let of_broker = "auto.replica.rebalance.enable = false";
+    let script = Script::start_with_voters(seed, 3, replicas, &settings, of_broker);
+    script.snapshot_frequently();
+    script
+}
+
+/// Changes the metadata until only a snapshot can update a broker that is away.
+fn outrun_absent_brokers(script: &Script) {
+    for days in 1..40 {
+        let retention = (days * 86_400_000_u64).to_string();
+        script.configure(&[("delete.retention.ms", &retention)]);
+    }
+}
+
+#[test]
+fn a_snapshot_of_rolled_back_voters_removes_no_log() {
+    for (seed, stays_up) in [(1, false), (1, true), (2, false), (2, true)] {
+        passes_unless(
+            || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
+            move || {
+                let script = with_frequent_snapshots(seed, &[2]);
+                let log = script.metadata().log;
+                let older = [1, 2].map(|it| files::snapshot(&script.disk(it)));
+                script.reassign(&[3]);
+                script.until_in_sync(&[3]);
+                script.produce(0..10);
+                match stays_up {
+                    true => script.world.pause(ProcessId(3)),
+                    false => script.crash(3),
+                }
+                script.lose_disk(4);
+                for (broker, older) in [1, 2].into_iter().zip(&older) {
+                    script.crash(broker);
+                    let (disk, target) = (script.disk(broker), Target::WholeDisk);
+                    assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
+                }
+                [1, 2].iter().for_each(|it| script.restart(*it));
+                script.pass(Duration::from_secs(10));
+                outrun_absent_brokers(&script);
+                match stays_up {
+                    true => script.world.resume(ProcessId(3)),
+                    false => script.restart(3),
+                }
+                script.until("broker 3 has the older assignment", || {
+                    let view = script.view(3);
+                    view.is_some_and(|it| it.state.replicas == [BrokerId(2)])
+                });
+                script.pass(Duration::from_secs(10));
+                let kept = intact_offsets(&script.disk(3), log, ALL_LOGS);
+                assert_eq!(kept, (0..10).collect());
+            },
+        );
+    }
+}
+
+#[test]
+fn a_reassignment_that_only_a_snapshot_shows_removes_the_log() {
+    let script = with_frequent_snapshots(1, &[2, 3]);
+    let log = script.metadata().log;
+    script.produce(0..10);
+    REPLICAS.iter().for_each(|it| script.crash(*it));
+    [1, 2].iter().for_each(|it| script.restart(*it));
+    script.pass(Duration::from_secs(10));
+    script.reassign(&[2]);
+    outrun_absent_brokers(&script);
+    let kept = || intact_offsets(&script.disk(3), log, ALL_LOGS);
+    assert_eq!(kept(), (0..10).collect());
+    script.restart(3);
+    script.pass(Duration::from_secs(10));
+    assert_eq!(kept(), [].into());
+}
+
 #[test]
 fn a_leader_that_cannot_open_a_log_is_replaced() {
     for (topic, suffix) in [(Topic::Plain, ""), (Topic::Delayed, ".waiting")] {
@@ -234,7 +329,7 @@ fn a_leader_that_cannot_open_a_log_is_replaced() {
 #[test]
 fn a_repaired_leader_without_a_successor_leads_again() {
     let settings = [("remote.storage.enable", "false")];
-    let script = super::Script::start_with(1, &[2, 3], &settings, "log.scrub.interval.ms = 200");
+    let script = Script::start_with(1, &[2, 3], &settings, "log.scrub.interval.ms = 200");
     script.produce(0..10);
     script.pass(Duration::from_secs(1));
     script.produce(10..20);
@@ -243,7 +338,7 @@ fn a_repaired_leader_without_a_successor_leads_again() {
     script.crash(1);
     assert!(files::apply(
         &script.disk(2),
-        super::ALL_LOGS,
+        ALL_LOGS,
         Target::Segment(0),
         Damage::Flipped(0),
         &[].into()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{FRAME_ALIGN, Frame, LogId};
+use millrace_storage::disk::memory::MemoryDisk;
 
 use super::{ALL_LOGS, Cluster, Damage, files};
 
@@ -25,8 +26,8 @@ pub(super) fn check(
     flushed: &BTreeSet<u64>,
 ) -> Outcome {
     let script = &cluster.script;
-    let intact =
-        &intact_offsets(cluster, log, ALL_LOGS) | &(&intact_offsets(cluster, log, "/") - flushed);
+    let intact = &intact_offsets(&script.disk(1), log, ALL_LOGS)
+        | &(&intact_offsets(&script.disk(1), log, "/") - flushed);
     script.restart(1);
     script.pass(Duration::from_secs(5));
     if damage == Damage::Unreadable {
@@ -44,7 +45,7 @@ pub(super) fn check(
     }
     if script.start_error(1).is_some() || script.view(1).is_none() {
         assert!(
-            intact_offsets(cluster, log, "/").is_superset(&intact),
+            intact_offsets(&script.disk(1), log, "/").is_superset(&intact),
             "records were deleted"
         );
         return Outcome::Kept;
@@ -80,9 +81,9 @@ pub(super) fn check(
 }
 
 /// Returns the offsets of the log's valid frames in any file below `folder`.
-pub(super) fn intact_offsets(cluster: &Cluster, log: LogId, folder: &str) -> BTreeSet<u64> {
+pub(super) fn intact_offsets(disk: &MemoryDisk, log: LogId, folder: &str) -> BTreeSet<u64> {
     let mut offsets = BTreeSet::new();
-    let all = files::snapshot(&cluster.script.disk(1));
+    let all = files::snapshot(disk);
     for (_, bytes) in all.iter().filter(|(path, _)| path.starts_with(folder)) {
         for at in (0..bytes.len())
             .step_by(FRAME_ALIGN)
