@@ -6,6 +6,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::time::Instant;
 
 use millrace_model::{ErrorCode, Offset};
@@ -55,6 +57,8 @@ pub struct Lane<T = Outcome> {
     front: Cell<u64>,
     entries: RefCell<VecDeque<Option<T>>>,
     closed: Cell<bool>,
+    /// Whether the running task polls the writer next.
+    is_writer_next: Cell<bool>,
     /// Notified when a slot is settled or taken, or the lane is closed.
     changed: Notice,
 }
@@ -73,6 +77,7 @@ impl<T> Lane<T> {
             front: Cell::new(0),
             entries: RefCell::default(),
             closed: Cell::new(false),
+            is_writer_next: Cell::new(false),
             changed: Notice::default(),
         }
     }
@@ -98,9 +103,23 @@ impl<T> Lane<T> {
             *entry = Some(answer);
             at == 0
         };
-        if first {
+        if first && self.is_writer_next.get() {
+            self.changed.notify_without_waking();
+        } else if first {
             self.changed.notify();
         }
+    }
+
+    /// Runs `work`, whose task must poll the writer after each poll of it. The slots that `work`
+    /// settles then do not wake that task again.
+    pub async fn before_writer<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
+        poll_fn(|cx| {
+            self.is_writer_next.set(true);
+            let polled = work.as_mut().poll(cx);
+            self.is_writer_next.set(false);
+            polled
+        })
+        .await
     }
 
     /// Signals that no more slots will be reserved.

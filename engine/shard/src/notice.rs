@@ -17,10 +17,15 @@ pub struct Notice {
 impl Notice {
     /// Wakes all current waiters.
     pub fn notify(&self) {
-        self.generation.set(self.generation.get() + 1);
+        self.notify_without_waking();
         for waiter in self.waiters.borrow().iter().flatten() {
             waiter.wake_by_ref();
         }
+    }
+
+    /// Lets all current waiters resolve when they are next polled.
+    pub(crate) fn notify_without_waking(&self) {
+        self.generation.set(self.generation.get() + 1);
     }
 
     /// Resolves at the first [`Notice::notify`] after this call.

@@ -32,6 +32,7 @@ mod writer;
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -195,17 +196,14 @@ impl Connection {
             self.ended.wait().await;
         };
         let fetch = FetchSlot::default();
-        or(
-            ended,
-            or(
+        {
+            let requests = pin!(or(
                 self.read(&fetch),
-                or(
-                    or(self.complete_produces(), fetch.serve()),
-                    writer::run(&self),
-                ),
-            ),
-        )
-        .await;
+                or(self.complete_produces(), fetch.serve())
+            ));
+            let requests = self.answers.before_writer(requests);
+            or(ended, or(requests, writer::run(&self))).await;
+        }
         self.end();
         self.producing.clear();
         self.handoff.borrow().close_share_sessions(&self.shard);

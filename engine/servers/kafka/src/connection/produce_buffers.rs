@@ -1,11 +1,13 @@
 //! The buffers that a shard reuses for short Produce requests and their responses.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use millrace_kafka::{Response, encode_response_in};
 
 use super::frames::READ_LEN;
+use super::producing::Entry;
 use crate::dispatch::log_encode_error;
 
 /// One size for each power of two up to [`READ_LEN`].
@@ -14,15 +16,31 @@ const FRAME_SIZES: usize = READ_LEN.next_power_of_two().ilog2() as usize + 1;
 /// Maximum size of a buffer that several responses share, and of the retained encoding buffer.
 const RESPONSES_LEN: usize = 8 << 10;
 
-/// At most 24 KiB per shard, allocated on first use.
+/// Maximum capacity of the retained table, which covers the requests that clients usually pipeline.
+const TABLE_LEN: usize = 8;
+
+/// At most 24 KiB and one table per shard, allocated on first use.
 #[derive(Default)]
 pub(crate) struct ProduceBuffers {
     /// A frame gets the smallest buffer that fits, because it is charged only for its length.
     frames: RefCell<[BytesMut; FRAME_SIZES]>,
     encoding: Cell<Vec<u8>>,
+    table: Cell<VecDeque<Entry>>,
 }
 
 impl ProduceBuffers {
+    /// Returns an empty table for a connection's waiting requests.
+    pub(super) fn take_table(&self) -> VecDeque<Entry> {
+        self.table.take()
+    }
+
+    /// Keeps an empty table for the next connection that needs one.
+    pub(super) fn return_table(&self, table: VecDeque<Entry>) {
+        if (1..=TABLE_LEN).contains(&table.capacity()) {
+            self.table.set(table);
+        }
+    }
+
     /// Copies a frame of at most [`READ_LEN`] bytes. Its buffer is free again once the batches are
     /// appended, which is usually before the next frame is read.
     pub(super) fn copy_frame(&self, frame: &[u8]) -> Bytes {

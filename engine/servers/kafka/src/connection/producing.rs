@@ -14,10 +14,10 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use millrace_kafka::{ApiKey, Request, Response};
-use millrace_runtime::Sleep;
+use millrace_runtime::{Sleep, now};
 use millrace_shard::lane::LaneSlot;
 
-use super::{Connection, EncodedResponse, Memory};
+use super::{Connection, EncodedResponse, Memory, ProduceBuffers};
 use crate::KafkaShard;
 use crate::charge::{Timed, timed};
 use crate::context::RequestContext;
@@ -41,7 +41,8 @@ pub(super) struct Recipient {
     pub(super) place: Option<LaneSlot>,
 }
 
-struct Entry {
+/// A request that waits for its results.
+pub(super) struct Entry {
     produce: PendingProduce,
     withheld: Withheld,
     to: Recipient,
@@ -95,12 +96,16 @@ impl Connection {
                 withheld,
                 to,
             },
-            Err(refused) => return self.finish_produce(guard::rejection(refused), &to),
+            Err(refused) => return self.finish_produce(guard::rejection(refused), &to, now()),
         };
-        match entry.produce.results.is_complete() {
-            true => self.complete_produce(entry),
-            false => self.producing.entries.borrow_mut().push_back(entry),
+        if entry.produce.results.is_complete() {
+            return self.complete_produce(entry);
         }
+        let mut entries = self.producing.entries.borrow_mut();
+        if entries.capacity() == 0 {
+            *entries = self.produce_buffers().take_table();
+        }
+        entries.push_back(entry);
     }
 
     /// Completes the requests that have their results or have timed out. Never returns.
@@ -114,7 +119,9 @@ impl Connection {
                 self.complete_where(|produce| produce.deadline.is_some_and(|at| at <= now));
             }
             if self.producing.entries.borrow().is_empty() {
-                self.producing.clear();
+                self.produce_buffers()
+                    .return_table(self.producing.entries.take());
+                self.producing.responses.take();
             }
             Poll::Pending
         })
@@ -149,11 +156,12 @@ impl Connection {
     }
 
     fn reply_to_produce(&self, produce: CompletedProduce, withheld: Withheld, to: &Recipient) {
-        let reply = produce.reply(&self.shard, &to.context);
-        self.finish_produce(withheld.add_to(reply), to);
+        let now = now();
+        let reply = produce.reply(&self.shard, &to.context, now);
+        self.finish_produce(withheld.add_to(reply), to, now);
     }
 
-    fn finish_produce(&self, mut reply: Reply, to: &Recipient) {
+    fn finish_produce(&self, mut reply: Reply, to: &Recipient, now: Instant) {
         let api = ApiKey::Produce;
         if let Some(charge) = &to.context.charge {
             self.apply_throttle(api, charge, &mut reply);
@@ -165,12 +173,12 @@ impl Connection {
             (Reply::Silence, _) => {}
             _ => self.end(),
         }
-        let took = millrace_runtime::elapsed(to.context.arrived_at);
+        let took = now.saturating_duration_since(to.context.arrived_at);
         self.shard.metrics().kafka_request(api.name(), took);
     }
 
     fn put_produce(&self, place: LaneSlot, response: &Response, to: &Recipient) {
-        let encoded = self.shard.service::<KafkaShard>().produce_buffers().encode(
+        let encoded = self.produce_buffers().encode(
             to.context.version,
             to.correlation_id,
             response,
@@ -183,6 +191,10 @@ impl Connection {
         self.set_unwritten(self.unwritten.get() + encoded.len());
         self.answers
             .settle(place, EncodedResponse::Produce(encoded));
+    }
+
+    fn produce_buffers(&self) -> &ProduceBuffers {
+        self.shard.service::<KafkaShard>().produce_buffers()
     }
 }
 

@@ -63,7 +63,7 @@ impl CompletedProduce {
     }
 
     /// Builds the reply and records the latency. With `acks=0`, an error closes the connection.
-    pub(crate) fn reply(self, shard: &Shard, context: &RequestContext) -> Reply {
+    pub(crate) fn reply(self, shard: &Shard, context: &RequestContext, now: Instant) -> Reply {
         let Self { produce, results } = self;
         let codes = || {
             results
@@ -74,7 +74,7 @@ impl CompletedProduce {
             context.sampler.restart_validation();
         }
         if let Some(last) = produce.results.last() {
-            account(shard, context, &produce.placed, last);
+            account(shard, context, &produce.placed, last, now);
         }
         if produce.request.acks != 0 {
             let response = response(shard, context, produce.request, results, &produce.placed);

@@ -21,7 +21,7 @@ mod unplaced;
 use std::cmp::Ordering;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_kafka::{
@@ -271,12 +271,18 @@ impl Plan {
 }
 
 /// Records the request's latency, using the batch that it waited for longest.
-fn account(shard: &Shard, context: &RequestContext, placed: &[Placed], last: SlowestBatch) {
+fn account(
+    shard: &Shard,
+    context: &RequestContext,
+    placed: &[Placed],
+    last: SlowestBatch,
+    now: Instant,
+) {
     let at = usize::try_from(last.place.0).expect("the batch index is small");
     let Some(log) = placed[at].log else {
         return;
     };
-    let (metrics, now) = (shard.metrics(), millrace_runtime::now());
+    let metrics = shard.metrics();
     let ack_nanos = nanos(now - last.due);
     metrics.count(Counter::Acks);
     metrics.record_ack(log.topic, &last.trace, ack_nanos);

@@ -270,11 +270,12 @@ impl Partition {
         }
         let was_waiting = self.is_new_companion() && self.awaits_subscription();
         let mut effects = std::mem::take(&mut *role.effects.borrow_mut());
+        let now = self.now();
         loop {
             let next = role.inputs.borrow_mut().pop_front();
             let Some(input) = next else { break };
             if let Some(replica) = role.replica.borrow_mut().as_mut() {
-                replica.handle(self.now(), input, &mut effects);
+                replica.handle(now, input, &mut effects);
             }
             self.follow_role();
             for effect in effects.drain(..) {
