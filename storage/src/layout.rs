@@ -59,6 +59,13 @@ pub(crate) fn start_marker_name(start: Offset) -> String {
     segment_name(start).replace(".log", START_MARKER_SUFFIX)
 }
 
+/// The suffix of an empty file in a log that is newer than the removal with that metadata index.
+pub(crate) const KEPT_SUFFIX: &str = ".kept";
+
+pub(crate) fn kept_name(index: u64) -> String {
+    format!("{index:0OFFSET_DIGITS$}{KEPT_SUFFIX}")
+}
+
 /// The checkpoint of the active segment. Every release removes files with this suffix before it
 /// writes to a log, so a checkpoint cannot become stale.
 pub(crate) const CHECKPOINT_FILE: &str = "checkpoint.clean";

@@ -2,10 +2,12 @@
 
 use crate::OpenError;
 use crate::cache::Cache;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File as _, OpenMode};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
-use crate::layout::{LOGS_DIR, START_FILE, log_dir, log_id, segment_base};
+use crate::layout::{
+    KEPT_SUFFIX, LOGS_DIR, START_FILE, kept_name, log_dir, log_id, offset_in, segment_base,
+};
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
 use crate::memory_pressure::MemoryPressureSignal;
@@ -16,6 +18,7 @@ use crate::tail::TailPool;
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -291,6 +294,30 @@ impl<D: Disk> Storage<D> {
             journal.forget(id);
         }
         Ok(())
+    }
+
+    /// Durably records that an open log is newer than the removals up to a metadata index.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn keep_after(&self, id: LogId, index: u64) -> Result<(), DiskError> {
+        let (disk, dir) = (&self.shared.disk, log_dir(&self.shared.root, id));
+        let mode = OpenMode::CreateNew(Durability::OnSync);
+        match disk.open(&dir.join(kept_name(index)), mode).await {
+            Err(error) if error.source.kind() != ErrorKind::AlreadyExists => Err(error),
+            _ => disk.sync_dir(&dir).await,
+        }
+    }
+
+    /// Returns whether [`Self::keep_after`] covers the removal at `index`, or may do so because the
+    /// log's directory cannot be read.
+    pub async fn is_kept_after(&self, id: LogId, index: u64) -> bool {
+        match self.shared.disk.list(&log_dir(&self.shared.root, id)).await {
+            Ok(entries) => entries
+                .iter()
+                .any(|it| offset_in(&it.name, KEPT_SUFFIX) >= Some(Offset(index))),
+            Err(error) => !error.is_not_found(),
+        }
     }
 
     /// Returns `false` only if the log has no directory.

@@ -28,7 +28,6 @@ use super::state::lifecycle::Lifecycle;
 use super::state::pending_changes::PendingChanges;
 use super::state::port_probes::PortProbes;
 use super::state::replies::Inquiries;
-use super::stored::RecordedReplicas;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// A request to another controller. The response is matched by `id`.
@@ -74,7 +73,6 @@ pub(super) struct Core {
     pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
-    pub(super) recorded_replicas: RecordedReplicas,
     network: NetworkEffects,
     /// Writes to make durable, in order.
     writes: Vec<Write>,
@@ -96,7 +94,6 @@ impl Core {
         quorum: Quorum,
         cluster: Cluster,
         foundings: Foundings,
-        recorded_replicas: RecordedReplicas,
         now: Timestamp,
     ) -> Self {
         let applied = quorum.status().applied;
@@ -118,7 +115,6 @@ impl Core {
             port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
             foundings,
-            recorded_replicas,
             network: NetworkEffects::default(),
             writes: Vec::new(),
             changes: Vec::new(),
@@ -337,7 +333,6 @@ impl Core {
             cluster: self.cluster.clone(),
             changes: std::mem::take(&mut self.changes),
             broker_epoch: self.broker_epoch(),
-            recorded_replicas: self.recorded_replicas.clone(),
         })
     }
 
@@ -385,7 +380,6 @@ impl Core {
         match effect {
             Effect::Persist(write) => {
                 self.log_founding(&write);
-                self.recorded_replicas.note_replaced(&write);
                 self.writes.push(write);
             }
             Effect::Send(message) => self.network.messages.push(message),
@@ -449,7 +443,6 @@ impl Core {
         match Cluster::from_snapshot(&snapshot.data) {
             Ok(cluster) => {
                 self.changes.extend(self.cluster.changes_to(&cluster));
-                self.recorded_replicas.add_assignments(&self.cluster);
                 self.cluster = cluster;
                 self.commit_founding();
                 self.applied = snapshot.meta.index;

@@ -80,7 +80,7 @@ pub use millrace_replication::cluster::balancer::Rebalance;
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
-pub use stored::{RecordedReplicas, stored_cluster};
+pub use stored::stored_cluster;
 
 /// Default of `broker.heartbeat.interval.ms`. Three heartbeats fit in one session.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 250;
@@ -94,8 +94,6 @@ pub struct Published {
     pub changes: Vec<Changed>,
     /// The broker epoch, once this broker is registered. Until then it serves no partitions.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// The partitions whose logs may be removed if `cluster` does not assign them to this broker.
-    pub recorded_replicas: RecordedReplicas,
 }
 
 /// This broker's identity and controller configuration.

@@ -77,7 +77,6 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             cluster: self.core.cluster().clone(),
             changes: Vec::new(),
             broker_epoch: self.core.broker_epoch(),
-            recorded_replicas: self.core.recorded_replicas.clone(),
         }
     }
 

@@ -23,7 +23,6 @@ use super::metadata_log::{
 use super::outside::Time;
 use super::run::Controller;
 use super::state::foundings::Foundings;
-use super::stored::RecordedReplicas;
 use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
@@ -101,8 +100,6 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let former = former_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let foundings = Foundings::new(&cluster, &recovered.entries, now);
-        let recorded_replicas =
-            RecordedReplicas::new(identity.broker, &cluster, &recovered.entries);
         let places = places(&identity, &cluster, &recovered.entries);
         let mut quorum = Quorum::new(
             identity.broker,
@@ -115,7 +112,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let voters = quorum.status().membership.voters;
         let votes_alone = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;
-        let mut core = Core::new(identity, quorum, cluster, foundings, recorded_replicas, now);
+        let mut core = Core::new(identity, quorum, cluster, foundings, now);
         core.introduce(places);
         if votes_alone && others.is_empty() {
             begin_alone(&mut core, &mut metadata_log, former, &time).await?;

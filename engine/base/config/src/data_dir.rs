@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `lock` | locked (flock) by the running broker; contains its process ID |
 //! | `meta.properties` | layout version, cluster ID, node ID, start epoch, checksum |
+//! | `meta.properties.copy` | the same; used if that file is damaged or missing |
 //! | `clean-shutdown` | exists only between a clean shutdown and the next start; contains that run's broker epoch |
 //! | `logs/`, `metadata/` | the partitions and the cluster metadata |
 //! | `disk-probe` | one block that a cluster member overwrites to measure its disk; never read |

@@ -372,7 +372,7 @@ fn an_assignment_that_a_leader_replaces_does_not_permit_a_removal() {
     until_all_serve(&world);
     let removed = || {
         let image = world.nodes[&former].image();
-        logs.map(|log| image.recorded_replicas.is_removed(&image.cluster, log))
+        logs.map(|log| image.cluster.removed_at(log, former).is_some())
     };
     assert_eq!(removed(), [false, false]);
     let name = "kept".to_owned();

@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_config::data_dir::DirectoryIndex;
-use millrace_controller::RecordedReplicas;
-use millrace_model::LogId;
+use millrace_model::{ErrorCode, LogId};
 use millrace_net::TimeSlice;
+use millrace_replication::Refusal;
 use millrace_replication::cluster::TIERED_STORAGE;
+use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashSet;
 
 use super::Shard;
@@ -32,21 +33,13 @@ const LEAST_LISTED: usize = 64;
 const ENTRIES_PER_LOOKUP: usize = 100;
 
 /// Deleted logs whose directories have to be removed.
+#[derive(Default)]
 pub(super) struct DeletedLogs {
     queues: RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>,
-    pub(super) recorded_replicas: RefCell<RecordedReplicas>,
     unexplained: RefCell<BTreeSet<LogId>>,
 }
 
 impl DeletedLogs {
-    pub(super) fn new(recorded_replicas: RecordedReplicas) -> Self {
-        Self {
-            queues: RefCell::default(),
-            recorded_replicas: RefCell::new(recorded_replicas),
-            unexplained: RefCell::default(),
-        }
-    }
-
     /// Returns the logs that have been found to be unexplained.
     pub(super) fn unexplained(&self) -> Vec<LogId> {
         self.unexplained.borrow().iter().copied().collect()
@@ -101,14 +94,39 @@ impl Shard {
         }
     }
 
-    /// Returns whether the metadata assigns a log to this broker, or records its deletion or
-    /// reassignment.
-    pub(super) fn is_explained(&self, log: LogId) -> bool {
-        let recorded = self.deleted_logs.recorded_replicas.borrow();
-        self.metadata.is_held(log)
-            || !self.metadata.is_held(log.parent())
-                && recorded.is_removed(&self.metadata.cluster(), log.parent())
-            || is_planted(Planted::UnknownLogsRemoved)
+    /// Returns whether the metadata assigns a log to this broker, or records a deletion or
+    /// reassignment that is newer than the log.
+    pub(super) async fn is_explained(&self, directory: &Directory, log: LogId) -> bool {
+        if self.metadata.is_held(log) || is_planted(Planted::UnknownLogsRemoved) {
+            return true;
+        }
+        match self.removed_at(log) {
+            Some(_) if self.metadata.is_held(log.parent()) => false,
+            Some(at) => !directory.storage().is_kept_after(log, at.0).await,
+            None => false,
+        }
+    }
+
+    /// Protects a log that is assigned again from its earlier removal, which older metadata would
+    /// show as the last decision.
+    pub(super) async fn keep_after_removal(
+        &self,
+        directory: &Directory,
+        log: LogId,
+    ) -> Result<(), Refusal> {
+        let Some(at) = self.removed_at(log).filter(|_| self.metadata.is_held(log)) else {
+            return Ok(());
+        };
+        let kept = directory.storage().keep_after(log, at.0).await;
+        kept.map_err(|error| {
+            let message = format!("the log {log} cannot be opened: {error}");
+            Refusal::new(ErrorCode::KafkaStorageError, message)
+        })
+    }
+
+    fn removed_at(&self, log: LogId) -> Option<Index> {
+        let cluster = self.metadata.cluster();
+        cluster.removed_at(log.parent(), self.broker())
     }
 
     /// Removes this shard's logs in a directory that were deleted or reassigned, and reports the
@@ -123,9 +141,7 @@ impl Shard {
                 Vec::new()
             });
         for log in found.into_iter().filter(|log| self.owns(*log)) {
-            if self.is_explained(log) || directory.storage().may_have_log(log).await {
-                remove_if_obsolete(self, directory, log).await;
-            }
+            remove_if_obsolete(self, directory, log).await;
         }
     }
 }
@@ -158,12 +174,12 @@ async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
         return;
     }
     let unexplained = &shard.deleted_logs.unexplained;
-    if shard.is_explained(log) {
-        shard.partitions.block_opening(log);
+    shard.partitions.block_opening(log);
+    if shard.is_explained(directory, log).await {
         remove_files_in(shard, directory, log).await;
-        shard.partitions.left(log);
         unexplained.borrow_mut().remove(&log);
-    } else if unexplained.borrow_mut().insert(log) {
+    } else if directory.storage().may_have_log(log).await && unexplained.borrow_mut().insert(log) {
         millrace_log::warn!(%log, "a log is not assigned to this broker, but no deletion is recorded, so it is kept; see `millctl log set-aside`");
     }
+    shard.partitions.left(log);
 }

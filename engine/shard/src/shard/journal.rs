@@ -274,7 +274,9 @@ impl Shard {
     /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn bring_in(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
         if !self.metadata.is_held(log) {
-            if !self.is_explained(log) && directory.storage().may_have_log(log).await {
+            if !self.is_explained(directory, log).await
+                && directory.storage().may_have_log(log).await
+            {
                 return self.destage_unexplained(directory, log).await;
             }
             if !self.partitions.is_in_use(log) && !self.metadata.is_held(log) {

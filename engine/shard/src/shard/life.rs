@@ -183,7 +183,7 @@ impl Shard {
             moves: super::moves::Moves::default(),
             closed_sizes: super::load::ClosedSizes::default(),
             is_reporting_cordons: false.into(),
-            deleted_logs: DeletedLogs::new(parts.published.recorded_replicas.clone()),
+            deleted_logs: DeletedLogs::default(),
             candidates: Candidates::default(),
             scrubber: Scrubber::default(),
             is_releasing_spares: false.into(),

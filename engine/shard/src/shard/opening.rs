@@ -142,9 +142,6 @@ impl Shard {
     /// Applies a metadata change on this shard.
     pub fn apply(self: &Rc<Self>, published: &Published) {
         let begins = self.membership.set_broker_epoch(published.broker_epoch);
-        self.deleted_logs
-            .recorded_replicas
-            .replace(published.recorded_replicas.clone());
         self.presence().learn(
             &self.metadata.cluster(),
             &published.cluster,
@@ -372,6 +369,7 @@ async fn recover(
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
             shard.check_mounted(&directory).await?;
+            shard.keep_after_removal(&directory, id).await?;
             if is_alone() && !log.settings().tiers() {
                 Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
             }
@@ -463,18 +461,20 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 
 /// Removes the files of a closed log unless it is unexplained, and allows it to be opened again.
 async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
-    let directory = shard.directory_of(id).filter(|it| it.is_online());
-    let is_explained = shard.is_explained(id);
-    if let Some(directory) = directory.filter(|_| is_explained) {
-        remove_files_in(shard, directory, id).await;
+    let mut unexplained = None;
+    if let Some(directory) = shard.directory_of(id).filter(|it| it.is_online()) {
+        match shard.is_explained(directory, id).await {
+            true => remove_files_in(shard, directory, id).await,
+            false => unexplained = Some(directory),
+        }
     }
     shard.partitions.left(id);
-    if let Some(directory) = directory.filter(|_| !is_explained) {
+    if let Some(directory) = unexplained {
         // After a failure, the journal keeps the records until the next start.
         shard.destage_unexplained(directory, id).await;
     }
     // An interrupted move leaves a second copy.
-    if shard.has_several_directories() || !is_explained {
+    if shard.has_several_directories() || unexplained.is_some() {
         shard.remove_unopened(&[id]);
     }
 }

@@ -5,9 +5,9 @@ use super::Recovery;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Trailer;
 use crate::layout::{
-    CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, LOST_FILE, NEW_LOST_FILE, NEW_START_FILE,
-    START_FILE, START_MARKER_SUFFIX, damaged_name, offset_in, segment_base, segment_name,
-    start_marker_name,
+    CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, KEPT_SUFFIX, LOST_FILE, NEW_LOST_FILE,
+    NEW_START_FILE, START_FILE, START_MARKER_SUFFIX, damaged_name, offset_in, segment_base,
+    segment_name, start_marker_name,
 };
 use crate::log::seal::SPARE_SUFFIX;
 use crate::log::set_aside::SetAside;
@@ -43,6 +43,7 @@ impl<D: Disk> Recovery<'_, D> {
             match segment_base(&entry.name) {
                 Some(base) if !entry.is_dir => bases.push(base),
                 _ if entry.name == START_FILE || entry.name.ends_with(DAMAGED_SUFFIX) => {}
+                _ if entry.name.ends_with(KEPT_SUFFIX) => {}
                 _ if entry.name == LOST_FILE => self.has_lost_file = true,
                 _ if entry.name == NEW_START_FILE
                     || entry.name == NEW_LOST_FILE

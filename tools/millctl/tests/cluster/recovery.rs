@@ -261,6 +261,9 @@ fn records_that_an_unclean_election_drops_are_exported_and_purged() {
     };
     let entry = set_aside("")[0]["entry"].as_str().unwrap().to_owned();
     assert_eq!(set_aside(&format!(" --export {entry}"))["value_hex"], "62");
+    fs::write(data_dir(&cluster, 1).join("logs").join(&entry), "").unwrap();
+    let emptied = cluster.run(1, &format!("{list} --export {entry}"), "");
+    assert!(emptied.is_err(), "{emptied:?}");
     set_aside(&format!(" --purge {entry}"));
     assert_eq!(set_aside("").to_string(), "[]");
     cluster.start_missing();

@@ -16,13 +16,14 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use millrace_controller::random_cluster_id;
-use millrace_model::{BrokerId, DirectoryId, LogId};
-use millrace_storage::{LOGS_DIR, MOVING_SUFFIX, log_id};
+use millrace_model::{BrokerId, DirectoryId, FrameHeader, LogId, Offset};
+use millrace_storage::read_only::base_of_segment;
+use millrace_storage::{LOGS_DIR, MOVING_SUFFIX, find_frame_headers, log_id};
 
 use super::error::{DataDirError, io_error};
 use super::files::{lock, remove_unfinished_journals, sync_directory};
 use super::layout::LAYOUT_WITH_DIRECTORIES;
-use super::meta::{Meta, read_meta, write_meta};
+use super::meta::{Meta, is_stored, read_meta, write_meta};
 use super::state::absolute;
 use super::table::Table;
 use super::{DirectorySet, DirectoryState, Retirement};
@@ -146,6 +147,9 @@ impl<'a> Discovery<'a> {
         for directory in &mut self.online[1..] {
             if directory.meta.metadata_id.replace(id) != Some(id) {
                 store_meta(&directory.path, &directory.meta)?;
+            } else if !is_stored(&directory.path, &directory.meta) {
+                // A directory that cannot be written goes offline when it is probed.
+                let _ = store_meta(&directory.path, &directory.meta);
             }
         }
         self.format_new(meta)?;
@@ -287,7 +291,7 @@ impl<'a> Discovery<'a> {
         if !is_expected && directory.logs.as_ref().is_some_and(|it| !it.is_empty()) {
             return mismatch(
                 path,
-                "was removed from this broker, so its logs are outdated; move its contents away to use it again",
+                "has logs, but the file `placement` does not list it. If the directory was removed from this broker, its logs are outdated: move its contents away. Otherwise remove `placement`, which is then rebuilt",
             );
         }
         Ok(())
@@ -308,7 +312,13 @@ impl<'a> Discovery<'a> {
             let is_recorded =
                 |(index, _): &(usize, LogId)| Some(self.online[*index].id) == recorded;
             if copies.iter().any(is_recorded) {
-                stale.extend(copies.iter().copied().filter(|it| !is_recorded(it)));
+                let others = copies.iter().copied().filter(|it| !is_recorded(it));
+                for (index, log) in others {
+                    let current = copies.iter().find(|it| is_recorded(it));
+                    let current = current.expect("the recorded directory has a copy").0;
+                    check_superseded(&self.online[index].path, &self.online[current].path, log)?;
+                    stale.push((index, log));
+                }
             } else if recorded.is_none_or(|id| self.is_online(id)) {
                 let directory = &self.online[copies[0].0];
                 if let Some((other, _)) = copies.iter().find(|(index, _)| *index != copies[0].0) {
@@ -493,6 +503,35 @@ fn list_logs(directory: &Path) -> Result<Option<Vec<LogId>>, DataDirError> {
         logs.extend(name.to_str().and_then(log_id));
     }
     Ok(Some(logs))
+}
+
+/// Refuses a copy of a log that has later records than the one that the table names. The table and
+/// that one are then older than a move.
+fn check_superseded(other: &Path, recorded: &Path, log: LogId) -> Result<(), DataDirError> {
+    let [ahead, behind] = [other, recorded].map(|it| it.join(LOGS_DIR).join(log.to_string()));
+    match end_offset(&ahead, log) > end_offset(&behind, log) {
+        true => mismatch(
+            &ahead,
+            format!(
+                "has later records than {}, which the file `placement` names; move the older copy away",
+                behind.display()
+            ),
+        ),
+        false => Ok(()),
+    }
+}
+
+/// Returns the end offset of what can be read of a log's last segment.
+fn end_offset(folder: &Path, log: LogId) -> Offset {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let segments =
+        entries.filter_map(|it| Some((base_of_segment(it.file_name().to_str()?)?, it.path())));
+    let Some((mut end, path)) = segments.max() else {
+        return Offset::ZERO;
+    };
+    let extend = |_, header: FrameHeader| end = end.max(header.next_offset());
+    let _ = File::open(path).and_then(|file| find_frame_headers(file, log, extend));
+    end
 }
 
 fn store_meta(directory: &Path, meta: &Meta) -> Result<(), DataDirError> {

@@ -9,11 +9,14 @@ use millrace_controller::random_cluster_id;
 use millrace_model::{BrokerId, ClusterId, DirectoryId};
 
 use super::error::{DataDirError, io_error};
-use super::files::{LOCK, replace_file};
+use super::files::{LOCK, is_full, replace_file};
 use super::layout::{FIRST_LAYOUT, LAYOUT_WITH_EVICTION_HOLDS};
 
 pub(super) const META: &str = "meta.properties";
 const NEW_META: &str = "meta.properties.new";
+
+/// The second copy, which replaces a damaged or missing first one.
+pub(super) const META_COPY: &str = "meta.properties.copy";
 
 /// Maximum length of `meta.properties`, which has only a few short lines.
 pub(super) const MAX_META_LEN: u64 = 4096;
@@ -69,6 +72,11 @@ impl Meta {
                 .parse::<u32>()
                 .map_err(|_| damaged(format!("{key} is not a number")))
         };
+        if let Some((fields, checksum)) = text.rsplit_once("checksum=")
+            && checksum != format!("{:08x}\n", crc32c::crc32c(fields.as_bytes()))
+        {
+            return Err(damaged("its checksum does not match".to_owned()));
+        }
         let version = number("version")?;
         if !(FIRST_LAYOUT..=LAYOUT_WITH_EVICTION_HOLDS).contains(&version) {
             return Err(DataDirError::Version {
@@ -139,20 +147,17 @@ pub(super) fn check_cluster(
 
 pub(super) fn read_meta(directory: &Path, node: BrokerId) -> Result<Option<Meta>, DataDirError> {
     let path = directory.join(META);
-    let text = match File::open(&path) {
-        Ok(file) => {
-            let mut text = String::new();
-            file.take(MAX_META_LEN)
-                .read_to_string(&mut text)
-                .map_err(io_error("read", &path))?;
-            text
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return check_unused(directory).map(|()| None);
-        }
-        Err(error) => return Err(io_error("open", &path)(error)),
+    let meta = match read_file(&path) {
+        Ok(Some(meta)) => meta,
+        Err(error @ DataDirError::Version { .. }) => return Err(error),
+        first => match read_file(&directory.join(META_COPY)) {
+            Ok(Some(meta)) => {
+                millrace_log::warn!(path = %path.display(), "the file is damaged or missing, so its copy is used");
+                meta
+            }
+            _ => return first.and_then(|_| check_unused(directory)).map(|()| None),
+        },
     };
-    let meta = Meta::from_text(&text, &path)?;
     if meta.node_id != node.0 {
         return Err(DataDirError::Node {
             path,
@@ -161,6 +166,23 @@ pub(super) fn read_meta(directory: &Path, node: BrokerId) -> Result<Option<Meta>
         });
     }
     Ok(Some(meta))
+}
+
+/// Returns whether both copies have this content.
+pub(super) fn is_stored(directory: &Path, meta: &Meta) -> bool {
+    let stored = [META, META_COPY].map(|name| read_file(&directory.join(name)).ok().flatten());
+    stored.iter().all(|it| it.as_ref() == Some(meta))
+}
+
+fn read_file(path: &Path) -> Result<Option<Meta>, DataDirError> {
+    let mut text = String::new();
+    match File::open(path) {
+        Ok(file) => file.take(MAX_META_LEN).read_to_string(&mut text),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_error("open", path)(error)),
+    }
+    .map_err(io_error("read", path))?;
+    Meta::from_text(&text, path).map(Some)
 }
 
 fn check_unused(directory: &Path) -> Result<(), DataDirError> {
@@ -178,7 +200,12 @@ fn check_unused(directory: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Replaces `meta.properties`. The rename is durable once the directory is synced.
+/// Replaces `meta.properties` and its copy. The renames are durable once the directory is synced.
 pub(super) fn write_meta(directory: &Path, meta: &Meta) -> Result<(), DataDirError> {
-    replace_file(directory, META, &meta.to_text())
+    replace_file(directory, META, &meta.to_text())?;
+    match replace_file(directory, META_COPY, &meta.to_text()) {
+        // A broker must start on a full disk.
+        Err(DataDirError::Io { source, .. }) if is_full(&source) => Ok(()),
+        result => result,
+    }
 }

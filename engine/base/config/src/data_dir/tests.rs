@@ -112,6 +112,7 @@ fn a_damaged_foreign_or_later_meta_file_is_refused() {
     drop(DataDir::open(dir.path(), NODE).unwrap());
     let path = dir.path().join(META);
     let text = fs::read_to_string(&path).unwrap();
+    fs::remove_file(dir.path().join(meta::META_COPY)).unwrap();
     let with = |from: &str, to: &str| {
         fs::write(&path, text.replace(from, to)).unwrap();
         DataDir::open(dir.path(), NODE).unwrap_err()
@@ -126,6 +127,14 @@ fn a_damaged_foreign_or_later_meta_file_is_refused() {
     ));
     assert!(matches!(
         with("version=1", "version=9"),
+        DataDirError::Damaged { .. }
+    ));
+    let later = Meta {
+        version: 9,
+        ..Meta::from_text(&text, &path).unwrap()
+    };
+    assert!(matches!(
+        with(&text, &later.to_text()),
         DataDirError::Version { version: 9, .. }
     ));
     fs::write(&path, text).unwrap();

@@ -44,17 +44,22 @@ impl ProduceBuffers {
     /// Copies a frame of at most [`READ_LEN`] bytes. Its buffer is free again once the batches are
     /// appended, which is usually before the next frame is read.
     pub(super) fn copy_frame(&self, frame: &[u8]) -> Bytes {
+        self.copy(frame).freeze()
+    }
+
+    fn copy(&self, frame: &[u8]) -> BytesMut {
         let size = frame.len().next_power_of_two();
         let buffer = &mut self.frames.borrow_mut()[size.ilog2() as usize];
         if !buffer.try_reclaim(frame.len()) {
             *buffer = BytesMut::with_capacity(size);
         }
         buffer.extend_from_slice(frame);
-        buffer.split().freeze()
+        buffer.split()
     }
 
     /// Encodes a response into the start of `space`, and splits it off. If `space` is too short, it
-    /// is replaced by one that also fits `following` similar responses.
+    /// is replaced by one that also fits `following` similar responses. A single short response
+    /// uses a frame's buffer instead.
     pub(super) fn encode(
         &self,
         version: i16,
@@ -67,17 +72,22 @@ impl ProduceBuffers {
             .inspect_err(|error| log_encode_error(version, response, error))
             .ok()?;
         let len = encoded.len();
-        if space.capacity() < len {
-            let responses = (RESPONSES_LEN / len).clamp(1, following + 1);
-            *space = BytesMut::with_capacity(responses * len);
-        }
-        space.extend_from_slice(&encoded);
+        let response = if following == 0 && space.capacity() < len && len <= READ_LEN {
+            self.copy(&encoded)
+        } else {
+            if space.capacity() < len {
+                let responses = (RESPONSES_LEN / len).clamp(1, following + 1);
+                *space = BytesMut::with_capacity(responses * len);
+            }
+            space.extend_from_slice(&encoded);
+            match following == 0 || space.capacity() == len {
+                true => std::mem::take(space),
+                false => space.split(),
+            }
+        };
         if encoded.capacity() <= RESPONSES_LEN {
             self.encoding.set(encoded);
         }
-        Some(match following == 0 || space.capacity() == len {
-            true => std::mem::take(space),
-            false => space.split(),
-        })
+        Some(response)
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_model::{Decompressor, FRAME_HEADER_LEN, Frame, FrameHeader, MAX_FRAME_LEN};
 use millrace_storage::read_only::Finding;
-use millrace_storage::{Item, SetAside};
+use millrace_storage::{Item, SetAside, find_frame_headers};
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -40,7 +40,7 @@ struct Entry<'a> {
     log: &'a LogDirectory,
     /// `None` for the whole log.
     #[serde(skip)]
-    file: Option<PathBuf>,
+    file: Option<SetAside>,
 }
 
 pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
@@ -69,7 +69,7 @@ pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
             .map_err(|error| Failure::new(Exit::Other, format!("cannot export {name}: {error}")));
     }
     let removed = match &entry.file {
-        Some(file) => fs::remove_file(file),
+        Some(file) => fs::remove_file(entry.log.path.join(file.name())),
         None => fs::remove_dir_all(&entry.log.path),
     };
     removed.map_err(|error| Failure::new(Exit::Other, format!("cannot delete {name}: {error}")))?;
@@ -122,7 +122,7 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                     log.called()
                 ),
                 log,
-                file: Some(log.path.join(file.name())),
+                file: Some(file),
             });
         }
     }
@@ -131,7 +131,7 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
 
 fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
     let (mut out, seed) = (BufWriter::new(io::stdout()), entry.log.id.checksum_seed());
-    let Some(path) = &entry.file else {
+    let Some(aside) = &entry.file else {
         let mut result = Ok(());
         let summary = look(entry.log, |name, found| {
             if let Finding::Item {
@@ -141,9 +141,7 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
                 && result.is_ok()
             {
                 let file = File::open(entry.log.path.join(name)).map_err(Box::from);
-                result = file
-                    .and_then(|file| print_frame(&file, position.0, seed, &mut out))
-                    .map(drop);
+                result = file.and_then(|file| print_frame(&file, position.0, seed, &mut out));
             }
         });
         out.flush()?;
@@ -152,25 +150,43 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
             _ => Err("the log is damaged, so records are missing; see `millctl log repair`".into()),
         };
     };
-    let (file, mut position) = (File::open(path)?, 0);
-    while let Some(len) = print_frame(&file, position, seed, &mut out)? {
-        position += len;
+    let (file, mut headers) = (File::open(entry.log.path.join(aside.name()))?, Vec::new());
+    find_frame_headers(&file, entry.log.id, |position, header| {
+        headers.push((position, header))
+    })?;
+    let mut missing = aside.to.0 - aside.from.0;
+    for (position, header) in headers {
+        match print_frame(&file, position, seed, &mut out) {
+            Ok(()) => {
+                let from = header.base_offset.max(aside.from);
+                missing = missing.saturating_sub(header.next_offset().0.saturating_sub(from.0));
+            }
+            Err(error)
+                if error
+                    .downcast_ref::<io::Error>()
+                    .is_some_and(|it| it.kind() != io::ErrorKind::UnexpectedEof) =>
+            {
+                return Err(error);
+            }
+            Err(_) => {}
+        }
     }
-    Ok(out.flush()?)
+    out.flush()?;
+    match missing {
+        0 => Ok(()),
+        _ => Err(format!("{missing} of its offsets are damaged or missing").into()),
+    }
 }
 
-/// Prints the records of the frame at `position`. Returns its size, or `None` after the last frame.
+/// Prints the records of the frame at `position`.
 fn print_frame(
     file: &File,
     position: u64,
     seed: u32,
     out: &mut impl Write,
-) -> Result<Option<u64>, Box<dyn Error>> {
+) -> Result<(), Box<dyn Error>> {
     let mut bytes = vec![0; FRAME_HEADER_LEN];
-    let len = file.read_at(&mut bytes, position)?;
-    if bytes[..len].iter().all(|it| *it == 0) {
-        return Ok(None);
-    }
+    file.read_exact_at(&mut bytes, position)?;
     bytes.resize(FrameHeader::parse(&bytes, seed)?.len(), 0);
     file.read_exact_at(&mut bytes, position)?;
     let (frame, mut scratch) = (Frame::check_stored(&bytes, seed)?, Decompressor::new());
@@ -180,5 +196,5 @@ fn print_frame(
             writeln!(out, "{}", record_json(&record?))?;
         }
     }
-    Ok(Some(bytes.len() as u64))
+    Ok(())
 }

@@ -66,20 +66,25 @@ fn a_rolled_back_leader_waits_for_a_second_replica() {
 
 #[test]
 fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
-    for damage in [Damage::Flipped(50), Damage::Missing] {
-        passes_unless(
-            || engine::plant(Some(engine::Planted::LogsNotCompared)),
-            move || {
-                // Any of them may be elected first.
-                for broker in REPLICAS {
-                    let mut cluster = Cluster::start(2, Topic::Plain, "2");
-                    REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
-                    assert!(cluster.damage(broker, Target::Journal, damage));
-                    cluster.check();
-                }
-            },
-        );
-    }
+    passes_unless(
+        || engine::plant(Some(engine::Planted::LogsNotCompared)),
+        || {
+            for damage in [Damage::Missing, Damage::Flipped(99)] {
+                let mut cluster = Cluster::start(2, Topic::Plain, "2");
+                let log = cluster.script.metadata().log;
+                cluster.script.stop(2);
+                cluster.write(3, 10);
+                [1, 3].iter().for_each(|it| cluster.script.crash(*it));
+                let flushed = intact_offsets(&cluster.script.disk(1), log, ALL_LOGS);
+                assert!(!flushed.contains(&(cluster.end - 1)));
+                assert!(cluster.damage(1, Target::Journal, damage));
+                // Broker 2 is not eligible, so broker 1 is elected.
+                [1, 2].iter().for_each(|it| cluster.script.restart(*it));
+                cluster.script.pass(Duration::from_secs(5));
+                cluster.check();
+            }
+        },
+    );
 }
 
 #[test]
@@ -255,7 +260,11 @@ fn a_snapshot_of_rolled_back_voters_removes_no_log() {
         passes_unless(
             || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
             move || {
-                let script = with_frequent_snapshots(seed, &[2]);
+                // The older metadata may record a removal from broker 3, before its new assignment.
+                let script = with_frequent_snapshots(seed, &[if seed == 1 { 2 } else { 3 }]);
+                script.reassign(&[2]);
+                script.until_in_sync(&[2]);
+                script.pass(Duration::from_secs(1));
                 let log = script.metadata().log;
                 let older = [1, 2].map(|it| files::snapshot(&script.disk(it)));
                 script.reassign(&[3]);
@@ -282,6 +291,9 @@ fn a_snapshot_of_rolled_back_voters_removes_no_log() {
                     let view = script.view(3);
                     view.is_some_and(|it| it.state.replicas == [BrokerId(2)])
                 });
+                script.pass(Duration::from_secs(10));
+                script.crash(3);
+                script.restart(3);
                 script.pass(Duration::from_secs(10));
                 let kept = intact_offsets(&script.disk(3), log, ALL_LOGS);
                 assert_eq!(kept, (0..10).collect());

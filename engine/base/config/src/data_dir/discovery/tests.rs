@@ -1,10 +1,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use millrace_model::{ClusterId, PartitionId, TopicId};
+use millrace_model::{
+    BatchBuilder, BatchSpec, ClusterId, Header, PartitionId, Timestamp, TopicId, frame_for_batch,
+};
 use millrace_replication::cluster::NO_LOGS;
 
 use super::*;
-use crate::data_dir::meta::META;
+use crate::data_dir::meta::{META, META_COPY};
 use crate::data_dir::{DataDir, DirectoryIndex};
 
 /// A broker whose directories `a` and `b` have the partitions 0 and 1.
@@ -184,6 +186,57 @@ fn superseded_copies_and_unfinished_journals_are_removed() {
         DataDir::probe(&disks.path("b")).is_err(),
         "every directory is locked"
     );
+}
+
+#[test]
+fn a_copy_with_later_records_is_not_removed() {
+    let disks = Disks::new();
+    let (moved, original) = (disks.create("a", 1), disks.create("b", 1));
+    let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
+    builder
+        .append(None, Some(b"value"), headers, Timestamp(0))
+        .unwrap();
+    let frame = frame_for_batch(log(1), &builder.build(&BatchSpec::default()).unwrap()).unwrap();
+    let segment = "00000000000000000000.log";
+    fs::write(moved.join(segment), [&[0; 64][..], &frame].concat()).unwrap();
+    fs::write(original.join(segment), [0; 4096]).unwrap();
+    disks.assert_refused("a b", &[], "has later records");
+    fs::remove_dir_all(original).unwrap();
+    let opened = disks.open("a b", &[]).unwrap();
+    let directory = opened.directories().directory_of(log(1));
+    assert!(directory == Some(DirectoryIndex(0)) && moved.exists());
+}
+
+#[test]
+fn each_copy_of_the_meta_file_repairs_the_other() {
+    let disks = Disks::new();
+    let damages: [fn(Vec<u8>) -> Option<Vec<u8>>; 5] = [
+        |text| {
+            Some(
+                text.iter()
+                    .map(|it| if *it == b'5' { b'4' } else { *it })
+                    .collect(),
+            )
+        },
+        |text| Some(vec![0xff; text.len()]),
+        |text| Some(text[..text.len() / 2].to_vec()),
+        |_| Some(Vec::new()),
+        |_| None,
+    ];
+    let mut epoch = disks.open("a b", &[]).unwrap().epoch();
+    for damage in damages {
+        for name in [META, META_COPY] {
+            for path in ["a", "b"].map(|it| disks.path(it).join(name)) {
+                match damage(fs::read(&path).unwrap()) {
+                    Some(bytes) => fs::write(path, bytes).unwrap(),
+                    None => fs::remove_file(path).unwrap(),
+                }
+            }
+            let opened = disks.open("a b", &[]).unwrap();
+            assert!(opened.epoch() > epoch && failures(&opened).is_empty());
+            epoch = opened.epoch();
+        }
+    }
 }
 
 #[test]
