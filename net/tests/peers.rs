@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ClusterId};
-use millrace_net::tls::{PeerFault, TlsError};
+use millrace_net::tls::{Password, PeerFault, TlsError};
 use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ServerIdentity,
     ShardEndpoint, SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
@@ -320,6 +320,34 @@ fn derived_identities_authenticate_the_brokers_of_one_cluster() {
     let fingerprint = |number| derived(CLUSTER, number).server().fingerprint();
     assert_eq!(fingerprint(2), fingerprint(2));
     assert_ne!(fingerprint(2), fingerprint(1));
+}
+
+#[test]
+fn a_password_admits_only_brokers_that_have_it() {
+    let identity = |number, password: &str| {
+        PeerIdentity::from_password(broker(number), &Password::new(password)).unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
+    let called = Called::start(identity(2, "secret").presenting(&own).server().clone());
+    for caller in [identity(1, "other"), derived(CLUSTER, 1)] {
+        let outcome = call(&caller, called.addr, broker(2));
+        assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
+    }
+    let (addr, trust) = (called.addr, own.certificate());
+    support::ClientExecutor::run(move || async move {
+        // The cluster id gets a caller only the certificate for clients, which lacks the name.
+        let endpoint = support::client(&trust);
+        let name = broker(2).to_string();
+        let refused = endpoint.connect(addr, &name).unwrap().await;
+        let fault = PeerFault::of(&refused.unwrap_err());
+        assert_eq!(fault, Some(PeerFault::AnotherBroker));
+        endpoint.wait_idle().await;
+    });
+    assert!(called.callers.try_recv().is_err(), "nobody was let in");
+    let proved = call(&identity(1, "secret"), called.addr, broker(2)).unwrap();
+    assert_eq!(proved, Some(broker(2)));
+    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
 }
 
 /// The certificate for peers contains the cluster id, from which the keys are derived.

@@ -23,9 +23,18 @@ pub(super) struct Credential {
     pub(super) over_quic: Credentials,
     /// The same as `over_quic`, unless native clients cannot verify the configured certificate.
     pub(super) over_tcp: Credentials,
-    /// A certificate that contains the cluster id, for callers that already know the id.
-    pub(super) for_peers: Option<(ClusterId, Arc<CertifiedKey>)>,
+    pub(super) for_peers: Option<PeerCertificate>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
+}
+
+/// A derived certificate, for callers that already know what it was derived from.
+#[derive(Clone, Debug)]
+pub(super) struct PeerCertificate {
+    pub(super) key: Arc<CertifiedKey>,
+    /// Callers must name this cluster.
+    pub(super) cluster: ClusterId,
+    /// Callers must offer this ALPN protocol.
+    pub(super) token: Option<Vec<u8>>,
 }
 
 impl Credential {
@@ -39,10 +48,15 @@ impl Credential {
         }
     }
 
-    fn key_for_peer(&self, server_name: Option<&str>) -> Option<&Arc<CertifiedKey>> {
-        let (cluster, key) = self.for_peers.as_ref()?;
-        let called: PeerName = server_name?.parse().ok()?;
-        bool::from(called.cluster.0[..].ct_eq(&cluster.0[..])).then_some(key)
+    fn key_for_peer(&self, hello: &ClientHello<'_>) -> Option<&Arc<CertifiedKey>> {
+        let own = self.for_peers.as_ref()?;
+        let called: PeerName = hello.server_name()?.parse().ok()?;
+        let has_id = bool::from(called.cluster.0[..].ct_eq(&own.cluster.0[..]));
+        // Only one position counts, so that a handshake tests at most one guess.
+        let offered = hello.alpn().and_then(Iterator::last).unwrap_or_default();
+        let token = own.token.as_deref();
+        let has_token = token.is_none_or(|token| offered.ct_eq(token).into());
+        (has_id && has_token).then_some(&own.key)
     }
 }
 
@@ -69,7 +83,7 @@ impl CurrentCredential {
 impl ResolvesServerCert for CurrentCredential {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let current = self.now();
-        let key = current.key_for_peer(hello.server_name());
+        let key = current.key_for_peer(&hello);
         Some(Arc::clone(key.unwrap_or(&current.over_quic.key)))
     }
 }

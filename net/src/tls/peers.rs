@@ -22,10 +22,10 @@ use rustls::{AlertDescription, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::credentials::{Credentials, read_chain};
-use super::current::Credential;
+use super::current::{Credential, PeerCertificate};
 use super::derived::DerivedCertificates;
 use super::identity::provider;
-use super::{KeySource, ServerIdentity, TlsError};
+use super::{KeySource, Password, ServerIdentity, TlsError};
 use crate::transport::Connection;
 
 /// Maximum number of names examined in a certificate. A broker's certificate has its peer name and
@@ -89,7 +89,7 @@ impl PeerIdentity {
                 source: Box::new(source),
             }
         })?;
-        let client = client_config(&credentials, servers).map_err(credentials.unusable())?;
+        let client = client_config(&credentials, servers, None).map_err(credentials.unusable())?;
         Self::new(name, client, Credential::new(credentials, clients))
     }
 
@@ -100,13 +100,29 @@ impl PeerIdentity {
     /// # Errors
     /// The certificates cannot be created.
     pub fn derived(cluster: ClusterId, broker: BrokerId) -> Result<Self, TlsError> {
-        let name = PeerName { broker, cluster };
-        let derived = DerivedCertificates::of(name)?;
+        Self::derive(PeerName { broker, cluster }, None)
+    }
+
+    /// Like [`PeerIdentity::derived`], but only brokers with the same password accept each other
+    /// and see each other's certificates. This function is slow on purpose.
+    ///
+    /// # Errors
+    /// The certificates cannot be created.
+    pub fn from_password(name: PeerName, password: &Password) -> Result<Self, TlsError> {
+        Self::derive(name, Some(password))
+    }
+
+    fn derive(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
+        let derived = DerivedCertificates::of(name, password)?;
         let (servers, clients) = verifiers(vec![derived.authority], &derived.for_peers.path)?;
-        let client = client_config(&derived.for_peers, servers);
+        let client = client_config(&derived.for_peers, servers, derived.token.clone());
         let client = client.map_err(derived.for_peers.unusable())?;
         let credential = Credential {
-            for_peers: Some((cluster, derived.for_peers.key)),
+            for_peers: Some(PeerCertificate {
+                key: derived.for_peers.key,
+                cluster: name.cluster,
+                token: derived.token,
+            }),
             ..Credential::new(derived.for_clients, clients)
         };
         Self::new(name, client, credential)
@@ -196,7 +212,7 @@ pub fn proven_peer(connection: &Connection) -> Option<PeerName> {
 pub enum PeerFault {
     /// The peer's certificate is signed by a different CA.
     #[error(
-        "its certificate is not signed by this broker's CA (tls.ca.file); is it a broker of this cluster?"
+        "its certificate is not signed by this broker's CA (tls.ca.file); is it a broker of this cluster? Without certificates, the cluster ID and the password of the controller listener must match"
     )]
     UnknownAuthority,
     /// The peer is not the expected broker.
@@ -326,6 +342,7 @@ fn server_name(name: PeerName) -> ServerName<'static> {
 fn client_config(
     credentials: &Credentials,
     servers: Arc<WebPkiServerVerifier>,
+    token: Option<Vec<u8>>,
 ) -> Result<QuicClientConfig, rustls::Error> {
     let own = SingleCertAndKey::from(Arc::clone(&credentials.key));
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
@@ -334,6 +351,7 @@ fn client_config(
         .with_custom_certificate_verifier(servers)
         .with_client_cert_resolver(Arc::new(own));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
+    config.alpn_protocols.extend(token);
     config.resumption = Resumption::disabled();
     let no_initial_suite = |_| rustls::Error::General("no cipher suite for QUIC".to_owned());
     QuicClientConfig::try_from(config).map_err(no_initial_suite)
