@@ -5,6 +5,7 @@ use millrace_config::config::Config;
 use millrace_net::tls::TlsError;
 use millrace_net::{PeerIdentity, ServerIdentity};
 use millrace_shard::peers;
+use millrace_wire::PeerName;
 
 /// The TLS identity that the broker presents.
 #[derive(Clone)]
@@ -18,7 +19,17 @@ impl Identity {
     /// Loads the identity from the configured files, or else from the data directory.
     pub(super) fn of(config: &Config) -> Result<Self, TlsError> {
         let standalone = || ServerIdentity::standalone(config.own_key().as_ref(), &config.data_dir);
-        Ok(match peers::identity(config)? {
+        let peer = match config.cluster().zip(config.controller_password.as_ref()) {
+            Some((cluster, password)) => {
+                let name = PeerName {
+                    broker: cluster.broker,
+                    cluster: cluster.id,
+                };
+                Some(PeerIdentity::from_password(name, password)?)
+            }
+            None => peers::identity(config)?,
+        };
+        Ok(match peer {
             // Clients must not be shown a certificate whose key can be derived.
             Some(peer) if config.derives_peer_keys => Self::Member(peer.presenting(&standalone()?)),
             Some(peer) => Self::Member(peer),

@@ -34,7 +34,15 @@ const JVM_TLS_LIMITS: [&str; 3] = [
 /// A shell command that Bitnami's image runs to obtain `controller.quorum.voters`.
 const VOTERS_COMMAND: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND";
 
-const INTERPRETED: [&str; 21] = [
+const CONTROLLER_PASSWORD: [&str; 2] = [
+    "KAFKA_CONTROLLER_PASSWORD",
+    "KAFKA_CONTROLLER_PASSWORD_FILE",
+];
+
+/// A file with a `name:password` line for each user of `kafka-storage format --add-scram`.
+pub(super) const SCRAM_USERS: &str = "KAFKA_SCRAM_USERS_FILE";
+
+const INTERPRETED: [&str; 26] = [
     "KAFKA_ADVERTISED_HOST_NAME",
     "KAFKA_ADVERTISED_PORT",
     "KAFKA_CERTIFICATE_PASSWORD",
@@ -44,10 +52,15 @@ const INTERPRETED: [&str; 21] = [
     "KAFKA_CLIENT_PASSWORDS_FILE",
     "KAFKA_CLIENT_USERS",
     "KAFKA_CLIENT_USERS_FILE",
+    CONTROLLER_PASSWORD[0],
+    CONTROLLER_PASSWORD[1],
     VOTERS_COMMAND,
     "KAFKA_CREATE_TOPICS",
+    "KAFKA_INITIAL_CONTROLLERS",
+    "KAFKA_INITIAL_CONTROLLERS_FILE",
     "KAFKA_KRAFT_CLUSTER_ID",
     "KAFKA_OPTS",
+    SCRAM_USERS,
     "KAFKA_SSL_KEYSTORE_CREDENTIALS",
     "KAFKA_SSL_KEYSTORE_FILENAME",
     "KAFKA_SSL_KEY_CREDENTIALS",
@@ -156,8 +169,43 @@ impl Images {
             let why = "the broker runs no commands; set KAFKA_CFG_CONTROLLER_QUORUM_VOTERS instead";
             report.conflict(format!("{VOTERS_COMMAND}: {why}"));
         }
+        for variable in CONTROLLER_PASSWORD
+            .iter()
+            .filter(|it| self.text(it).is_some())
+        {
+            let why = "it applies only to several voters with a SASL_PLAINTEXT controller listener that has no JAAS configuration";
+            report.explain(why, variable);
+        }
+        settings.extend(self.initial_controllers(report));
         settings.extend(self.jaas_file(report));
         settings
+    }
+
+    /// Returns Bitnami's password for the controller listener.
+    pub(super) fn controller_password(&self, report: &mut Report) -> Option<SourcedValue> {
+        for variable in CONTROLLER_PASSWORD {
+            report.mark_used(variable);
+        }
+        self.setting_or_file(CONTROLLER_PASSWORD[0], jaas::INLINE, report)
+    }
+
+    /// Returns the content of the file in [`SCRAM_USERS`].
+    pub(super) fn scram_users(&self, report: &mut Report) -> Option<SourcedValue> {
+        let file = self.setting(SCRAM_USERS, SCRAM_USERS)?;
+        // Spaces are part of a password, so the text is not trimmed.
+        let text = file::read_secret(Path::new(&file.text));
+        let text = text.map_err(|why| report.reject(file.refused(why))).ok()?;
+        Some(file.with_text(text))
+    }
+
+    /// Converts the first voters of a dynamic quorum, `id@host:port:directory`, to static voters.
+    fn initial_controllers(&self, report: &mut Report) -> Option<SourcedValue> {
+        let name = "controller.quorum.voters";
+        let stated = self.setting_or_file("KAFKA_INITIAL_CONTROLLERS", name, report)?;
+        let voters = stated.elements();
+        let voters = voters.map(|it| it.rsplit_once(':').map_or(it, |(voter, _)| voter));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        (!voters.is_empty()).then(|| stated.with_text(voters))
     }
 
     /// Returns the settings for key stores and users, which depend on the listeners' protocols.

@@ -22,11 +22,12 @@ pub(super) const FILE: &str = "java.security.auth.login.config";
 /// The setting that contains login modules.
 pub(super) const INLINE: &str = "sasl.jaas.config";
 
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(super) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(super) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// The login modules of Kafka's other mechanisms. They define no users.
 const OTHER_MODULES: [&str; 3] = [
-    "org.apache.kafka.common.security.scram.ScramLoginModule",
+    SCRAM_MODULE,
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
     "com.sun.security.auth.module.Krb5LoginModule",
 ];
@@ -112,13 +113,28 @@ pub(super) fn users(modules: &[Module]) -> Result<BTreeMap<String, Password>, St
             if name.is_empty() || password.expose().is_empty() {
                 return wrong("has a user with an empty name or password");
             }
-            if password.expose().starts_with("${") && password.expose().ends_with('}') {
+            if is_placeholder(password) {
                 return wrong("has a ${...} placeholder as a password, which is not expanded");
             }
             users.insert(name.to_owned(), password.clone());
         }
     }
     Ok(users)
+}
+
+/// Returns the password with which the broker itself logs in through a module of this class.
+pub(super) fn own_password(modules: &[Module], class: &str) -> Option<Password> {
+    let module = modules.iter().find(|module| module.class == class)?;
+    let (_, password) = module
+        .options
+        .iter()
+        .rfind(|(name, _)| name == "password")?;
+    Some(password.clone())
+}
+
+/// Returns whether a password is a `${...}` placeholder.
+pub(super) fn is_placeholder(password: &Password) -> bool {
+    password.expose().starts_with("${") && password.expose().ends_with('}')
 }
 
 /// Formats a PLAIN login module with these users and passwords.

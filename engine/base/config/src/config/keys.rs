@@ -83,6 +83,10 @@ macro_rules! settings {
             pub has_authorizer: bool,
             /// Whether the brokers of the cluster derive their keys from the cluster ID.
             pub derives_peer_keys: bool,
+            /// The password of a SASL controller listener, on which the derived keys also depend.
+            pub controller_password: Option<Password>,
+            /// In the Kafka-compatible image, the TCP address of the controller listener.
+            pub probe_address: Option<SocketAddr>,
             /// The cluster ID as it was written, if that was in Kafka's form.
             pub kafka_cluster_id: Option<String>,
             /// The content of `tls.key.password.file`, or else `ssl.key.password`.
@@ -118,6 +122,8 @@ macro_rules! settings {
                     adaptive_listener: KafkaListener::adaptive(),
                     has_authorizer: layer.kafka("authorizer.class.name").is_some(),
                     derives_peer_keys: false,
+                    controller_password: None,
+                    probe_address: None,
                     kafka_cluster_id: None,
                     tls_key_password: None,
                     delegation_key: layer

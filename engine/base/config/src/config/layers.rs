@@ -146,13 +146,18 @@ impl Layers {
             from_kafka::apply(stated, &mut layer, &mut report);
         }
         from_kafka::refuse_placeholders(&layer, &self.entries, &mut report);
-        let quorum = quorum::resolve(&mut layer, &table, &mut report);
+        let quorum = quorum::resolve(&mut layer, &table, &self.images, &mut report);
         directories::resolve(&mut layer, &mut report);
         from_kafka::cap_batch_size(&mut layer, &mut report);
         let mut config = Config::parse(&layer, &mut report);
         config.derives_peer_keys = quorum.derives_peer_keys;
+        config.controller_password = quorum.controller_password;
+        if config.prints_kafka_ready_lines {
+            config.probe_address = quorum::probe_address(&table);
+        }
         config.kafka_cluster_id = quorum.kafka_cluster_id;
         let prefixed = listeners::resolve(&mut config, &layer, &table, &mut report);
+        listeners::add_scram_users(&mut config, &self.images, &mut report);
         listeners::confine_native_port(&mut config, &mut layer, &table, &mut report);
         stores::resolve(&mut config, &layer, &mut report);
         check(&config, &layer, &mut report);

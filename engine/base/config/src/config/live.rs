@@ -144,6 +144,9 @@ pub fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
     {
         names.push(LISTENER_SETTINGS);
     }
+    if one.controller_password != other.controller_password {
+        names.push("the password of the controller listener");
+    }
     // Both values are `[hidden]` in the Kafka-only settings.
     if let (Some(one), Some(other)) = (&one.delegation_key, &other.delegation_key)
         && one != other

@@ -1,18 +1,20 @@
 //! Converts the settings of a Kafka controller quorum to those of a Millrace cluster.
 //!
 //! A Kafka node that is its only controller becomes a standalone broker. Several controllers with
-//! a PLAINTEXT controller listener become a cluster whose brokers use the UDP port of the same
-//! number and derive their keys from the cluster ID.
+//! a controller listener without TLS become a cluster whose brokers use the UDP port of the same
+//! number. They derive their keys from the cluster ID and from that listener's password, if any.
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use millrace_model::{BrokerId, ClusterId};
+use millrace_net::tls::Password;
 
 use super::addresses::{advertised_address, host_and_port_text};
 use super::cluster::Voters;
 use super::error::Source;
-use super::listeners::{ListenerProtocol, Table};
+use super::images::Images;
+use super::listeners::{ListenerProtocol, Table, controller_password};
 use super::stated::{Layer, Origin, Report, SourcedValue};
 use super::value::{Setting as _, is_none};
 
@@ -29,26 +31,34 @@ const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a clust
 
 const ONE_CONTROLLER: &str = "the only voter is another node, which runs as a standalone broker and accepts no others; list all brokers as voters on every node, or correct node.id";
 
-const SECURED_CONTROLLER: &str = "the controller listener is not PLAINTEXT, so the brokers must authenticate each other. They do that with Millrace's certificates: `millctl certs --nodes 0,1,2` generates them and prints tls.certificate.file, tls.key.file and tls.ca.file";
+const SECURED_CONTROLLER: &str = "the controller listener uses TLS, so the brokers must authenticate each other with certificates. They need Millrace's own: `millctl certs --nodes 0,1,2` generates them and prints tls.certificate.file, tls.key.file and tls.ca.file";
 
 const DERIVED_KEYS: &str = "this cluster has no certificates, because its controller listener is PLAINTEXT: the brokers derive their keys from the cluster ID, which is no secret, so the cluster trusts every host that can reach a broker's QUIC port (UDP). Keep that port on a private network, or create certificates with `millctl certs`";
+
+const PASSWORD_KEYS: &str = "this cluster has no certificates: the brokers derive their keys from the cluster ID and the password of the controller listener, which must be the same on all of them";
 
 /// What the quorum settings imply beyond the values of keys.
 pub(super) struct Quorum {
     /// Whether the settings were written for Kafka, where a single node has a cluster ID too.
     pub(super) is_of_kafka: bool,
     pub(super) derives_peer_keys: bool,
+    pub(super) controller_password: Option<Password>,
     pub(super) kafka_cluster_id: Option<String>,
 }
 
 /// Adjusts the voters, the QUIC addresses and the IDs in `layer`.
-pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> Quorum {
+pub(super) fn resolve(
+    layer: &mut Layer,
+    table: &Table,
+    images: &Images,
+    report: &mut Report,
+) -> Quorum {
     refuse_unsupported(layer, table, report);
     let voters = layer.winner(VOTERS).clone();
     let is_of_kafka = layer.kafka("process.roles").is_some()
         || voters.origin == Origin::KafkaVariable
         || table.controller.address.is_some();
-    let mut derives_peer_keys = false;
+    let (mut derives_peer_keys, mut password) = (false, None);
     if is_of_kafka && !is_none(&voters.text) {
         if !is_none(&layer.winner("tls.ca.file").text) {
             listen_on_voter_address(layer, table);
@@ -58,6 +68,13 @@ pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> 
             derives_peer_keys = true;
             use_controller_listener(layer, table);
             report.remark(DERIVED_KEYS);
+        } else if table.controller.protocol == Some(ListenerProtocol::SaslPlaintext) {
+            match controller_password(layer, table, images, report) {
+                Ok(found) => (derives_peer_keys, password) = (true, Some(found)),
+                Err(why) => report.reject_key(VOTERS, voters.refused(why)),
+            }
+            use_controller_listener(layer, table);
+            report.remark(PASSWORD_KEYS);
         } else if table.controller.protocol.is_some() {
             report.reject_key(VOTERS, voters.refused(SECURED_CONTROLLER));
         } else {
@@ -71,8 +88,14 @@ pub(super) fn resolve(layer: &mut Layer, table: &Table, report: &mut Report) -> 
     Quorum {
         is_of_kafka: is_of_kafka || has_kafka_form,
         derives_peer_keys,
+        controller_password: password,
         kafka_cluster_id: has_kafka_form.then(|| id.text.clone()),
     }
+}
+
+/// Returns the address of the controller listener, unless its host cannot be resolved.
+pub(super) fn probe_address(table: &Table) -> Option<SocketAddr> {
+    SocketAddr::parse(&table.controller.address.as_ref()?.text).ok()
 }
 
 /// Rejects Kafka nodes that would otherwise start as standalone brokers.

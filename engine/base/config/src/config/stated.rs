@@ -264,6 +264,14 @@ impl Report {
         }
     }
 
+    /// Withdraws an earlier [`Self::explain`], because the setting `name` has an effect after all.
+    pub(super) fn mark_used(&mut self, name: &str) {
+        self.without_effect.retain_mut(|(_, names)| {
+            names.retain(|known| known != name);
+            !names.is_empty()
+        });
+    }
+
     pub(super) fn pass_over(&mut self, name: &str) {
         self.passed_over.push(name.to_owned());
     }

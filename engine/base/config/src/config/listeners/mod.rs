@@ -5,8 +5,10 @@
 //! or a secured one. A named listener has one protocol, as in Kafka.
 //!
 //! `table` parses the lists of addresses, `scope` assigns the `listener.name.*` settings to their
-//! listeners, and `tls` and `sasl` read the settings of one listener.
+//! listeners, and `tls` and `sasl` read the settings of one listener. `controller` reads the
+//! password of the controller listener.
 
+mod controller;
 mod resolve;
 mod sasl;
 mod scope;
@@ -28,7 +30,9 @@ use millrace_security::sasl::Mechanism;
 
 use super::keys::Config;
 
+pub(super) use controller::controller_password;
 pub(super) use resolve::{confine_native_port, resolve};
+pub(super) use sasl::add_scram_users;
 pub(super) use scope::PREFIX;
 pub(super) use table::Table;
 pub(super) use tls::check_files;

@@ -201,7 +201,7 @@ fn implies_protection(rest: &str, text: &str) -> bool {
     !is_off && rest.split('.').any(|word| PROTECTION_WORDS.contains(&word))
 }
 
-fn dotted(name: &str) -> String {
+pub(super) fn dotted(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 

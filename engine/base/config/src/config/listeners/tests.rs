@@ -220,6 +220,124 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
 }
 
 #[test]
+fn a_sasl_controller_listener_needs_a_password() {
+    let file = format!(
+        "{THREE_VOTERS}listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT
+        sasl.mechanism.controller.protocol=PLAIN"
+    );
+    let password = |variables: &str| {
+        let Effective {
+            config, remarks, ..
+        } = built(&file, variables);
+        assert!(config.derives_peer_keys && config.quic.port() == 9093);
+        assert!(
+            !remarks.concat().contains("no effect: sasl.mech"),
+            "{remarks:?}"
+        );
+        assert!(!remarks.concat().contains("listener.name."), "{remarks:?}");
+        config.controller_password.unwrap().expose().to_owned()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("jaas.conf");
+    let general = format!("KafkaServer {{ {PLAIN} password=general; }};");
+    std::fs::write(&path, &general).unwrap();
+    let variable = "KAFKA_CONTROLLER_PASSWORD=variable";
+    assert_eq!(password(variable), "variable");
+    let options = format!(
+        "{variable}\nKAFKA_OPTS=-Djava.security.auth.login.config={}",
+        path.display()
+    );
+    assert_eq!(password(&options), "general");
+    let sections = format!("{general} controller.KafkaServer {{ {PLAIN} password=own; }};");
+    std::fs::write(&path, sections).unwrap();
+    assert_eq!(password(&options), "own");
+    let inline = format!("KAFKA_LISTENER_NAME_CONTROLLER_PLAIN_SASL_JAAS_CONFIG={PLAIN}");
+    assert_eq!(
+        password(&format!("{options}\n{inline} password=inline;")),
+        "inline"
+    );
+
+    for variables in [
+        String::new(),
+        format!("{variable}\n{inline} user_a=b;"),
+        format!("{inline} password=\"\";"),
+        format!("{inline} password=\"${{PASSWORD}}\";"),
+        format!("{variable}\nKAFKA_SASL_MECHANISM_CONTROLLER_PROTOCOL=GSSAPI"),
+        format!("{variable}\nKAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SASL_SSL"),
+    ] {
+        let error = refusal(&file, &variables);
+        assert!(error.contains("millctl certs"), "{variables}: {error}");
+    }
+    // Running clusters with a PLAINTEXT listener must keep their keys.
+    assert_eq!(
+        built(THREE_VOTERS, variable).config.controller_password,
+        None
+    );
+
+    let warns = |file: &str| {
+        built(file, variable)
+            .remarks
+            .concat()
+            .contains("no effect: KAFKA_CONTROLLER_PASSWORD")
+    };
+    assert!(warns(THREE_VOTERS) && !warns(&file));
+
+    let running = built(&file, variable).config;
+    let next = built(&file, "KAFKA_CONTROLLER_PASSWORD=new").config;
+    let pending = super::super::differences(&running.updated(&next), &next);
+    assert_eq!(pending, ["the password of the controller listener"]);
+}
+
+#[test]
+fn initial_controllers_are_the_voters() {
+    let file = "node.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093
+        controller.quorum.bootstrap.servers=k0:9093,k1:9093";
+    let config = built(
+        file,
+        "KAFKA_INITIAL_CONTROLLERS=0@k0:9093:AAECAwQFBgcICQoLDA0ODw,1@[::1]:9093:",
+    )
+    .config;
+    let voters = config
+        .cluster()
+        .unwrap()
+        .voters
+        .iter()
+        .map(ToString::to_string);
+    assert_eq!(voters.collect::<Vec<_>>(), ["0@k0:9093", "1@[::1]:9093"]);
+    assert_eq!(config.probe_address, None);
+    let variables = "KAFKA_INITIAL_CONTROLLERS=1@k1:9093:a\nMILLRACE_LOG_KAFKA_READY_LINES=true";
+    let config = built(file, variables).config;
+    assert!(config.cluster().is_none());
+    assert_eq!(config.probe_address.unwrap().to_string(), "0.0.0.0:9093");
+}
+
+#[test]
+fn scram_users_are_added_only_to_listeners_with_scram() {
+    let file = format!(
+        "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT
+        sasl.enabled.mechanisms=PLAIN\nlistener.name.b.sasl.enabled.mechanisms=SCRAM-SHA-512
+        sasl.jaas.config={PLAIN} user_admin=one;"
+    );
+    let users = tempfile::NamedTempFile::new().unwrap();
+    let variable = format!("KAFKA_SCRAM_USERS_FILE={}", users.path().display());
+    std::fs::write(&users, "admin:one\napp:a:b \n").unwrap();
+    let expected = [
+        "A SaslPlaintext 0.0.0.0:1 - admin=one",
+        "B SaslPlaintext 0.0.0.0:2 - admin=one app=a:b ",
+    ];
+    assert_eq!(described(&built(&file, &variable).config), expected);
+    for (content, why) in [
+        ("admin:SECRET", "two passwords"),
+        ("SECRET", "name:password"),
+        ("app:", "name:password"),
+    ] {
+        std::fs::write(&users, content).unwrap();
+        let error = refusal(&file, &variable);
+        assert!(error.contains(why) && !error.contains("SECRET"), "{error}");
+    }
+}
+
+#[test]
 fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
     let (local, all) = ("127.0.0.1:9644", "0.0.0.0:9644");
     let one = "listeners=PLAINTEXT://localhost:9092";
