@@ -15,6 +15,9 @@ use crate::supervisor;
 /// Time after which the log first says what delays the `ready` line.
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 
+/// The same for a broker that is ready before it joins, while its peers may still be starting.
+const FIRST_REPORT_WHEN_READY: Duration = Duration::from_secs(10);
+
 /// Interval between further reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -42,10 +45,11 @@ pub(super) fn until_stopped(
         announce::ready(config, listening);
         tracing::debug!(ready_ms = started_at.elapsed().as_millis(), "ready");
     };
-    // `Some` until the `ready` line is printed.
+    // `Some` until the broker serves clients.
     let mut next_report = Some(Instant::now() + FIRST_REPORT);
-    if is_ready_before_joining(config) {
-        next_report = None;
+    let is_ready_early = is_ready_before_joining(config);
+    if is_ready_early {
+        next_report = Some(Instant::now() + FIRST_REPORT_WHEN_READY);
         ready();
     }
     loop {
@@ -55,7 +59,7 @@ pub(super) fn until_stopped(
         };
         match event {
             Ok(Event::Open) => {
-                if next_report.take().is_some() {
+                if next_report.take().is_some() && !is_ready_early {
                     ready();
                 }
                 if config.prints_kafka_ready_lines {
@@ -65,7 +69,7 @@ pub(super) fn until_stopped(
             Ok(Event::Signal(SignalAction::Reload)) => reloader.reload(broker),
             Ok(Event::Signal(SignalAction::Stop(signal))) => return signal,
             Err(RecvTimeoutError::Timeout) => {
-                report_wait(broker);
+                report_wait(broker, config);
                 next_report = Some(Instant::now() + REPORT_INTERVAL);
             }
             Err(RecvTimeoutError::Disconnected) => {
@@ -82,10 +86,22 @@ fn is_ready_before_joining(config: &Config) -> bool {
     config.cluster().is_some() && config.bootstrap_user.0.is_none() && !config.has_issuer()
 }
 
-fn report_wait(broker: &RunningBroker) {
-    let awaited = broker.on_first_shard(|shard| async move { awaited_security(&shard) });
-    if let Some(awaited) = awaited.flatten() {
+fn report_wait(broker: &RunningBroker, config: &Config) {
+    let state = broker.on_first_shard(|shard| async move {
+        (awaited_security(&shard), shard.joined().raised().is_some())
+    });
+    let Some((Some(awaited), has_joined)) = state else {
+        return;
+    };
+    if has_joined || config.cluster().is_none() {
         tracing::warn!("no client is served yet: {awaited}");
+    } else {
+        tracing::warn!(
+            "no client is served yet: {awaited}. A majority of the voters must be running, and any firewall or NetworkPolicy must allow UDP between the brokers, to port {} on this one",
+            broker.quic().port()
+        );
+    }
+    if !is_ready_before_joining(config) {
         supervisor::notify(&format!("STATUS={awaited}"));
     }
 }
