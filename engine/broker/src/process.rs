@@ -2,16 +2,18 @@
 //!
 //! Startup order: signals are blocked before any thread is spawned. Limits are raised and the host
 //! is checked before the data directory is locked. The data directory is locked before any socket
-//! is bound. The `ready` line is printed once the broker serves clients; see [`serving`].
+//! that serves requests is bound. The `ready` line is printed once the broker serves clients; see [`serving`].
 //!
 //! Standard output carries only the requested result: the `ready` line, the configuration, the
 //! findings of `check` and `tune`, the version, or the JSON line of `dev`.
 
 mod announce;
+mod probe;
 mod serving;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -26,6 +28,9 @@ use millrace_config::config::{Config, Effective, Resources};
 use millrace_config::signals::Signals;
 use millrace_config::{command_line, tune};
 use millrace_http_server::otlp;
+use millrace_replication::cluster::ScramMechanism;
+use millrace_security::Secret;
+use millrace_security::credentials::salted_password;
 use serving::Event;
 
 /// Exit code of `tune` when a host setting limits performance.
@@ -60,6 +65,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Task::SeccompProfile => return print(checks::SECCOMP_PROFILE),
         Task::Completions(shell) => return print(command_line::completions(*shell)),
         Task::Manual { into } => return write_manual(into),
+        Task::SaltPassword {
+            mechanism,
+            iterations,
+            salt,
+        } => return salt_password(*mechanism, *iterations, salt),
         Task::Dev(options) => return serve_test(&invocation, options),
         _ => {}
     }
@@ -101,6 +111,16 @@ fn serve_test(invocation: &Invocation, options: &DevOptions) -> ExitCode {
     };
     dev::print_json(&DevError { error: &error });
     complain(&error, code)
+}
+
+fn salt_password(mechanism: ScramMechanism, iterations: NonZeroU32, salt: &str) -> ExitCode {
+    match io::read_to_string(io::stdin()) {
+        Ok(text) => {
+            let password = Secret::from(text);
+            print(salted_password(mechanism, &password, salt.as_bytes(), iterations).expose())
+        }
+        Err(error) => complain(&format!("cannot read the password: {error}"), FAILED),
+    }
 }
 
 fn write_manual(into: &Path) -> ExitCode {
@@ -189,6 +209,7 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let resources = resources();
     let (sender, events) = flume::unbounded();
     let started = prepare(&mut effective, &resources, sender.clone()).and_then(|()| {
+        probe::listen(&effective.config);
         Broker::start(effective.config.clone()).map_err(|error| complain(&error.to_string(), UNFIT))
     });
     let broker = match started {

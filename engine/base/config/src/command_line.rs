@@ -2,11 +2,13 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use clap_complete::Shell;
+use millrace_replication::cluster::ScramMechanism;
 
 use crate::catalogue;
 use crate::config::{self, ConfigError, Effective, KEYS, Layers, closest_key};
@@ -55,6 +57,16 @@ pub enum Task {
     Manual {
         /// The output directory.
         into: PathBuf,
+    },
+    /// Print the salted form of the SCRAM password on standard input. The command is hidden: it
+    /// serves `kafka-configs` in the Kafka-compatible image.
+    SaltPassword {
+        /// The hash function.
+        mechanism: ScramMechanism,
+        /// The iteration count.
+        iterations: NonZeroU32,
+        /// The salt.
+        salt: String,
     },
     /// Print the version.
     Version,
@@ -135,6 +147,7 @@ impl Invocation {
                     .expect("clap requires this argument");
                 (Task::Manual { into }, inner)
             }
+            Some(("salt-password", inner)) => (salt_password_task(inner), inner),
             Some(("version", inner)) => (Task::Version, inner),
             Some((_, inner)) => (Task::Serve, inner),
             None => (Task::Serve, &matches),
@@ -326,7 +339,30 @@ fn command() -> Command {
         )
         .subcommand(completions_command())
         .subcommand(manual())
+        .subcommand(salt_password())
         .subcommand(Command::new("version").about("Print the version"))
+}
+
+fn salt_password() -> Command {
+    let argument = |name| Arg::new(name).required(true);
+    Command::new("salt-password")
+        .hide(true)
+        .arg(argument("bits").value_parser(["256", "512"]))
+        .arg(argument("iterations").value_parser(clap::value_parser!(NonZeroU32)))
+        .arg(argument("salt"))
+}
+
+fn salt_password_task(matches: &ArgMatches) -> Task {
+    const REQUIRED: &str = "clap requires this argument";
+    let text = |name| matches.get_one::<String>(name).expect(REQUIRED);
+    Task::SaltPassword {
+        mechanism: match text("bits").as_str() {
+            "256" => ScramMechanism::Sha256,
+            _ => ScramMechanism::Sha512,
+        },
+        iterations: *matches.get_one("iterations").expect(REQUIRED),
+        salt: text("salt").clone(),
+    }
 }
 
 fn dev() -> Command {

@@ -74,6 +74,17 @@ impl Functions {
     }
 }
 
+/// Returns the salted password that a client sends to set a credential. This runs PBKDF2.
+#[must_use]
+pub fn salted_password(
+    mechanism: ScramMechanism,
+    password: &Secret,
+    salt: &[u8],
+    iterations: NonZeroU32,
+) -> Secret {
+    Functions::of(mechanism).salted(password, salt, iterations)
+}
+
 /// Derives a credential from a password. This runs PBKDF2, so it must not be called on a shard's
 /// thread.
 #[must_use]
