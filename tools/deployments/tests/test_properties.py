@@ -45,7 +45,9 @@ message.max.bytes=2000000
 """.replace("\n", "\r\n")
     script = "cd /mnt/shared; kafka-storage.sh format -t $(kafka-storage.sh random-uuid) -c config/server.properties --standalone && "
     script += "exec /opt/kafka/bin/kafka-server-start.sh config/server.properties --override log.retention.hours=2"
-    broker = create(engine, properties, options=Options(command=["sh", "-c", script], ports={9092: 9092})).start().wait_for()
+    volume = engine.volume("logs", "/tmp/kraft-combined-logs")
+    options = Options(command=["sh", "-c", script], ports={9092: 9092}, mounts={"/tmp/kraft-combined-logs": volume})
+    broker = create(engine, properties, options=options).start().wait_for()
     client = Client("localhost:9092")
     topic = client.check()
     assert (client.topic_setting(topic, "retention.ms"), client.topic_setting(topic, "max.message.bytes")) == ("7200000", "2000000")
