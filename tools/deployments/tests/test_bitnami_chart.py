@@ -71,7 +71,7 @@ def test_only_pods_with_the_password_join(engine: Engine) -> None:
     topic = Client("kafka-0:9092", login("app", "app-secret")).check("kafka-0:9092", "kafka-1:9092", replicas=2)
     Client("kafka-0:9092").refusal(topic)
 
-    outsider.wait_for("password of the controller listener must match").wait_for("NetworkPolicy must allow UDP .* port 9093")
+    outsider.wait_for("a handshake failed .*UnknownIssuer").wait_for("NetworkPolicy must allow UDP .* port 9093")
     assert "Kafka Server started" not in outsider.log()
 
 
