@@ -1,0 +1,136 @@
+//! Decides whether a run succeeded, and which warnings qualify its results.
+
+use millrace_latency::words::micros;
+
+use super::Report;
+use crate::usage::is_in_memory;
+
+/// The fraction of the requested rate that counts as reached.
+const REACHED: f64 = 0.95;
+
+/// Shorter delays in the load generator are ordinary scheduling, and get no warning.
+const NOTABLE_DELAY_US: f64 = 20_000.0;
+
+impl Report {
+    /// Returns whether an open loop missed its rate by more than 5 %.
+    #[must_use]
+    pub fn fell_short(&self) -> bool {
+        self.target_rate
+            .is_some_and(|rate| self.records_per_second < f64::from(rate) * REACHED)
+    }
+
+    /// Returns the rate of all acknowledgements if the broker was overloaded, and spent a notable
+    /// part of the measurement on the warm-up's records.
+    pub(crate) fn overload_rate(&self) -> Option<f64> {
+        let short = self.records_per_second / REACHED..f64::from(self.target_rate?) * REACHED;
+        self.achieved_rate.filter(|rate| short.contains(rate))
+    }
+
+    /// Returns a warning if at least half of the tail latency arose before records were sent.
+    pub(crate) fn delay_caveat(&self) -> Option<String> {
+        let latency = self.ack_latency.as_ref().or(self.latency())?;
+        let explains = |delay: f64, latency: f64| delay >= NOTABLE_DELAY_US.max(latency / 2.0);
+        if let Some(pause) = self
+            .generator_pause_us
+            .filter(|pause| explains(*pause, latency.max_us))
+        {
+            return Some(format!(
+                "the load GENERATOR PAUSED for up to {}, which the latencies include",
+                micros(pause)
+            ));
+        }
+        let delay = self.send_delay.as_ref()?.p99_us;
+        let why = "producers waited for --in-flight, a full buffer or the CPU";
+        explains(delay, latency.p99_us)
+            .then(|| format!("records were SENT LATE, by {} at p99: {why}", micros(delay)))
+    }
+
+    /// Returns whether the run succeeded: no errors, no losses, the rate was reached and, in a
+    /// ramp, some rate met the bound.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        let kept = self.ramp.as_ref().is_none_or(|of| of.highest.is_some());
+        self.errors.is_empty() && self.lost.is_none() && !self.fell_short() && kept
+    }
+
+    /// Returns warnings that qualify the results, one sentence each: a missed rate, a lost broker,
+    /// lost records, or data kept only in memory.
+    #[must_use]
+    pub fn caveats(&self) -> Vec<String> {
+        let mut caveats = Vec::new();
+        for worker in self
+            .application
+            .iter()
+            .flat_map(|activity| &activity.workers)
+        {
+            if let Some(failure) = &worker.failure {
+                caveats.push(format!(
+                    "INCOMPLETE: the figures exclude worker {}, which failed: {failure}",
+                    worker.address
+                ));
+            }
+        }
+        if self.application.is_some() && !self.errors.is_empty() {
+            caveats.push("the run had ERRORS, which are listed below".to_owned());
+        }
+        if let (true, Some(rate)) = (self.fell_short(), self.target_rate) {
+            let reached = self.records_per_second;
+            let percent = 100.0 * reached / f64::from(rate);
+            caveats.push(format!(
+                "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
+            ));
+        }
+        if let Some(rate) = self.overload_rate() {
+            caveats.push(format!(
+                "including the backlog of the warm-up, {rate:.0} records/s were acknowledged"
+            ));
+        }
+        caveats.extend(self.delay_caveat());
+        if self.fell_short()
+            && self
+                .load
+                .get("batches in flight")
+                .is_some_and(|limit| limit == "1")
+        {
+            caveats
+                .push("--in-flight 1 limits a producer to one request per round trip".to_owned());
+        }
+        let lost = &self.lost;
+        if lost.missing > 0 {
+            caveats.push(format!("LOST: {} acknowledged records are missing from what the groups read to the end of the log", lost.missing));
+        }
+        if let Some(at) = lost.broken_at {
+            let last = lost.last_answer_at.unwrap_or_default();
+            caveats.push(match (at < 0.0, last > at) {
+                (true, _) => "the BROKER FAILED in the warm-up".to_owned(),
+                (false, false) => format!(
+                    "the BROKER FAILED: its last response came after {last:.1} s, the connection broke after {at:.1} s"
+                ),
+                (false, true) => format!(
+                    "a BROKER FAILED: a connection broke after {at:.1} s, others received responses until {last:.1} s"
+                ),
+            });
+        }
+        let waited = match lost.broken_at {
+            Some(_) => "",
+            None => "; their latency counts as the time that they waited",
+        };
+        for (records, what, more) in [
+            (lost.unanswered, "sent and never acknowledged", waited),
+            (lost.unsent, "due and never sent", waited),
+            (lost.undelivered, "not consumed by the end of the run", ""),
+        ] {
+            if records > 0 {
+                caveats.push(format!("{records} records were {what}{more}"));
+            }
+        }
+        if self.file_system.as_deref().is_some_and(is_in_memory) {
+            caveats.push(
+                "the data is in MEMORY (tmpfs) and is not durable: set --data-dir to a directory on a disk"
+                    .to_owned(),
+            );
+        }
+        caveats.extend_from_slice(&self.notes);
+        caveats
+    }
+}
