@@ -136,7 +136,8 @@ impl Supply {
             number: self.next_batch,
             due,
             apart,
-            ready,
+            // The last batch must not linger beyond the window, which would lower the reported rate.
+            ready: self.window.to.map_or(ready, |end| ready.min(end)),
             records,
             bytes: shape.bytes,
         };
@@ -250,6 +251,16 @@ mod tests {
         let full = all(supply(&format!("{line} 3"), 0));
         assert_eq!((full[0].records, full[0].ready), (3, 2 * MILLI));
         assert_eq!(full[1].apart, MILLI);
+    }
+
+    #[test]
+    fn the_last_batch_is_sent_when_the_window_ends() {
+        let line = "produce --rate 100 --duration 1s --warm-up 0s --linger 700ms --batch";
+        for (batch, first) in [(1000, 700), (60, 590)] {
+            let parcels = all(supply(&format!("{line} {batch}"), 0));
+            let ready: Vec<Duration> = parcels.iter().map(|parcel| parcel.ready).collect();
+            assert_eq!(ready, [first * MILLI, 1000 * MILLI]);
+        }
     }
 
     #[test]
