@@ -137,6 +137,17 @@ impl Source {
         })
     }
 
+    /// Returns when the schedule ends, by time or by count. During the warm-up, an end by count is
+    /// too early by the rest of the warm-up.
+    pub(super) fn end(&self) -> Duration {
+        let last = self.left.and_then(|left| {
+            let producers = self.ledger.plan.producers as u64;
+            let ahead = left.saturating_sub(1).saturating_mul(producers);
+            self.scheduled(self.number.saturating_add(ahead))
+        });
+        self.ledger.end().min(last.unwrap_or(Duration::MAX))
+    }
+
     /// Accounts for the measured records that were due by `now` and never taken.
     pub(super) fn abandon(&self, now: Duration) {
         let first = self.records_before(self.ledger.plan.window.from);
@@ -237,6 +248,14 @@ mod tests {
                     .all(|(a, b)| a.abs_diff(b) < 150),
                 "{keys}: {counts:?}"
             );
+        }
+    }
+
+    #[test]
+    fn the_schedule_ends_by_time_or_by_count() {
+        for (length, end) in [("--duration 2s", 2 * SECOND), ("--count 31", 3 * SECOND)] {
+            let ledger = Ledger::new(Plan::parse(&format!("--rate 10 --producers 2 {length}")).0);
+            assert_eq!(Source::new(&ledger, 0).end(), end);
         }
     }
 

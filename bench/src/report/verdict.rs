@@ -82,7 +82,7 @@ impl Report {
         }
         if let Some(rate) = self.overload_rate() {
             caveats.push(format!(
-                "including the backlog of the warm-up, {rate:.0} records/s were acknowledged"
+                "during the measurement, {rate:.0} records/s were acknowledged, including any backlog of the warm-up"
             ));
         }
         caveats.extend(self.delay_caveat());

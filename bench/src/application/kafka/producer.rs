@@ -126,7 +126,11 @@ impl Producer {
                 .filter(|_| !is_closing && self.batches.has_room());
             let linger = next_due.map_or(Duration::ZERO, |_| self.ledger.plan.linger);
             let next_request = self.send_ready(now, linger)?;
-            let next_fill = next_due.map(|due| if due <= now { now } else { due + self.slack() });
+            let next_fill = next_due.map(|due| match due <= now {
+                true => now,
+                // Slack beyond the end of the schedule would lower the reported rate.
+                false => (due + self.slack()).min(source.end()),
+            });
             let wake = [
                 next_request,
                 next_fill,
