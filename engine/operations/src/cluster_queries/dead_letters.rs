@@ -36,7 +36,7 @@ const PAGE_LETTERS: usize = 100;
 const PREVIEW_LEN: usize = 256;
 
 /// The progress of redrives in one partition of the dead-letter topic.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     /// The letters below this offset have been sent back.
     pub offset: u64,
@@ -44,7 +44,7 @@ pub(super) struct Progress {
 }
 
 /// A step whose records may have been appended. It is stored as the offset's metadata.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PendingStep {
     pub producer_id: i64,
     /// The offset after the step's letters.

@@ -246,6 +246,12 @@ impl RedriveRun {
                 Some(pending) => ProducerId(pending.producer_id),
                 None => shard.producer_id().await?,
             };
+            // Another broker may have been the coordinator, and run this step, since it was collected.
+            let stored = load_progress(shard, group, dead_letter_topic).await?;
+            if stored.get(&log.partition.0).copied().unwrap_or_default() != progress {
+                let message = "another redrive of the group has changed its progress";
+                return Err(Refusal::new(ErrorCode::NotCoordinator, message));
+            }
             store(Progress {
                 pending: Some(PendingStep {
                     producer_id: id.0,
