@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use millrace_model::ErrorCode;
-use millrace_wire::{Request, TransactionRequest};
+use millrace_wire::{QueueRequest, Request, TransactionRequest};
 
 use crate::{Client, ClientError, control};
 
@@ -23,6 +23,8 @@ pub(crate) enum RetryOn {
     Failover,
     /// Also the absence of a leader to which the broker forwards the request.
     ForwardedFailover,
+    /// Also the rejection of a request while its earlier attempt is still running.
+    RunningAttempt,
 }
 
 impl RetryOn {
@@ -39,9 +41,12 @@ impl RetryOn {
             }
             _ => false,
         };
+        let is_reset =
+            matches!(request, Request::Queue(it) if matches!(**it, QueueRequest::Reset { .. }));
         match control::repeatable(request) && !needs_routing {
             true if matches!(request, Request::Queue(_)) => Self::ForwardedFailover,
             true => Self::Failover,
+            false if is_reset => Self::NotCoordinator,
             false => Self::NotSent,
         }
     }
@@ -56,7 +61,8 @@ impl RetryOn {
             | ErrorCode::OffsetNotAvailable
             | ErrorCode::NotController
             | ErrorCode::RequestTimedOut => self >= Self::Failover,
-            ErrorCode::BrokerNotAvailable => self == Self::ForwardedFailover,
+            ErrorCode::BrokerNotAvailable => self >= Self::ForwardedFailover,
+            ErrorCode::DuplicateResource => self == Self::RunningAttempt,
             _ => false,
         }
     }

@@ -111,7 +111,13 @@ impl Client {
                 until: total.until,
             };
             let attempt = || once.call_queue(request.clone());
-            total = match self.retrying(RetryOn::ForwardedFailover, attempt).await? {
+            let response = match attempt().await {
+                Err(error) if self.retries(RetryOn::ForwardedFailover).allow(&error) => {
+                    self.retrying(RetryOn::RunningAttempt, attempt).await
+                }
+                response => response,
+            };
+            total = match response? {
                 QueueResponse::Redriven(step) => Redriven {
                     sent: total.sent.saturating_add(step.sent),
                     skipped: total.skipped.saturating_add(step.skipped),
