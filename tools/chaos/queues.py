@@ -60,6 +60,8 @@ class Queue:
         visible = collections.Counter(self.read(TOPIC))
         if visible != jobs:
             raise Violation(f"delayed records are missing: {list(jobs - visible)[:3]}, or duplicated: {list(visible - jobs)[:3]}")
+        if twice := [job for job, count in collections.Counter(self.read(DEAD_LETTERS)).items() if count > 1]:
+            raise Violation(f"{len(twice)} jobs have two dead letters, for example {twice[0]}")
         for job, received, _ in self.rows("d"):
             if int(received) < int(job.split(":")[2]):
                 raise Violation(f"job {job} was delivered early, at {received}")

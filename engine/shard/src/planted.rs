@@ -22,6 +22,8 @@ millrace_model::planted_faults! {
     OutdatedBrokerServes,
     /// Requests about transactions wait for a direct link.
     NoRelay,
+    /// Dead letters are written again although the last stored batch contains them.
+    LastLettersIgnored,
     /// A follower joins the ISR when it has caught up in any one log of a partition.
     JoinWithOneLog,
     /// Only one log of a partition waits for a follower that is joining the ISR.

@@ -108,6 +108,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::Relay(_)
         | Request::Restore(_)
         | Request::DeadLetters(_)
+        | Request::AppendLetters(_)
         | Request::Peer(_) => false,
         Request::Transaction(request) => match request.as_ref() {
             // Each attempt gets a new epoch, and the last one fences the earlier ones.

@@ -4,9 +4,10 @@ use millrace_model::{LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, Time
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LogRequest,
-    LogResponse, LoginAnswer, LoginMessage, Metadata, OffsetSpec, PartitionState, QueueRequest,
-    QueueResponse, Relayed, TopicDescription, TransactionRequest, TransactionResponse, WireError,
+    AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LastLetters,
+    LetterBatch, LogRequest, LogResponse, LoginAnswer, LoginMessage, Metadata, OffsetSpec,
+    PartitionState, QueueRequest, QueueResponse, Relayed, TopicDescription, TransactionRequest,
+    TransactionResponse, WireError,
 };
 
 /// A request on a control stream.
@@ -116,6 +117,9 @@ pub enum Request {
     /// A request about the broker's own replicas: [`Response::Logs`]. Older brokers respond with
     /// `INVALID_REQUEST`.
     Logs(Box<LogRequest>),
+    /// Like [`Request::DeadLetters`], but answered with [`Response::LastLetters`] if the sequence is
+    /// not the next one. Older brokers respond with `INVALID_REQUEST`.
+    AppendLetters(Box<LetterBatch>),
 }
 
 /// The response to a [`Request`].
@@ -167,4 +171,6 @@ pub enum Response {
     Queue(Box<QueueResponse>),
     /// The response to a request about the broker's own replicas.
     Logs(Box<LogResponse>),
+    /// The response to a [`Request::AppendLetters`] that appended nothing.
+    LastLetters(Box<LastLetters>),
 }

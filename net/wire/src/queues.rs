@@ -4,7 +4,7 @@
 //! has its own preface. At most one fetch and one acknowledgement may be outstanding, and they are
 //! answered independently. The end of the stream releases the session's locks.
 
-use millrace_model::{LogId, Offset, Timestamp};
+use millrace_model::{LogId, Offset, ProducerId, Timestamp};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{GroupAssignment, OffsetSpec, TopicConfig, WireError};
@@ -299,4 +299,28 @@ pub struct DelayedRecords {
     pub next_due: Option<Timestamp>,
     /// The number of partitions that are not included because their leader did not report them.
     pub missing_partitions: u32,
+}
+
+/// Dead letters from the leader of a share-partition.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct LetterBatch {
+    /// The partition of the dead-letter topic.
+    pub log: LogId,
+    /// The producer ID of the share-partition.
+    pub producer: ProducerId,
+    /// The sequence of the first letter.
+    pub sequence: i32,
+    /// A record batch without producer fields.
+    pub batch: Vec<u8>,
+}
+
+/// The last committed batch of a share-partition's dead letters.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct LastLetters {
+    /// The sequence that the next batch must have.
+    pub next_sequence: i32,
+    /// When the letters were written.
+    pub timestamp: Timestamp,
+    /// The original offsets of their records, ascending. Empty if the batch no longer exists.
+    pub offsets: Vec<Offset>,
 }

@@ -40,6 +40,9 @@ pub const PROPOSAL: &str = replicas::PROPOSAL;
 /// The fault point before the leader receives the controller's response to ISR changes.
 pub const ANSWER_TO_PROPOSAL: &str = replicas::ANSWER_TO_PROPOSAL;
 
+/// The fault point between the commit of dead letters and the response.
+pub const LETTERS_COMMITTED: &str = millrace_operations::queues::LETTERS_COMMITTED;
+
 /// The startup parameters of a simulated broker.
 pub struct Setup {
     /// The configuration of a voter or non-voter. Only the ports are used; the IP address is that

@@ -440,6 +440,14 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 skip: 0,
             }))),
             request(Request::DeadLetters(Box::new((log, Vec::new())))),
+            request(Request::AppendLetters(Box::new(
+                millrace_wire::LetterBatch {
+                    log,
+                    producer: millrace_model::ProducerId(1),
+                    sequence: 0,
+                    batch: Vec::new(),
+                },
+            ))),
             request(Request::Relay(Box::new(millrace_wire::Relayed {
                 broker: millrace_model::BrokerId(2),
                 shard: millrace_model::ShardId(0),

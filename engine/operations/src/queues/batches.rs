@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use millrace_groups::share::ShareSettings;
 use millrace_model::batch::BatchSlice;
 use millrace_model::{
-    BatchHeader, Compression, Decompressor, ErrorCode, FRAME_HEADER_LEN, Offset, RecordBatch,
-    TopicSettings,
+    BatchHeader, Compression, Decompressor, ErrorCode, FRAME_HEADER_LEN, FrameHeader, LogId,
+    Offset, RecordBatch, Timestamp, TopicSettings,
 };
 use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run};
@@ -63,6 +63,16 @@ impl Batch {
 
     pub(super) fn len(&self) -> usize {
         self.header.len
+    }
+
+    pub(super) fn header(&self) -> &BatchHeader {
+        &self.header
+    }
+
+    /// Returns when the leader of `log` stored this batch.
+    pub(super) fn append_time(&self, log: LogId) -> Option<Timestamp> {
+        let header = FrameHeader::parse(self.frame.as_bytes(), log.checksum_seed());
+        header.ok().map(|it| it.append_timestamp)
     }
 
     /// Returns whether the broker chose the size of this batch, which no client can then limit.

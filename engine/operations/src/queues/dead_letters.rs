@@ -1,30 +1,36 @@
-//! Writes dead letters (KIP-1191), at least once.
+//! Writes dead letters (KIP-1191), one for each dead record.
 //!
 //! A record stays in the Archiving state until its letter is committed, however long that takes.
 //! The rest of the partition is delivered meanwhile, and a new leader resumes the work.
+//!
+//! **Invariant:** a batch is sent only after the records of the previous one are committed as
+//! finished. Only the last batch can therefore hold letters that are still pending, and
+//! [`super::letter_log`] returns it to a writer that has missed its outcome.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use millrace_controller::random_topic_id;
-use millrace_model::{ErrorCode, LogId, Offset, PartitionId, ShardCount, ShardId, TopicSettings};
+use millrace_model::{
+    ErrorCode, LogId, Offset, PartitionId, ProducerId, Sequence, ShardCount, ShardId,
+};
 use millrace_queues::DeadRange;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterRequest;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::partition::ValidationLevel;
 use millrace_shard::peers::unexpected_response;
+use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::{Shard, default_replication, partition_count};
-use millrace_wire::{MAX_MESSAGE_LEN, Request, Response};
+use millrace_wire::{LastLetters, LetterBatch, MAX_MESSAGE_LEN, Request, Response};
 
 use super::batches::Batch;
 use super::letter::{Letters, Omission, Origin};
+use super::letter_log::{ENABLE, append_letters, check_enabled};
 use super::queue::Group;
 use super::{BatchLimit, Queue, Queues, Retry, within};
-use crate::log_io::{append, read_frame};
+use crate::log_io::read_frame;
 
 /// Maximum letters in a batch.
 const MAX_LETTERS: usize = 512;
@@ -36,9 +42,7 @@ const MAX_BATCH_LEN: usize = MAX_MESSAGE_LEN - 1024;
 const MAX_WRITERS: usize = 16;
 
 /// How long an attempt waits for its batch to be committed.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-const ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Admits [`MAX_WRITERS`] attempts at a time.
 pub(super) struct Writers(MemoryBudget);
@@ -57,12 +61,7 @@ pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
     }) && !pending.is_empty()
     {
         match write(shard, queue, group, &pending).await {
-            Ok(end) => {
-                queue.apply(shard, group, |state, _| {
-                    for DeadRange { offsets, .. } in pending {
-                        state.archived(offsets.start..offsets.end.min(end));
-                    }
-                });
+            Ok(()) => {
                 queue.follow_up(shard, group);
                 retry = Retry::default();
                 group.letter_failure.take();
@@ -85,19 +84,27 @@ pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
     group.letter_failure.take();
 }
 
-/// Writes one batch. Returns the offset below which `pending` is done.
+/// Writes one batch, and finishes the records that have a letter.
 async fn write(
     shard: &Rc<Shard>,
     queue: &Queue,
     group: &Group,
     pending: &[DeadRange],
-) -> Result<Offset, Refusal> {
+) -> Result<(), Refusal> {
+    let finish_below = |end: Offset| {
+        queue.apply(shard, group, |state, _| {
+            for DeadRange { offsets, .. } in pending {
+                state.archived(offsets.start..offsets.end.min(end));
+            }
+        });
+    };
     // Otherwise a new leader could deliver a record that already has a letter.
     queue.log.committed(queue.log.barrier()).await?;
     let (settings, source) = (group.settings(shard), queue.partition().id());
     let Some(topic) = &settings.dead_letter_topic else {
         // Dead letters have been turned off.
-        return Ok(Offset(u64::MAX));
+        finish_below(Offset(u64::MAX));
+        return Ok(());
     };
     if settings.dead_letter_auto_create && shard.metadata().cluster().topic_named(topic).is_none() {
         create(shard, topic).await?;
@@ -119,9 +126,55 @@ async fn write(
         false => letters.add_without_records(Offset(u64::MAX), None),
     }
     let (count, end) = (letters.count(), letters.end());
-    within(TIMEOUT, send(shard, target, letters.build())).await?;
-    shard.metrics().add(Counter::ShareDeadLetters, count.into());
-    Ok(end)
+    let sequence = group.letter_sequence.get();
+    let letters = LetterBatch {
+        log: target,
+        producer: producer_id(source, group),
+        sequence: sequence.0,
+        batch: letters.build(),
+    };
+    match within(TIMEOUT, send(shard, letters)).await? {
+        Some(last) => resume_after(shard, queue, group, last).await,
+        None => {
+            group.letter_sequence.set(sequence.plus(count));
+            shard.metrics().add(Counter::ShareDeadLetters, count.into());
+            finish_below(end);
+        }
+    }
+    Ok(())
+}
+
+/// Finishes the pending records of the last batch, and continues its sequence.
+async fn resume_after(shard: &Shard, queue: &Queue, group: &Group, mut last: LastLetters) {
+    if is_planted(Planted::LastLettersIgnored) || is_outdated(shard, queue, &last).await {
+        last.offsets.clear();
+    }
+    group.letter_sequence.set(Sequence(last.next_sequence));
+    queue.apply(shard, group, |state, _| {
+        let offsets = last.offsets.into_iter();
+        let finished = offsets.map(|it| state.archived(it..it.plus(1))).sum();
+        shard.metrics().add(Counter::ShareDeadLetters, finished);
+        // A replaced leader must not use the sequence of its successor. It cannot commit this write.
+        state.rewrite_archiving();
+    });
+}
+
+/// Returns whether the offsets of a batch may belong to other records since the log was truncated.
+async fn is_outdated(shard: &Shard, queue: &Queue, last: &LastLetters) -> bool {
+    let partition = queue.partition();
+    let Some(&offset) = last.offsets.last() else {
+        return false;
+    };
+    if offset < partition.log_start() || partition.reads_remotely(offset) {
+        return false;
+    }
+    if offset >= partition.log_end() {
+        return true;
+    }
+    let runs = read_frame(shard, partition, offset).await;
+    let batch = Batch::all(&runs.unwrap_or_default()).next();
+    let appended = batch.and_then(|it| it.append_time(partition.id()));
+    appended.is_none_or(|it| it > last.timestamp)
 }
 
 async fn copy_records(
@@ -182,22 +235,12 @@ fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidConfig, message))
 }
 
-fn check_enabled(shard: &Shard, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
-    let settings = shard.metadata().settings_for_producers(log)?;
-    // Compaction would reject letters without a key and remove letters with the same key.
-    if !settings.dead_letter_group_enable || settings.cleanup_policy.compacts() {
-        let name = shard.metadata().name(log.topic);
-        let message =
-            format!("the dead-letter topic `{name}` needs {ENABLE}=true and cleanup.policy=delete");
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
-    }
-    Ok(settings)
-}
-
-async fn send(shard: &Rc<Shard>, log: LogId, batch: Vec<u8>) -> Result<(), Refusal> {
+/// Returns the last batch instead of appending if the sequence is not the next one.
+async fn send(shard: &Rc<Shard>, letters: LetterBatch) -> Result<Option<LastLetters>, Refusal> {
+    let log = letters.log;
     let leader = shard.metadata().partition(log)?.leader;
     let Some((leader, peers)) = leader.filter(|it| *it != shard.broker()).zip(shard.peers()) else {
-        return append_dead_letters(shard, log, batch).await;
+        return append_letters(shard, letters).await;
     };
     let shards = shard
         .metadata()
@@ -207,11 +250,20 @@ async fn send(shard: &Rc<Shard>, log: LogId, batch: Vec<u8>) -> Result<(), Refus
     let owner = shards
         .and_then(ShardCount::new)
         .map_or(ShardId(0), |it| log.shard(it));
-    match peers
-        .call(leader, owner, &Request::DeadLetters(Box::new((log, batch))))
-        .await?
-    {
-        Response::Done => Ok(()),
+    let request = Request::AppendLetters(Box::new(letters));
+    let response = match (peers.call(leader, owner, &request).await, request) {
+        // The leader runs an earlier release.
+        (Err(refusal), Request::AppendLetters(letters))
+            if refusal.code == ErrorCode::InvalidRequest =>
+        {
+            let request = Request::DeadLetters(Box::new((log, letters.batch)));
+            peers.call(leader, owner, &request).await
+        }
+        (response, _) => response,
+    };
+    match response? {
+        Response::Done => Ok(None),
+        Response::LastLetters(last) => Ok(Some(*last)),
         _ => Err(unexpected_response(
             leader,
             "unexpected response to dead letters",
@@ -219,24 +271,18 @@ async fn send(shard: &Rc<Shard>, log: LogId, batch: Vec<u8>) -> Result<(), Refus
     }
 }
 
-/// Appends a batch of letters to a partition that this broker leads, and waits for its commit.
-///
-/// # Errors
-/// The topic does not accept dead letters or this batch, or the partition is unavailable.
-pub async fn append_dead_letters(
-    shard: &Rc<Shard>,
-    log: LogId,
-    batch: Vec<u8>,
-) -> Result<(), Refusal> {
-    check_enabled(shard, log)?;
-    let work = async move |shard: Rc<Shard>| {
-        let log = shard.metadata().log_for_producers(log);
-        let (partition, mut batch) = (shard.partition(log).await?, Bytes::from(batch));
-        let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
-        let growth = checked.await.map_err(|refused| refused.refusal)?;
-        within(TIMEOUT, append(&partition, &batch, growth))
-            .await
-            .map(drop)
-    };
-    shard.on(shard.owner(log), work).await?
+/// Returns the producer ID that every leader of a share-partition uses until the group is reset.
+/// It is an FNV-1a hash, placed above the IDs that the controller allocates.
+fn producer_id(source: LogId, group: &Group) -> ProducerId {
+    let fields: [&[u8]; 4] = [
+        &source.topic.0,
+        &source.partition.0.to_be_bytes(),
+        &group.epoch.0.to_be_bytes(),
+        group.name.as_bytes(),
+    ];
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    for byte in fields.into_iter().flatten() {
+        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    ProducerId(((hash >> 2) | (1 << 62)).cast_signed())
 }

@@ -14,6 +14,7 @@ use millrace_queues::{Cause, DeadRange};
 use super::BatchLimit;
 
 const PREFIX: &[u8] = b"__dlq.errors.";
+const OFFSET: &str = "__dlq.errors.offset";
 
 /// Upper bounds on the bytes that encode a record and a header, besides their contents.
 const RECORD_OVERHEAD: usize = 24;
@@ -181,7 +182,7 @@ impl Letters {
         let mut headers = vec![
             ("__dlq.errors.topic", self.origin.topic.to_string()),
             ("__dlq.errors.partition", self.origin.partition.to_string()),
-            ("__dlq.errors.offset", offset.to_string()),
+            (OFFSET, offset.to_string()),
             ("__dlq.errors.group", self.origin.group.to_string()),
             ("__dlq.errors.delivery.count", count.to_string()),
             ("__dlq.errors.message", message.to_owned()),
@@ -189,6 +190,18 @@ impl Letters {
         headers.extend(omission.map(|it| ("__dlq.errors.omitted", it.to_owned())));
         headers
     }
+}
+
+/// Returns the original offsets of the records in a batch of letters.
+pub(super) fn source_offsets(batch: &[u8]) -> Option<Vec<Offset>> {
+    let (batch, mut scratch) = (RecordBatch::check(batch).ok()?, Decompressor::new());
+    let mut offsets = Vec::new();
+    for letter in batch.records(&mut scratch, FILTER_LIMIT).ok()? {
+        let letter = letter.ok()?;
+        let header = letter.headers().find(|it| it.key == OFFSET.as_bytes())?;
+        offsets.push(Offset(str::from_utf8(header.value?).ok()?.parse().ok()?));
+    }
+    Some(offsets)
 }
 
 /// Excludes the headers with which a producer could forge a letter's origin, delay the letter or

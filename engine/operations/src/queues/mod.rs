@@ -11,7 +11,7 @@
 //! | `lag` | scans a backlog for offsets that have nothing to deliver |
 //! | `queue` | the loaded state of one partition, with its timer and waiting consumers |
 //! | `share_log` | replays and writes the companion log |
-//! | `dead_letters`, `letter` | send and build dead letters |
+//! | `letter`, `dead_letters`, `letter_log` | build, send and append dead letters |
 //! | `batch_limit` | compresses a record that would not fit its topic |
 //!
 //! Every led partition with a share log is loaded without waiting for a request, because it may
@@ -23,6 +23,7 @@ mod dead_letters;
 mod fetch;
 mod lag;
 mod letter;
+mod letter_log;
 mod queue;
 mod read;
 mod requests;
@@ -48,9 +49,9 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
 
 pub(crate) use batch_limit::BatchLimit;
-pub use dead_letters::append_dead_letters;
 pub(crate) use fetch::collect;
 pub use fetch::{Delivery, FetchLimits, PartitionRecords};
+pub use letter_log::{LETTERS_COMMITTED, append_dead_letters, append_letters};
 pub use millrace_queues::{
     AcknowledgeType, Acknowledgement, AcquireMode, AcquiredRange, StateEpoch,
 };

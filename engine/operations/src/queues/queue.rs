@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_groups::share::ShareSettings;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, Sequence, Timestamp};
 use millrace_queues::{Activity, Context, MAX_RANGES, Settings, SharePartition, StateEpoch};
 use millrace_replication::Refusal;
 use millrace_runtime::Sleep;
@@ -53,6 +53,8 @@ pub(super) struct Group {
     store_wait: Cell<Option<(Offset, Instant)>>,
     is_replaced: Cell<bool>,
     is_writing_letters: Cell<bool>,
+    /// The sequence of the next dead letter, as far as this leader knows.
+    pub(super) letter_sequence: Cell<Sequence>,
     /// When the writes of dead letters began to fail, and their last error.
     pub(super) letter_failure: Cell<Option<(Timestamp, ErrorCode)>>,
     /// When the group reached [`MAX_RANGES`], if it is still there.
@@ -132,6 +134,7 @@ impl Queue {
                 store_wait: Cell::default(),
                 is_replaced: Cell::new(false),
                 is_writing_letters: Cell::new(false),
+                letter_sequence: Cell::new(Sequence(0)),
                 letter_failure: Cell::default(),
                 full_since: Cell::default(),
                 has_been_full: Cell::new(false),

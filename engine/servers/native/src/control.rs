@@ -14,7 +14,7 @@ use millrace_operations::operations::records::{self, FoundOffset, PartitionStatu
 use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_operations::operations::{Caller, Intent, broker_settings};
-use millrace_operations::queues::append_dead_letters;
+use millrace_operations::queues::{append_dead_letters, append_letters};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
@@ -197,10 +197,15 @@ async fn answer(
             append_dead_letters(shard, log, batch).await?;
             Ok(Response::Done)
         }
-        // A broker's `Peer` request is handled before this point.
-        Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => {
-            Err(super::peers::no_broker())
+        Request::AppendLetters(letters) if caller.broker().is_some() => {
+            let last = Box::pin(append_letters(shard, *letters)).await?;
+            Ok(last.map_or(Response::Done, |it| Response::LastLetters(Box::new(it))))
         }
+        // A broker's `Peer` request is handled before this point.
+        Request::Peer(_)
+        | Request::Relay(_)
+        | Request::DeadLetters(_)
+        | Request::AppendLetters(_) => Err(super::peers::no_broker()),
     }
 }
 

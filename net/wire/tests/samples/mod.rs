@@ -124,6 +124,15 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         "restore",
         Request::Restore(r#"{"report":{"job":1,"from":0}}"#.into()),
     )])
+    .chain([(
+        "append_letters",
+        Request::AppendLetters(Box::new(millrace_wire::LetterBatch {
+            log,
+            producer: ProducerId(5),
+            sequence: 6,
+            batch: vec![1, 2, 3, 4],
+        })),
+    )])
     .collect()
 }
 
@@ -225,6 +234,14 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     .chain(transactions::responses())
     .chain(access::responses())
     .chain(logs::responses())
+    .chain([(
+        "last_letters",
+        Response::LastLetters(Box::new(millrace_wire::LastLetters {
+            next_sequence: 6,
+            timestamp: Timestamp(7),
+            offsets: vec![Offset(8)],
+        })),
+    )])
     .collect()
 }
 

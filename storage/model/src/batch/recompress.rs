@@ -1,11 +1,11 @@
 //! Rewrites a produced batch with another codec, as required by the topic's `compression.type`, or
-//! with a corrected max timestamp. Records, offsets and producer fields are unchanged.
+//! with a corrected max timestamp or other producer fields. Records and offsets are unchanged.
 
 use super::compression::Compressor;
 use super::{
     BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, RecordBatch, TimestampType, Unpacked,
 };
-use crate::{MAX_BATCH_LEN, Timestamp};
+use crate::{MAX_BATCH_LEN, ProducerStamp, Timestamp};
 
 impl Unpacked<'_> {
     /// Returns the batch compressed with `codec`. `level` is clamped to [`Compression::levels`];
@@ -48,6 +48,20 @@ impl RecordBatch<'_> {
             header.write_sealed(&mut out);
             out
         })
+    }
+
+    /// Returns a copy of the batch with these producer fields.
+    #[must_use]
+    pub fn with_producer(&self, stamp: ProducerStamp) -> Vec<u8> {
+        let mut header = BatchHeader {
+            producer_id: stamp.id,
+            producer_epoch: stamp.epoch,
+            base_sequence: stamp.base_sequence,
+            ..self.header
+        };
+        let mut out = self.bytes.to_vec();
+        header.write_sealed(&mut out);
+        out
     }
 }
 

@@ -68,6 +68,12 @@ fn a_cut_link_does_not_stall_new_share_groups() {
 }
 
 #[test]
+fn a_lost_response_does_not_repeat_dead_letters() {
+    let summary = brokers::run_history(Load::Queues, 62).unwrap();
+    assert_eq!(summary.faults.count(Fault::Kill), 1);
+}
+
+#[test]
 fn queues_and_delays_survive_faults() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     match brokers::run_many(Load::Queues, 1, HISTORIES, jobs, || {}) {

@@ -96,6 +96,7 @@ noticed! { Stalls:
 
 noticed! { Queues:
     a_follower_that_joins_without_its_companions: engine JoinWithOneLog from 0;
+    dead_letters_that_are_repeated_after_a_lost_response: engine LastLettersIgnored from 62;
     a_delay_that_counts_from_the_create_time: delays DelayFromCreateTime from 0;
     #[ignore = "needs several histories"]
     a_joining_follower_that_only_one_log_waits_for: engine JoinCountedInOneLog from 4;

@@ -163,7 +163,10 @@ impl NativeApi {
                 | TransactionRequest::LocalStart { .. }
                 | TransactionRequest::LeaderEpoch { .. } => Self::BetweenBrokers,
             },
-            Request::Peer(_) | Request::Relay(_) | Request::DeadLetters(_) => Self::BetweenBrokers,
+            Request::Peer(_)
+            | Request::Relay(_)
+            | Request::DeadLetters(_)
+            | Request::AppendLetters(_) => Self::BetweenBrokers,
             Request::Access(requested) => Self::of_access(requested),
             Request::Login(_) | Request::Introduce { .. } => Self::Login,
         }

@@ -156,9 +156,18 @@ impl SharePartition {
         }
     }
 
-    /// Finishes records whose dead letters are committed.
-    pub fn archived(&mut self, offsets: Range<Offset>) {
-        self.finish_if(offsets, |phase| matches!(phase, Phase::Archiving(_)));
+    /// Finishes records whose dead letters are committed. Returns how many were pending.
+    pub fn archived(&mut self, offsets: Range<Offset>) -> u64 {
+        self.finish_if(offsets, |phase| matches!(phase, Phase::Archiving(_)))
+    }
+
+    /// Stores the first records that need a dead letter again. The commit of that write shows that
+    /// this leader has not been replaced.
+    pub fn rewrite_archiving(&mut self) {
+        let first = self.archiving().next();
+        if let Some(first) = first {
+            self.mark_dirty(first.offsets);
+        }
     }
 
     /// Returns the events since the last call.

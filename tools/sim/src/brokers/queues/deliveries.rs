@@ -3,10 +3,10 @@
 //! - Within a leader epoch, no record has two holders, and its delivery count rises by one.
 //! - After a confirmed accept or reject, no leader of that or a later epoch delivers the record.
 //! - After a confirmed release, no such leader delivers it before the backoff ends.
-//! - In the end, each record is accepted or has a dead letter, and the lag is zero.
+//! - In the end, each record is accepted or has one dead letter, and the lag is zero.
 //! - The start offset never decreases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{BACKOFF_MS, DELIVERY_LIMIT, LOCK_MS};
 use crate::trace::{Violation, ensure};
@@ -94,7 +94,7 @@ pub(super) struct Position {
 pub(super) struct Deliveries {
     by_offset: BTreeMap<u64, Vec<Delivery>>,
     /// The offsets with a dead letter, with the delivery count that it states.
-    dead: BTreeSet<(u64, i16)>,
+    dead: BTreeMap<u64, i16>,
     /// Fetches without a response, each of which may have raised delivery counts.
     lost_fetches: usize,
     position: Position,
@@ -122,8 +122,12 @@ impl Deliveries {
         self.lost_fetches += 1;
     }
 
-    pub(super) fn dead_letter(&mut self, offset: u64, count: i16) {
-        self.dead.insert((offset, count));
+    pub(super) fn dead_letter(&mut self, offset: u64, count: i16) -> Result<(), Violation> {
+        ensure!(
+            self.dead.insert(offset, count).is_none(),
+            "offset {offset} has two dead letters"
+        );
+        Ok(())
     }
 
     /// Checks a position. One from a replaced leader is ignored.
@@ -143,11 +147,7 @@ impl Deliveries {
             return Some(format!("the group is at {:?} of {end}", self.position));
         }
         let offset = (0..end).find(|offset| {
-            let has_letter = self
-                .dead
-                .range((*offset, 0)..(offset + 1, 0))
-                .next()
-                .is_some();
+            let has_letter = self.dead.contains_key(offset);
             let needs_letter = self.has_applied(*offset, Verdict::Reject)
                 || !self.has_sent(*offset, Verdict::Accept);
             needs_letter && !has_letter
@@ -168,7 +168,7 @@ impl Deliveries {
                 "offset {offset} skips a count: {all:?}"
             );
         }
-        for &(offset, count) in &self.dead {
+        for (&offset, &count) in &self.dead {
             let has_cause = count >= DELIVERY_LIMIT || self.has_sent(offset, Verdict::Reject);
             ensure!(
                 has_cause && !self.has_applied(offset, Verdict::Accept),

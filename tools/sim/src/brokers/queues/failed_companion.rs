@@ -89,7 +89,7 @@ impl History {
     }
 
     /// Returns the newest state of partition 0 on any broker.
-    fn first_partition(&self) -> (LogId, Partition) {
+    pub(super) fn first_partition(&self) -> (LogId, Partition) {
         let all = self.machines.iter().flat_map(|it| it.replicas(TOPIC));
         let newest = all
             .filter(|it| it.log.partition.0 == 0)

@@ -8,6 +8,7 @@ pub(super) mod admin;
 mod cut_link;
 mod deliveries;
 mod failed_companion;
+mod lost_responses;
 mod records;
 mod schedule;
 mod worker;
@@ -31,6 +32,7 @@ use crate::trace::{Violation, ensure};
 use cut_link::cuts_links;
 use deliveries::Deliveries;
 pub(super) use failed_companion::fails_a_companion;
+use lost_responses::loses_responses;
 use schedule::Schedule;
 
 pub(super) const PARTITIONS: i32 = 2;
@@ -138,6 +140,7 @@ impl History {
         self.timed_client(records::read_dead_letters(queues.clone()));
         match fails_a_companion(seed) {
             true => self.fail_companion(&mut nemesis, random)?,
+            false if loses_responses(seed) => self.lose_responses(&mut nemesis)?,
             false => self.disturb_queues(&mut nemesis, random)?,
         }
         nemesis.end(&self.world);

@@ -174,10 +174,8 @@ pub(super) async fn read_dead_letters(queues: Vec<Rc<Queue>>) {
                 .borrow_mut()
                 .received(letter.number, offset, now_ms()),
         );
-        queue
-            .deliveries
-            .borrow_mut()
-            .dead_letter(offset, header("delivery.count") as i16);
+        let count = header("delivery.count") as i16;
+        queue.note(queue.deliveries.borrow_mut().dead_letter(offset, count));
     };
     follow(&queues[0].setting.client, DEAD_LETTERS, 0, check).await;
 }
