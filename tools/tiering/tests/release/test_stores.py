@@ -7,6 +7,7 @@ import http.server
 import json
 import os
 import re
+import ssl
 import subprocess
 import threading
 import time
@@ -29,7 +30,7 @@ Records = list[tuple[int, int, str]]
 
 
 @contextlib.contextmanager
-def server(respond: Callable[[Request, bytes], Response]) -> Iterator[str]:
+def server(respond: Callable[[Request, bytes], Response], tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """Serves HTTP on loopback, and yields the URL."""
 
     def serve(request: Request) -> None:
@@ -43,9 +44,11 @@ def server(respond: Callable[[Request, bytes], Response]) -> Iterator[str]:
 
     handler = type("Handler", (Request,), {f"do_{method}": serve for method in ("GET", "HEAD", "PUT", "POST", "DELETE")})
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as listener:
+        if tls:
+            listener.socket = tls.wrap_socket(listener.socket, server_side=True)
         threading.Thread(target=listener.serve_forever, daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{listener.server_port}"
+            yield f"http{'s' if tls else ''}://127.0.0.1:{listener.server_port}"
         finally:
             listener.shutdown()
 
