@@ -243,9 +243,11 @@ impl Link {
     }
 
     fn failed(&self, state: &mut State, error: PeerError) {
-        // Log prominently only for the first of consecutive failures, and only for the link to
-        // shard 0.
-        let known = state.failures > 0 || self.shard != ShardId(0);
+        // Log prominently only for the link to shard 0, and only the first of consecutive failures
+        // or the first that needs an operator.
+        let was_urgent = state.error.as_ref().is_some_and(PeerError::needs_a_person);
+        let is_repeated = state.failures > 0 && (was_urgent || !error.needs_a_person());
+        let known = is_repeated || self.shard != ShardId(0);
         match (known, error.needs_a_person()) {
             (false, true) => millrace_log::warn!(%error, "a peer was not reached"),
             (false, false) => millrace_log::info!(%error, "a peer was not reached"),
