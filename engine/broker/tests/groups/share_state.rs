@@ -82,35 +82,51 @@ fn records_at_reassigned_offsets_are_delivered() {
     produce(&mut kafka, 0..5);
     a.take();
     a.ack(0..5, ACCEPT).unwrap();
-    let log = rig
-        .data_dir()
-        .join(format!("logs/{}-0", kafka.topic("t").topic_id));
-    let flushed = rig.data_dir().with_file_name("flushed");
-    rig.stop();
-    assert!(
-        Command::new("cp")
-            .arg("-r")
-            .args([&log, &flushed])
-            .status()
-            .unwrap()
-            .success()
-    );
-
-    rig.start_again();
-    let (mut kafka, mut a) = connect(&rig, "g");
-    produce(&mut kafka, 5..10);
-    assert_eq!(a.take(), [(5..10, 1)]);
-    a.ack(5..10, ACCEPT).unwrap();
-    // A power loss leaves the partition as it was last flushed.
-    rig.kill();
-    std::fs::remove_dir_all(&log).unwrap();
-    std::fs::rename(&flushed, &log).unwrap();
-
-    rig.start_again();
+    lose_records_of(&mut rig, |rig| {
+        let (mut kafka, mut a) = connect(rig, "g");
+        produce(&mut kafka, 5..10);
+        assert_eq!(a.take(), [(5..10, 1)]);
+        a.ack(5..10, ACCEPT).unwrap();
+    });
     let (mut kafka, mut a) = connect(&rig, "g");
     produce(&mut kafka, 100..107);
     assert_eq!(a.take(), [(5..12, 1)]);
     assert_eq!(a.values[&5], "100");
+}
+
+#[test]
+fn a_record_at_a_reassigned_offset_gets_its_own_dead_letter() {
+    let mut rig = Rig::start();
+    let mut kafka = Kafka::connect(rig.kafka_address());
+    create_topic(&mut kafka, "t", &[], &[("write.caching", "true")]);
+    create_topic(&mut kafka, "dlq.t", &[], &[ACCEPTS_LETTERS]);
+    create_group(&mut kafka, "g", &DEAD_LETTERS);
+    produce(&mut kafka, 0..1);
+    let reject = |rig: &Rig, values, count| {
+        let (mut kafka, mut a) = connect(rig, "g");
+        produce(&mut kafka, values);
+        a.take();
+        a.ack(1..2, REJECT).unwrap();
+        letters(&mut kafka, count).pop().unwrap()
+    };
+    lose_records_of(&mut rig, |rig| drop(reject(rig, 1..2, 1)));
+    assert_eq!(reject(&rig, 100..101, 2)["value"], "100");
+}
+
+/// Runs `work`, and then returns the partition to its earlier state, as a power loss can.
+fn lose_records_of(rig: &mut Rig, work: impl FnOnce(&Rig)) {
+    let topic = Kafka::connect(rig.kafka_address()).topic("t").topic_id;
+    let log = rig.data_dir().join(format!("logs/{topic}-0"));
+    let flushed = rig.data_dir().with_file_name("flushed");
+    rig.stop();
+    let copied = Command::new("cp").arg("-r").args([&log, &flushed]).status();
+    assert!(copied.unwrap().success());
+    rig.start_again();
+    work(rig);
+    rig.kill();
+    std::fs::remove_dir_all(&log).unwrap();
+    std::fs::rename(&flushed, &log).unwrap();
+    rig.start_again();
 }
 
 #[test]
