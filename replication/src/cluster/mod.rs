@@ -99,6 +99,7 @@ pub use plan::ClusterRequest;
 pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};
 pub use replica_faults::{ReplicaFault, ReplicaReport};
 pub use snapshot::ClusterSnapshotError;
+pub use survivor::FORMER_FOUNDINGS_SETTING;
 pub use tokens::{DelegationToken, TokenChange};
 pub use voters::{UNREGISTERED_MS, VOTER_ALIVE_MS, VoterChange, VoterSettings, VoterStep, Voters};
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use millrace_model::{BrokerId, LeaderEpoch, LogId};
 
 use super::removals::Removals;
-use super::{Cluster, Command, ConfigOwner, FOUNDING_SETTING, Founding, NewTopic, Partition};
+use super::{
+    Cluster, Command, ConfigChange, ConfigOwner, FOUNDING_SETTING, Founding, NewTopic, Partition,
+};
 use crate::metadata::Refusal;
 use crate::quorum::Index;
 
@@ -16,7 +18,22 @@ const SKIPPED_INDEXES: u64 = 1 << 24;
 const SKIPPED_LEADER_EPOCHS: u32 = 1 << 12;
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
 
+/// The cluster-wide setting that lists the founding IDs that recoveries have replaced.
+pub const FORMER_FOUNDINGS_SETTING: &str = "cluster.founding.former";
+
+/// The most recoveries in a row after which a cluster still recognizes its objects in a store.
+const MAX_FORMER_FOUNDINGS: usize = 16;
+
 impl Cluster {
+    /// Returns the founding IDs that [`Self::refound`] has replaced, the latest first.
+    #[must_use]
+    pub fn former_foundings(&self) -> Vec<Founding> {
+        let settings = self.configs(ConfigOwner::AllBrokers).iter();
+        let lists = settings.filter(|it| it.name == FORMER_FOUNDINGS_SETTING);
+        let ids = lists.flat_map(|it| it.value.split(','));
+        ids.filter_map(Founding::parse).collect()
+    }
+
     /// Fences all brokers and replaces the founding ID, so that brokers with the former metadata
     /// cannot join. The survivor leads each of its partitions once no better replica can return.
     ///
@@ -27,9 +44,19 @@ impl Cluster {
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
         // A log that was about to be removed may now be the last copy.
         self.removals = Removals::default();
+        let former = self.founding().into_iter().chain(self.former_foundings());
+        let former = Vec::from_iter(former.take(MAX_FORMER_FOUNDINGS).map(|it| it.to_string()));
         if let Some(settings) = Arc::make_mut(&mut self.configs).get_mut(&ConfigOwner::AllBrokers) {
             settings.retain(|it| it.name != FOUNDING_SETTING);
         }
+        let record_former = Command::AlterConfigs {
+            owner: ConfigOwner::AllBrokers,
+            changes: vec![ConfigChange {
+                name: FORMER_FOUNDINGS_SETTING.to_owned(),
+                value: (!former.is_empty()).then(|| former.join(",")),
+            }],
+        };
+        self.apply(self.applied.next(), &record_former)?;
         self.apply(self.applied.next(), &Command::name_founding(founding))?;
         let logs = self.topics().flat_map(|topic| topic.logs());
         let before: Vec<(LogId, Partition)> = logs.map(|(log, it)| (log, it.clone())).collect();

@@ -36,6 +36,16 @@ pub enum TierError {
     /// Another writer replaced the head. Only a new claim can continue.
     #[error("another writer changed the partition in the store")]
     Superseded,
+    /// A head cannot be rebuilt, because the last evicted records have no objects.
+    #[error(
+        "the store ends at offset {end}, but the local log starts at {local_start}; restore the objects, or delete the records before {local_start}"
+    )]
+    Incomplete {
+        /// The end of the last object.
+        end: Offset,
+        /// The first offset on the leader's disk.
+        local_start: Offset,
+    },
     /// The objects would leave a gap or an overlap.
     #[error("offsets {base} to {end} do not line up with the objects in the store")]
     Misaligned {

@@ -6,7 +6,7 @@ use millrace_model::LogId;
 
 use crate::lookup::load_intact_page;
 use crate::planted::{Planted, is_planted};
-use crate::{Bucket, Head, Listed, ObjectId, Priority, TierError, Trash, keys, load_page};
+use crate::{Bucket, Entry, Head, Listed, ObjectId, Priority, TierError, Trash, keys, load_page};
 
 /// The largest number of keys that S3 deletes in one request.
 const KEYS_PER_DELETE: usize = 1_000;
@@ -21,15 +21,19 @@ const KEYS_PER_DELETE: usize = 1_000;
 pub async fn sweep(bucket: &dyn Bucket, head: &Head) -> Result<usize, TierError> {
     let log = head.log;
     let mut orphans = stored_objects(&bucket.list(&keys::partition_directory(log)).await?);
+    let present = BTreeSet::from_iter(orphans.iter().copied());
     orphans.retain(|id| id.term < head.term || is_planted(Planted::SweepOfAnyTerm));
     let mut needed = with_descendants(bucket, log, &head.trash).await?;
-    let mut unvisited: Vec<_> = head.entries.iter().map(|entry| entry.id).collect();
-    while let Some(id) = unvisited.pop() {
+    let mut unvisited: Vec<_> = head.entries.clone();
+    while let Some(Entry { id, end, .. }) = unvisited.pop() {
         needed.push(id);
-        if id.level > 0 {
+        if id.level == 0 && !present.contains(&id) {
+            // An unlisted object may be the last copy of these offsets.
+            orphans.retain(|it| !(id.base..end).contains(&it.base));
+        } else if id.level > 0 {
             match load_page(bucket, log, id, Priority::Background).await {
                 Err(_) if is_planted(Planted::SweepSkipsPage) => {}
-                children => unvisited.extend(children?.iter().map(|entry| entry.id)),
+                children => unvisited.extend(children?),
             }
         }
     }
@@ -77,7 +81,7 @@ pub(crate) async fn delete(
 }
 
 /// All objects in the trash. The children of a damaged page are left to the sweep.
-async fn with_descendants(
+pub(crate) async fn with_descendants(
     bucket: &dyn Bucket,
     log: LogId,
     trash: &[Trash],

@@ -190,6 +190,12 @@ impl Head {
         log_end >= self.tiered_end && both.is_none_or(|(local, last)| local.epoch == last)
     }
 
+    /// Whether a leader has claimed the head after a deletion that covered the epochs up to `epoch`.
+    #[must_use]
+    pub fn is_live_after(&self, epoch: LeaderEpoch) -> bool {
+        self.deleted_at.is_none() && self.leader_epoch > epoch
+    }
+
     /// The time of the oldest object in the trash.
     #[must_use]
     pub fn trash_since(&self) -> Option<Timestamp> {

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes};
 use millrace_model::{Frame, LogId, Offset, ProducerId, Timestamp};
 
 use crate::codec::{ENVELOPE_LEN, Fields, ensure, put_list, seal};
-use crate::{Entry, FormatError, Seek};
+use crate::{Entry, FormatError, ObjectId, Seek};
 
 const MAGIC: [u8; 4] = *b"MRD1";
 
@@ -58,6 +58,36 @@ impl ObjectIndex {
     /// # Errors
     /// [`FormatError`] if the bytes are not the index of this entry.
     pub fn decode(bytes: &[u8], log: LogId, entry: &Entry) -> Result<Self, FormatError> {
+        let index = Self::parse(bytes, log)?;
+        index.check(entry)?;
+        Ok(index)
+    }
+
+    /// Parses the index of the object `id`, and derives its entry, except for the append times.
+    pub(crate) fn decode_unlisted(
+        bytes: &[u8],
+        log: LogId,
+        id: ObjectId,
+    ) -> Result<(Self, Entry), FormatError> {
+        let index = Self::parse(bytes, log)?;
+        let times = index.blocks.iter().map(|block| block.max_timestamp);
+        let max_timestamp = times
+            .max()
+            .ok_or(FormatError::Content("it has no frames"))?;
+        let entry = Entry {
+            id,
+            index_len: u32::try_from(index.boundary(0).1).unwrap_or(u32::MAX),
+            end: index.end,
+            bytes: index.bytes,
+            max_timestamp,
+            youngest: max_timestamp,
+            first_appended: Timestamp::NONE,
+        };
+        index.check(&entry)?;
+        Ok((index, entry))
+    }
+
+    fn parse(bytes: &[u8], log: LogId) -> Result<Self, FormatError> {
         let mut fields = Fields::open(bytes, MAGIC, log)?;
         let index = Self {
             end: fields.offset()?,
@@ -78,15 +108,18 @@ impl ObjectIndex {
             })?,
         };
         fields.finish()?;
-        let matches = index.boundary(0) == (entry.base(), entry.index_len.into())
-            && (index.end, index.bytes) == (entry.end, entry.bytes);
+        Ok(index)
+    }
+
+    fn check(&self, entry: &Entry) -> Result<(), FormatError> {
+        let matches = self.boundary(0) == (entry.base(), entry.index_len.into())
+            && (self.end, self.bytes) == (entry.end, entry.bytes);
         ensure(matches, "it is not the object that the head lists")?;
-        let rises = index.blocks.iter().enumerate().all(|(at, block)| {
-            let (end, position) = index.boundary(at + 1);
+        let rises = self.blocks.iter().enumerate().all(|(at, block)| {
+            let (end, position) = self.boundary(at + 1);
             block.base < end && block.position < position
         });
-        ensure(rises, "its index is out of order")?;
-        Ok(index)
+        ensure(rises, "its index is out of order")
     }
 
     /// Returns the matching block, extended by the following blocks that fit in `max_bytes`.

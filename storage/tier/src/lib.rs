@@ -15,11 +15,13 @@ mod error;
 mod garbage;
 mod head;
 mod index;
+mod inspect;
 pub mod keys;
 mod lifecycle;
 mod lookup;
 pub mod memory;
 pub mod planted;
+mod rebuild;
 mod state;
 mod status;
 mod swap;
@@ -32,9 +34,11 @@ pub use error::{FormatError, TierError};
 pub use garbage::sweep;
 pub use head::{Head, Owner, Trash};
 pub use index::{AbortedRange, Block, ObjectIndex, Span};
+pub use inspect::{VERIFY_BYTES, load_prefix, verify_object};
 pub use lifecycle::{Authority, purge, take_over, take_over_once, tombstone};
 pub use lookup::{
     decode_object, find, load_frame_header, load_head, load_index, load_object, load_page,
 };
+pub use rebuild::{KnownState, preview_head, rebuild_head};
 pub use status::StoreStatus;
 pub use writer::{Claim, Retention, Uploaded, Writer};

@@ -78,14 +78,22 @@ pub async fn tombstone(
 /// afterwards, so the caller repeats the purge later.
 ///
 /// # Errors
-/// Same as [`take_over`].
-pub async fn purge(bucket: &dyn Bucket, authority: Authority) -> Result<(), TierError> {
+/// [`TierError::Fenced`] if a leader after `leader_epoch` has restored the partition, and those of
+/// [`take_over`].
+pub async fn purge(
+    bucket: &dyn Bucket,
+    authority: Authority,
+    leader_epoch: LeaderEpoch,
+) -> Result<(), TierError> {
     let log = authority.log;
     let listed = bucket.list(&keys::partition_directory(log)).await?;
     if listed.objects.is_empty() {
         return Ok(());
     }
-    let empty = |head| {
+    let empty = |head: Option<Head>| {
+        if let Some(head) = head.as_ref().filter(|it| it.is_live_after(leader_epoch)) {
+            return Err(TierError::Fenced(head.leader_epoch));
+        }
         let head = deleted(head, authority.now);
         Ok(Head {
             is_purged: true,

@@ -177,7 +177,7 @@ pub async fn load_frame_header(
 }
 
 /// Invalid bytes are read a second time, because they may have been damaged in transit.
-async fn load<T>(
+pub(crate) async fn load<T>(
     bucket: &dyn Bucket,
     key: String,
     range: Option<Range<u64>>,

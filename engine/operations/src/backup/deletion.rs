@@ -15,7 +15,7 @@ use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::document::StoreError;
-use millrace_tier::{Owner, keys, purge, tombstone};
+use millrace_tier::{Bucket, Owner, Priority, keys, load_head, purge, tombstone};
 
 use super::{Backups, RETRY_PAUSE, Task, heads, is_responsible, report, try_all};
 
@@ -96,12 +96,15 @@ async fn advance(
                 since_ms: clock::timestamp().0,
             }
         }
-        DeletionStage::Retained { .. } => DeletionStage::Purging,
+        DeletionStage::Retained { .. } => {
+            check_not_restored(bucket, topic).await?;
+            DeletionStage::Purging
+        }
         DeletionStage::Purging | DeletionStage::Purged => {
             write_descriptor(shard, topic.id, owner).await?;
             // A cluster that takes over after this check sees the descriptor.
             shard.verify_store().await?;
-            try_all(partitions.map(|it| purge(bucket, it)))
+            try_all(partitions.map(|it| purge(bucket, it, topic.epoch)))
                 .await
                 .map_err(StoreError::from)?;
             let again = after(clock::timestamp(), shard.tier_settings().trash_grace);
@@ -126,6 +129,20 @@ async fn advance(
         Err(refusal) if refusal.code == ErrorCode::UnknownTopicId => Ok(()),
         result => result.map(drop),
     }
+}
+
+/// Fails if the store shows a restore of the topic, which older metadata does not record.
+async fn check_not_restored(bucket: &dyn Bucket, topic: &DeletedTopic) -> Result<(), StoreError> {
+    let check = async |log| match load_head(bucket, log, Priority::Background).await? {
+        Some(head) if head.is_live_after(topic.epoch) => Err(StoreError::Refused(format!(
+            "topic `{0}` was restored after the deletion that the metadata records, so its objects are kept; run `millctl storage restore-topic {0}`",
+            topic.name
+        ))),
+        _ => Ok(()),
+    };
+    try_all(heads::logs(topic.id, topic.partitions).map(&check))
+        .await
+        .map(drop)
 }
 
 async fn write_descriptor(shard: &Shard, id: TopicId, owner: Owner) -> Result<(), StoreError> {

@@ -7,7 +7,8 @@ use millrace_model::{LogId, PartitionId, TopicId};
 use millrace_shard::clock;
 use millrace_shard::shard::tiering::document::StoreError;
 use millrace_tier::{
-    Authority, Bucket, Head, Owner, Priority, TierError, keys, load_head, take_over_once,
+    Authority, Bucket, Head, KnownState, Owner, Priority, TierError, keys, load_head, preview_head,
+    rebuild_head, take_over_once,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,9 @@ pub(super) struct HeadSummary {
     /// The offsets whose objects are missing.
     #[serde(skip)]
     pub(super) missing: Vec<Range<u64>>,
+    /// The key of the head, if it was missing or damaged.
+    #[serde(skip)]
+    pub(super) rebuilt: Option<String>,
 }
 
 impl From<Head> for HeadSummary {
@@ -62,18 +66,25 @@ async fn load_once(
     owner: Option<Owner>,
 ) -> Result<HeadSummary, StoreError> {
     let mut stored = stored_keys(bucket, log).await?;
-    // A head precedes all other objects. An empty one in its place would let the sweep delete them.
-    if !stored.is_empty() && !stored.contains(&keys::head(log)) {
-        return Err(TierError::Missing {
-            key: keys::head(log),
+    let intact = match load_head(bucket, log, Priority::Upload).await {
+        Err(TierError::Damaged { .. }) => None,
+        result => result?,
+    };
+    let is_rebuilt = intact.is_none() && !stored.is_empty();
+    let head = match (owner, intact) {
+        (Some(owner), _) => {
+            match rebuild_head(bucket, authority(log, owner), &KnownState::default()).await {
+                // A head that its former owner still replaces is current.
+                Ok(_) | Err(TierError::Superseded) => {}
+                Err(error) => return Err(error.into()),
+            }
+            take_over_once(bucket, authority(log, owner)).await?
         }
-        .into());
-    }
-    let head = match owner {
-        Some(owner) => take_over_once(bucket, authority(log, owner)).await?,
-        None => load_head(bucket, log, Priority::Upload)
+        (None, Some(head)) => head,
+        (None, None) if is_rebuilt => preview_head(bucket, log, clock::timestamp())
             .await?
-            .unwrap_or_default(),
+            .ok_or(TierError::Superseded)?,
+        (None, None) => Head::default(),
     };
     if head.entries.iter().any(|it| !stored.contains(&it.key(log))) {
         // The former owner may have uploaded after the listing.
@@ -90,6 +101,7 @@ async fn load_once(
     }
     Ok(HeadSummary {
         missing,
+        rebuilt: is_rebuilt.then(|| keys::head(log)),
         ..head.into()
     })
 }

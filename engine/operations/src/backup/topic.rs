@@ -6,7 +6,8 @@ use millrace_console::restore::{RestoreReport, RestoredPartition, TopicTarget};
 use millrace_model::{ErrorCode, LeaderEpoch, TIERING_SOURCE, TopicId, TopicName};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Cluster, ClusterRequest, ClusterTopic, Command, LeaderRecovery, RemoteChange, TIERED_STORAGE,
+    Cluster, ClusterRequest, ClusterTopic, Command, DeletionStage, LeaderRecovery, RemoteChange,
+    TIERED_STORAGE,
 };
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::shard::Shard;
@@ -70,6 +71,11 @@ impl TopicPlan {
             if let Some(why) = &head.failure {
                 warnings.push(format!(
                     "partition {name}-{partition} is unavailable: {why}; a cluster restore sets its group offsets to 0, so reset them before consumers resume"
+                ));
+            }
+            if let Some(key) = &head.rebuilt {
+                warnings.push(format!(
+                    "partition {name}-{partition}: the object {key} is missing or damaged, and is rebuilt from the other objects"
                 ));
             }
             for offsets in &head.missing {
@@ -204,10 +210,17 @@ pub(super) async fn restore(
             .await?;
     warnings.extend(plan.set_heads(heads).map_err(invalid)?);
     let mut cluster = projection(shard)?;
+    let outdated = outdated_deletion(&cluster, &plan).filter(|_| target.source.is_none());
+    if let Some(command) = &outdated {
+        cluster.apply(cluster.applied().next(), command)?;
+    }
     let command = plan.command(&cluster, generation)?;
     cluster.apply(cluster.applied().next(), &command)?;
     if intent == Intent::Make {
         shard.require_feature_level(TIERED_STORAGE).await?;
+        if let Some(command) = outdated {
+            shard.controller().propose(command).await?;
+        }
         create(shard, id, command).await?;
         until_ready(shard, vec![&plan]).await?;
     }
@@ -216,6 +229,19 @@ pub(super) async fn restore(
         warnings,
         ..RestoreReport::default()
     })
+}
+
+/// Returns the command that forgets a deletion, if the heads have leader epochs that undoing it would
+/// not reach. Such metadata is older than an earlier restore. The command deletes no objects.
+fn outdated_deletion(cluster: &Cluster, plan: &TopicPlan) -> Option<Command> {
+    let epoch = cluster.deleted_topic(plan.id)?.epoch;
+    let is_later = |head: &HeadSummary| head.leader_epoch > epoch.0.saturating_add(1);
+    let forget = RemoteChange::Advance {
+        topic: plan.id,
+        epoch,
+        stage: DeletionStage::Purged,
+    };
+    plan.heads.iter().any(is_later).then(|| forget.into())
 }
 
 /// Returns a copy of the metadata at the feature level of a restore.

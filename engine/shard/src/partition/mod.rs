@@ -91,7 +91,7 @@ use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
 pub use tier_status::{BacklogCause, TierStatus};
-pub(crate) use tier_status::{Comparison, UploadProgress};
+pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
 use waiting::{Unsettled, Waiting};
 pub use watchers::Watcher;
 use watchers::Watchers;

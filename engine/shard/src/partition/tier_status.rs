@@ -86,6 +86,15 @@ pub(crate) enum Comparison {
     Differs,
 }
 
+/// A part of the store that a leader's next turn checks and repairs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreRepair {
+    /// The head and its pages.
+    Head,
+    /// The object with this offset, and the pages that lead to it.
+    Object(Offset),
+}
+
 /// The state that a partition shares with its upload task.
 #[derive(Default)]
 pub(crate) struct UploadProgress {
@@ -101,6 +110,7 @@ pub(crate) struct UploadProgress {
     pub(crate) failure: RefCell<Option<BacklogCause>>,
     pub(crate) awaits_quota: Cell<bool>,
     pub(crate) is_verifying: Cell<bool>,
+    pub(crate) repair: Cell<Option<StoreRepair>>,
     /// Why the store does not confirm a due eviction.
     pub(crate) eviction_failure: RefCell<Option<BacklogCause>>,
 }
@@ -217,6 +227,18 @@ impl Partition {
     pub(crate) fn check_remote_retention(&self) {
         if let Some(progress) = self.upload.progress.get() {
             progress.checks_retention.set(true);
+            progress.wake.notify();
+        }
+    }
+
+    /// Makes the upload task check and repair a part of the store, if this replica leads.
+    pub(crate) fn request_store_repair(&self, repair: StoreRepair) {
+        if let Some(progress) = self.upload.progress.get()
+            && self.leads_in().is_some()
+            && self.log.settings().tiers()
+            && progress.repair.get() != Some(StoreRepair::Head)
+        {
+            progress.repair.set(Some(repair));
             progress.wake.notify();
         }
     }

@@ -13,8 +13,8 @@ use millrace_model::{
     MAX_BATCH_LEN, SHORT_BATCH_LEN, TimestampType, TopicId, TopicSettings, is_internal_topic,
 };
 use millrace_replication::cluster::{
-    BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FOUNDING_SETTING, LONG_FRAMES,
-    NamedKind, Partition,
+    BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FORMER_FOUNDINGS_SETTING,
+    FOUNDING_SETTING, LONG_FRAMES, NamedKind, Partition,
 };
 use millrace_replication::{Override, Refusal};
 use millrace_runtime::sleep;
@@ -431,8 +431,10 @@ fn defaults_in(cluster: &Cluster, broker: BrokerId, configured: &TopicSettings) 
 /// skipped with a warning, so that the topic can still be served and altered.
 fn resolve(defaults: &TopicSettings, overrides: &[Override]) -> TopicSettings {
     let mut settings = defaults.clone();
-    // The cluster's founding id is stored among the broker settings, but is not a setting.
-    let settings_of = |entry: &&Override| entry.name != FOUNDING_SETTING;
+    // The cluster's founding IDs are stored among the broker settings, but are not settings.
+    let settings_of = |entry: &&Override| {
+        ![FOUNDING_SETTING, FORMER_FOUNDINGS_SETTING].contains(&entry.name.as_str())
+    };
     for entry in overrides.iter().filter(settings_of) {
         if let Err(error) = settings.set(&entry.name, &entry.value) {
             millrace_log::warn!(%error, "ignoring an invalid topic setting");

@@ -270,7 +270,13 @@ impl World {
 
     fn purge(&mut self) -> Result<(), String> {
         self.bucket.set_faults(Faults::hostile());
-        while block_on(purge(&self.bucket, authority(self.generation))).is_err() {
+        while block_on(purge(
+            &self.bucket,
+            authority(self.generation),
+            LeaderEpoch(u32::MAX),
+        ))
+        .is_err()
+        {
             self.bucket.audit(LOG)?;
         }
         ensure(self.bucket.keys().is_empty(), "the purge left an object")

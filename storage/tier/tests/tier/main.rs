@@ -6,5 +6,6 @@ mod checker;
 mod cost;
 mod formats;
 mod histories;
+mod repair;
 mod scenarios;
 mod support;

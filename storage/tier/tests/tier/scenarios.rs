@@ -224,7 +224,7 @@ fn only_a_later_generation_takes_a_partition_over() {
         Err(TierError::Superseded)
     );
     assert_eq!(
-        block_on(purge(&bucket, authority(1))),
+        block_on(purge(&bucket, authority(1), LeaderEpoch(1))),
         Err(TierError::ForeignOwner(owner(2)))
     );
     assert_holds_only(&bucket, 0..4);
@@ -238,11 +238,15 @@ fn a_deleted_partition_can_be_restored_until_it_is_purged() {
     assert_eq!(refusal(&bucket, claim(3)), TierError::Deleted);
     let restored = leader(&bucket, 4);
     assert_eq!(delete(), **restored.head());
+    assert_eq!(
+        block_on(purge(&bucket, authority(1), LeaderEpoch(3))),
+        Err(TierError::Fenced(LeaderEpoch(4)))
+    );
     assert_holds_only(&bucket, 0..20);
 
     let foreign = keys::partition_directory(LOG) + "/1-1-1.data";
     bucket.set_object(&foreign, Some(Bytes::new()));
-    block_on(purge(&bucket, authority(1))).unwrap();
+    block_on(purge(&bucket, authority(1), LeaderEpoch(4))).unwrap();
     assert_eq!(bucket.keys(), [foreign]);
     let missing = TierError::Missing {
         key: keys::head(LOG),

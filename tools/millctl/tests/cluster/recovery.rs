@@ -70,6 +70,43 @@ fn the_survivor_of_a_lost_quorum_restores_the_cluster() {
 }
 
 #[test]
+fn a_recovered_cluster_takes_its_object_store_over() {
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("\"file://{}\"", store.path().display());
+    let mut cluster = Cluster::start_with(&[
+        ("remote.storage.url", &url),
+        ("remote.storage.upload.interval.ms", "100"),
+        ("remote.storage.commit.interval.ms", "20"),
+        ("remote.storage.disk.limit.percent", "100"),
+    ]);
+    let create = "topic create orders --partitions 1 --replication-factor 3 --config remote.storage.enable=true";
+    let upload = |cluster: &Cluster, word: &str| {
+        eventually("a write", || cluster.run(1, "produce orders", word).ok());
+        eventually("the upload", || {
+            let found = Command::new("grep")
+                .args(["-rq", word])
+                .arg(store.path())
+                .status();
+            found.unwrap().success().then_some(())
+        });
+    };
+    cluster.run(1, create, "").unwrap();
+    upload(&cluster, "before-recovery");
+    cluster.kill_all();
+    for broker in [2, 3] {
+        fs::remove_dir_all(data_dir(&cluster, broker)).unwrap();
+    }
+    let dir = data_dir(&cluster, 1);
+    let recover = format!("cluster recover --yes --data-dir {}", dir.display());
+    cluster.run(1, &recover, "").unwrap();
+    cluster.start_missing();
+    upload(&cluster, "after-recovery");
+    wait_until_healthy(&cluster);
+    let owner = fs::read_to_string(store.path().join("store")).unwrap();
+    assert!(owner.contains("\"generation\":2"), "{owner}");
+}
+
+#[test]
 fn a_broker_copies_its_journal_records_and_metadata_from_the_others() {
     let mut cluster = filled(10);
     cluster.kill_all();

@@ -22,5 +22,6 @@ mod tiered_compaction;
 #[cfg(debug_assertions)]
 mod tiered_reads;
 mod tiered_recovery;
+mod tiered_repair;
 mod tiered_replicas;
 mod tiered_uploads;

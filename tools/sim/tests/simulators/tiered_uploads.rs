@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_kafka::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use millrace_model::ErrorCode;
 use millrace_model::TransactionResult::Abort;
@@ -12,6 +13,9 @@ use millrace_tier::memory::Faults;
 use crate::tiered_replicas::{SWITCH_OFF, outage};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// A head that is not rebuilt, because a later version may have written it.
+const LATER_HEAD: &str = "MRH2";
 
 fn until_uploaded(cluster: &Script, end: u64) {
     cluster.until("records are uploaded", || {
@@ -154,17 +158,17 @@ fn a_disk_that_fills_up_during_an_outage_recovers_by_eviction() {
 }
 
 #[test]
-fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
+fn a_head_of_a_later_format_stops_uploads_and_eviction_until_it_is_restored() {
     let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "5000")]);
     cluster.produce(0..10);
     until_uploaded(&cluster, 10);
     cluster.pass(SECOND);
     let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
     let head = bucket.object(&key);
-    bucket.set_object(&key, None);
+    bucket.set_object(&key, Some(Bytes::from(LATER_HEAD)));
     cluster.produce(10..20);
     cluster.pass(10 * SECOND);
-    assert_eq!(bucket.object(&key), None);
+    assert_eq!(bucket.object(&key), Some(Bytes::from(LATER_HEAD)));
     assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
     cluster.crash(2);
     cluster.until_in_sync(&[3]);
@@ -175,29 +179,6 @@ fn a_missing_head_stops_uploads_and_eviction_until_it_is_restored() {
     cluster.until_evicted(3, 20);
     cluster.until_evicted(2, 20);
     assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
-}
-
-#[test]
-fn no_replica_of_an_idle_partition_evicts_what_the_store_has_lost() {
-    for name in ["/head", ".data"] {
-        let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "5000")]);
-        cluster.produce(0..10);
-        until_uploaded(&cluster, 10);
-        cluster.pass(SECOND);
-        let bucket = cluster.bucket();
-        let key = bucket
-            .keys()
-            .into_iter()
-            .find(|it| it.ends_with(name))
-            .unwrap();
-        let object = bucket.object(&key);
-        bucket.set_object(&key, None);
-        cluster.pass(15 * SECOND);
-        assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
-        bucket.set_object(&key, object);
-        cluster.until_evicted(2, 10);
-        cluster.until_evicted(3, 10);
-    }
 }
 
 #[test]
@@ -223,7 +204,7 @@ fn eviction_stays_suspended_after_all_replicas_restart() {
         cluster.pass(SECOND);
         let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
         let head = bucket.object(&key);
-        bucket.set_object(&key, None);
+        bucket.set_object(&key, Some(Bytes::from(LATER_HEAD)));
         cluster.produce(10..20);
         cluster.pass(10 * SECOND);
         // The outage keeps the next leader from finding the fault again.

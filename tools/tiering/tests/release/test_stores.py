@@ -164,6 +164,7 @@ def test_a_restored_partition_is_unhealthy_until_its_head_is_back(tmp_path: Path
         old.end()
         head = max(bucket.rglob("head"))
         away = head.rename(tmp_path / "head")
+        head.write_text("MRH2")  # A head of a later format is not rebuilt.
         restore(new, "--yes")
         await_finding(new, "problems", "has read its state from the object store")
         away.rename(head)

@@ -173,7 +173,11 @@ fn topics_newer_than_the_snapshot_are_found_and_omitted_ones_are_restored_later(
     });
     drop(old);
     let store = store.moved();
-    fs::write(store.path().join(format!("topics/{damaged}/0/head")), "x").unwrap();
+    fs::write(
+        store.path().join(format!("topics/{damaged}/0/head")),
+        "MRH2",
+    )
+    .unwrap();
     let new = store.broker();
     let report = restore(&new, "cluster", &json!({"topics": ["t", "damaged"]})).unwrap();
     assert!(
@@ -193,10 +197,10 @@ fn topics_newer_than_the_snapshot_are_found_and_omitted_ones_are_restored_later(
 }
 
 #[test]
-fn a_topic_is_not_restored_until_its_missing_head_is_back() {
+fn a_topic_is_not_restored_while_its_head_has_a_later_format() {
     let store = abandoned_store();
     let (key, head) = objects(&store, "/head").remove(0);
-    fs::remove_file(store.path().join(&key)).unwrap();
+    fs::write(store.path().join(&key), "MRH2").unwrap();
     let rig = store.broker();
     let report = restore(&rig, "cluster", &json!({})).unwrap();
     assert!(report["warnings"].to_string().contains(&key), "{report}");

@@ -26,7 +26,7 @@ fn topics_are_restored_without_any_one_of_the_small_objects() {
 }
 
 #[test]
-fn intact_records_are_served_beside_a_missing_head_and_a_missing_last_object() {
+fn intact_records_are_served_beside_an_unreadable_head_and_a_missing_last_object() {
     let store = Store::new();
     let old = store.broker();
     create(&mut connect(&old), "t", 2, &[]);
@@ -37,7 +37,7 @@ fn intact_records_are_served_beside_a_missing_head_and_a_missing_last_object() {
     drop(old);
     let store = store.moved();
     let (key, head) = objects(&store, "/1/head").remove(0);
-    fs::remove_file(store.path().join(&key)).unwrap();
+    fs::write(store.path().join(&key), "MRH2").unwrap();
     for (key, _) in objects(&store, "/0/0") {
         if key.rsplit('/').next().unwrap() >= "00000000000000000020" {
             fs::remove_file(store.path().join(key)).unwrap();

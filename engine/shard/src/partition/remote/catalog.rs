@@ -13,6 +13,7 @@ use millrace_tier::{
 
 use super::{RemoteLog, unavailable};
 use crate::notice::Signal;
+use crate::partition::StoreRepair;
 use crate::tasks;
 
 /// The memory that is charged for a cached item in addition to its lists.
@@ -88,6 +89,7 @@ impl RemoteLog {
         // A store that is unmounted or misconfigured also reports a missing key.
         let head = head.filter(|it| it.tiered_end >= end);
         head.ok_or_else(|| {
+            self.request_repair(StoreRepair::Head);
             unavailable(format!(
                 "{} is missing or ends before offset {end}",
                 keys::head(self.id)
@@ -107,7 +109,11 @@ impl RemoteLog {
             });
             Ok((head.map(Rc::new), bytes))
         });
-        let head = item?.value().await?;
+        let head = item?.value().await.inspect_err(|error| {
+            if matches!(error, TierError::Damaged { .. }) {
+                self.request_repair(StoreRepair::Head);
+            }
+        })?;
         if let Some(head) = &head {
             self.adopt(head).await?;
         }
@@ -161,7 +167,11 @@ impl RemoteLog {
             let bytes = size_of_val(&*entries);
             Ok((entries.into(), bytes))
         });
-        item?.value().await
+        item?.value().await.inspect_err(|error| {
+            if !matches!(error, TierError::Bucket(_)) {
+                self.request_repair(StoreRepair::Object(page.base));
+            }
+        })
     }
 
     pub(super) async fn index(&self, entry: Entry) -> Result<Rc<ObjectIndex>, TierError> {
@@ -177,6 +187,12 @@ impl RemoteLog {
             let index = load_index(&*bucket, id, &entry, Priority::Read).await?;
             Ok((Rc::new(index), entry.index_len as usize))
         })
+    }
+
+    fn request_repair(&self, repair: StoreRepair) {
+        if let Ok(partition) = self.partition() {
+            partition.request_store_repair(repair);
+        }
     }
 
     /// Only the log start offset is taken from a head, and never beyond the evicted records,

@@ -19,7 +19,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{self, ClusterTopic, LeaderRecovery};
 use millrace_runtime::{random, sleep};
 use millrace_tier::{
-    Bucket, Claim, Head, Priority, Seek, TierError, Writer, find, keys, load_index,
+    Authority, Bucket, Claim, Head, KnownState, Owner, Priority, Seek, TierError, Writer, find,
+    keys, load_index, rebuild_head,
 };
 
 use crate::partition::{BucketEnd, Partition, PartitionLog};
@@ -166,6 +167,16 @@ async fn claim(
         nonce: random(),
         may_create: false,
     };
+    let known = KnownState {
+        leader_epoch: Some(leader_epoch),
+        tier: partition.log().tier(),
+        evicted: None,
+    };
+    match rebuild(&*bucket, partition, claim.owner, &known).await {
+        // A head that an earlier leader still replaces is current.
+        Ok(_) | Err(TierError::Superseded) => {}
+        Err(error) => return Err(error.into()),
+    }
     let writer = match Writer::claim(&*bucket, claim, clock::timestamp()).await {
         Err(TierError::Missing { .. }) if partition.log().tier().serial == 0 => {
             // An empty head in place of a lost one would let the sweep delete the objects.
@@ -176,6 +187,26 @@ async fn claim(
         result => result?,
     };
     Ok(bucket_end(&*bucket, writer.head(), partition.log()).await?)
+}
+
+/// Rebuilds a partition's head from its objects if that changes it, and returns the new one.
+pub(super) async fn rebuild(
+    bucket: &dyn Bucket,
+    partition: &Partition,
+    owner: Owner,
+    known: &KnownState,
+) -> Result<Option<Head>, TierError> {
+    let authority = Authority {
+        log: partition.id(),
+        owner,
+        nonce: random(),
+        now: clock::timestamp(),
+    };
+    let head = Box::pin(rebuild_head(bucket, authority, known)).await?;
+    if let Some(head) = &head {
+        millrace_log::warn!(partition = partition.name(), end = %head.tiered_end, "rebuilt the list of objects in remote storage");
+    }
+    Ok(head)
 }
 
 /// Reads the state at the end of a head. If the last objects are lost, a log without local records

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use millrace_model::TopicId;
 use millrace_replication::cluster::Founding;
 use millrace_runtime::{elapsed, now, random};
-use millrace_tier::{Bucket, Owner, keys};
+use millrace_tier::{Bucket, BucketError, Condition, Owner, Priority, keys};
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::TopicRecord;
@@ -84,7 +84,8 @@ impl Shard {
         })
     }
 
-    /// Reads `store` and checks that it names this cluster. An unused prefix becomes this cluster's.
+    /// Reads `store` and checks that it names this cluster. An unused prefix becomes this cluster's,
+    /// and so does the store of a quorum that it has lost.
     pub async fn verify_store(&self) -> Result<StoreRecord, StoreError> {
         let verified = Box::pin(self.read_own_store()).await;
         let refusal = match &verified {
@@ -139,12 +140,16 @@ impl Shard {
             };
             stored = document::update(&*bucket, keys::STORE, create).await?;
         }
-        let Some(store) = stored else {
+        let Some(mut store) = stored else {
             let why =
                 "the store has been used, but the object `store` that names its owner is missing";
             return Err(StoreError::Refused(why.to_owned()));
         };
         self.ownership.has_seen_store.set(true);
+        let former = self.metadata.cluster().former_foundings();
+        if former.iter().any(|it| it.to_string() == store.founding) {
+            store = succeed(&*bucket, store, &founding).await?;
+        }
         if store.founding != founding {
             return Err(StoreError::Refused(format!(
                 "the store belongs to another cluster (ID {}, founding ID {}); use another prefix in \
@@ -155,6 +160,48 @@ impl Shard {
         }
         Ok(store)
     }
+}
+
+/// Takes the store over from the quorum that this cluster has lost. Returns `store` as it is then.
+async fn succeed(
+    bucket: &dyn Bucket,
+    former: StoreRecord,
+    founding: &str,
+) -> Result<StoreRecord, StoreError> {
+    let next = StoreRecord {
+        founding: founding.to_owned(),
+        generation: former.generation.saturating_add(1),
+        ..former.clone()
+    };
+    let change = |stored: Option<&StoreRecord>| Ok((stored == Some(&former)).then(|| next.clone()));
+    let stored = document::update(bucket, keys::STORE, change).await?;
+    let stored = stored.ok_or(BucketError::NotFound)?;
+    if stored == next
+        && next.restoring.is_none()
+        && let Err(error) = copy_snapshots(bucket, former.generation, next.generation).await
+    {
+        millrace_log::warn!(%error, "cannot copy the snapshots of the former quorum in remote storage");
+    }
+    Ok(stored)
+}
+
+/// Copies the snapshots that a generation lacks, because its coordinators may be offline for long.
+async fn copy_snapshots(bucket: &dyn Bucket, from: u64, to: u64) -> Result<(), BucketError> {
+    let (from, to) = (keys::cluster(from), keys::cluster(to));
+    let offsets = bucket.list(&format!("{from}/offsets")).await?.objects;
+    let offsets = offsets.iter().map(|name| format!("offsets/{name}"));
+    for name in offsets.chain(["metadata".to_owned()]) {
+        let (source, target) = (format!("{from}/{name}"), format!("{to}/{name}"));
+        let copy = async {
+            let bytes = bucket.get(&source, None, Priority::Upload).await?.bytes;
+            bucket.put(&target, vec![bytes], Condition::Absent).await
+        };
+        match copy.await {
+            Ok(_) | Err(BucketError::NotFound | BucketError::ConditionFailed) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// A check that one task runs at a time, and whose result the others reuse.

@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use millrace_model::LeaderEpoch;
 use millrace_runtime::{elapsed, random, sleep};
-use millrace_tier::{Bucket, Claim, Head, TierError, Writer, sweep};
+use millrace_tier::{
+    Bucket, Claim, Head, KnownState, Priority, TierError, Writer, load_head, sweep,
+};
 
 use super::compaction::Compaction;
 use super::replacement::Replacement;
 use super::reserve;
 use super::verification::compare;
-use crate::partition::{BacklogCause, Comparison, Partition};
+use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair};
 use crate::shard::Shard;
 use crate::shard::tiering::document::StoreError;
+use crate::shard::tiering::leader_recovery::rebuild;
 use crate::{clock, tasks};
 
 /// An active partition starts a new term this often, so that the last term's orphans are swept.
@@ -37,12 +40,13 @@ pub(super) struct Term {
 }
 
 impl Term {
-    /// Claims the head, and checks that the log continues it.
+    /// Claims the head, which it rebuilds if necessary, and checks that the log continues it.
     pub(super) async fn claim(
         shard: &Rc<Shard>,
         bucket: &Rc<dyn Bucket>,
         partition: &Partition,
         leader_epoch: LeaderEpoch,
+        repair: Option<StoreRepair>,
     ) -> Result<Self, BacklogCause> {
         let (log, known) = (partition.log(), partition.log().tier());
         let owner = shard.prepare_upload(partition.id().topic).await;
@@ -56,7 +60,29 @@ impl Term {
             nonce: random(),
             may_create: known.serial == 0,
         };
-        let comparison = compare(shard, &**bucket, partition).await?;
+        // An outdated head is rebuilt before the claim, which would raise its serial number.
+        let (mut stored, is_suspect) = match load_head(&**bucket, claim.log, Priority::Upload).await
+        {
+            Ok(Some(head)) => {
+                let is_older = head.serial < known.serial;
+                (Some(head), is_older)
+            }
+            Ok(None) => (None, known.serial > 0 || leader_epoch > LeaderEpoch(0)),
+            Err(TierError::Damaged { .. }) => (None, true),
+            Err(error) => return Err(error.into()),
+        };
+        if is_suspect || repair == Some(StoreRepair::Head) {
+            let known = KnownState {
+                leader_epoch: Some(leader_epoch),
+                tier: known,
+                evicted: Some(log.log_start()..log.local_start()),
+            };
+            stored = match rebuild(&**bucket, partition, claim.owner, &known).await? {
+                None => load_head(&**bucket, claim.log, Priority::Upload).await?,
+                rebuilt => rebuilt,
+            };
+        }
+        let comparison = compare(shard, &**bucket, partition, stored, Some(leader_epoch)).await?;
         if comparison == Comparison::Differs && log.settings().tiers() {
             let why = "the log does not match the records in the store, so it accepts no writes; copy its local records, then run `millctl storage restore-cluster` on a new cluster";
             return Err(BacklogCause::Stopped(why.to_owned()));

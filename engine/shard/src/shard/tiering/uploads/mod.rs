@@ -10,6 +10,7 @@
 //! | `turn` | one bounded round of requests |
 //! | `claim` | starts a term, and sweeps the orphans of earlier ones |
 //! | `verification` | compares the log with the store, and confirms evictions |
+//! | `repair` | uploads the records of a damaged object again |
 //! | `rollback` | continues a log from an older disk at the end of the store |
 //! | `unopened` | finds the backlogs of logs that no client has opened |
 //! | `objects` | reads the log into objects |
@@ -24,6 +25,7 @@ mod compaction;
 mod disk;
 mod objects;
 mod policy;
+mod repair;
 mod replacement;
 mod rollback;
 mod task;
@@ -52,6 +54,9 @@ const TURNS: usize = 32;
 /// The number of a shard's partitions that read the age of their backlog at a time.
 const PROBES: usize = 4;
 
+/// The bytes that a shard downloads at a time to confirm evictions.
+const DOWNLOAD_BYTES: usize = 16 << 20;
+
 /// The minimum interval between a shard's warnings. An outage affects all its partitions.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -64,6 +69,8 @@ pub(in crate::shard) struct Uploads {
     sweeps: MemoryBudget,
     openings: MemoryBudget,
     verifications: MemoryBudget,
+    /// Bytes that are being downloaded to confirm evictions.
+    downloads: MemoryBudget,
     rollbacks: rollback::RollbackChecks,
     unopened: unopened::UnopenedLogs,
     compactions: compaction::CompactionQueue,
@@ -119,6 +126,7 @@ impl Shard {
             sweeps: budget(1),
             openings: budget(1),
             verifications: budget(TURNS),
+            downloads: budget(DOWNLOAD_BYTES),
             rollbacks: rollback::RollbackChecks::default(),
             unopened: unopened::UnopenedLogs::default(),
             compactions: compaction::CompactionQueue::default(),

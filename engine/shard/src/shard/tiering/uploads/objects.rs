@@ -192,7 +192,7 @@ impl Uploader {
     }
 
     /// Copies frames until the object is full, `new` ends or the copy lag applies.
-    async fn fill(
+    pub(super) async fn fill(
         &self,
         partition: &Partition,
         builder: &mut ObjectBuilder,
@@ -279,7 +279,7 @@ impl Uploader {
         )
     }
 
-    fn may_upload(&self, partition: &Partition) -> bool {
+    pub(super) fn may_upload(&self, partition: &Partition) -> bool {
         partition.leads_in() == self.epoch && partition.log().settings().uploads()
     }
 }

@@ -136,7 +136,7 @@ impl Shard {
         }
         let end = async {
             // The local segments are about to be removed.
-            check_objects(bucket, head, log.local_start()..local_end).await?;
+            check_objects(self, bucket, head, log.local_start()..local_end).await?;
             bucket_end(bucket, head, log).await
         };
         match end.await {

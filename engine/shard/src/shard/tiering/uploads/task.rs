@@ -203,7 +203,8 @@ impl Uploader {
         }
         // A hold outlasts a restart or a change of leader, and ends with a successful turn.
         let is_held = partition.holds_evictions() && log.settings().tiers();
-        if is_held || self.expires || self.is_head_outdated(partition) {
+        let needs_repair = self.progress.repair.get().is_some();
+        if is_held || needs_repair || self.expires || self.is_head_outdated(partition) {
             return Some(AT_ONCE);
         }
         let grace = self.shard.tier_settings().trash_grace;

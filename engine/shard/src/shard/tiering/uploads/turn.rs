@@ -14,7 +14,7 @@ use super::disk::DiskLevel;
 use super::policy::{self, AT_ONCE, after, before};
 use super::task::Uploader;
 use crate::clock;
-use crate::partition::{BacklogCause, Partition};
+use crate::partition::{BacklogCause, Partition, StoreRepair};
 
 impl Uploader {
     pub(super) async fn turn(
@@ -22,13 +22,15 @@ impl Uploader {
         partition: &Rc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), BacklogCause> {
+        let repair = self.progress.repair.take();
         let is_off = self.switch_off_locally(partition).await?;
         let bucket = self.shard.bucket().ok_or_else(|| {
             BacklogCause::Store("this broker has no remote.storage.url".to_owned())
         })?;
-        let mut term = match self.term.take().filter(|term| !term.is_renewal_due()) {
+        let keeps = repair != Some(StoreRepair::Head);
+        let mut term = match self.term.take().filter(|it| keeps && !it.is_renewal_due()) {
             Some(term) => term,
-            None => Box::new(Term::claim(&self.shard, &bucket, partition, epoch).await?),
+            None => Box::new(Term::claim(&self.shard, &bucket, partition, epoch, repair).await?),
         };
         if is_off && !partition.log().settings().tiers() && !term.writer.draft().entries.is_empty()
         {
@@ -37,7 +39,7 @@ impl Uploader {
             partition.log().store_hold().await.map_err(log_failure)?;
             term.writer.restart_at(partition.log_start());
         }
-        let result = self.work(partition, &*bucket, &mut term).await;
+        let result = self.work(partition, &*bucket, &mut term, repair).await;
         self.term = Some(term);
         result
     }
@@ -57,6 +59,7 @@ impl Uploader {
         partition: &Rc<Partition>,
         bucket: &dyn Bucket,
         term: &mut Term,
+        repair: Option<StoreRepair>,
     ) -> Result<(), BacklogCause> {
         close_gap(partition, &term.writer).await?;
         // Expiry, uploads and deletions fail independently, and none of them blocks the commit.
@@ -70,6 +73,12 @@ impl Uploader {
             // The head is small, so it tests the store before the log is read again. A hold ends
             // with this turn, so an emptied head cannot wait for the commit interval.
             self.commit(partition, bucket, term).await?;
+        }
+        if let Some(StoreRepair::Object(offset)) = repair
+            && let Err(cause) = Box::pin(self.repair_object(partition, bucket, term, offset)).await
+        {
+            // The eviction that waits for the object reports it, and repeats the request.
+            self.shard.uploads().warn(partition, &cause);
         }
         let uploaded = self.upload(partition, bucket, term).await;
         if is_planted(Planted::EvictionBeforeHead) {
@@ -159,9 +168,7 @@ async fn close_gap(partition: &Rc<Partition>, writer: &Writer) -> Result<(), Bac
     if local_start <= head.cleared_end {
         return raise_log_start(partition, local_start, "tiered storage was switched off").await;
     }
-    Err(BacklogCause::Stopped(format!(
-        "the store ends at offset {end}, but the local log starts at {local_start}; restore the objects, or delete the records before {local_start}"
-    )))
+    Err(TierError::Incomplete { end, local_start }.into())
 }
 
 async fn expire(

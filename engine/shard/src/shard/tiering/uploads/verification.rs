@@ -1,6 +1,6 @@
 //! Checks a log against the store, because either may have been replaced by an older copy.
 //!
-//! **Invariant:** a replica evicts records only after it has found their objects in the store.
+//! **Invariant:** a replica evicts records only after it has read them intact from the store.
 //! **Invariant:** a log that differs from the store is neither uploaded nor evicted.
 
 use std::ops::Range;
@@ -8,15 +8,16 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{FrameHeader, LeaderEpoch, Offset};
+use millrace_model::{FrameHeader, LeaderEpoch, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 use millrace_tier::{
-    Bucket, BucketError, Head, Priority, Seek, TierError, find, keys, load_frame_header, load_head,
-    load_index,
+    Bucket, BucketError, Entry, Head, Priority, Seek, TierError, VERIFY_BYTES, find, keys,
+    load_frame_header, load_head, verify_object,
 };
 
-use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
+use super::reserve;
+use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair, UploadProgress};
 use crate::shard::Shard;
 use crate::{clock, join, tasks};
 
@@ -45,12 +46,27 @@ impl Shard {
         }
     }
 
-    /// Returns whether this cluster wrote the head, and has not purged it.
+    /// Returns whether this cluster wrote the head, possibly before it lost its quorum, and has not purged it.
     pub(super) fn owns_head(&self, head: &Head) -> bool {
-        !head.is_purged
-            && self
-                .founding()
-                .is_ok_and(|it| it.to_bytes() == head.owner.founding)
+        let cluster = self.metadata.cluster();
+        let mut foundings = cluster
+            .founding()
+            .into_iter()
+            .chain(cluster.former_foundings());
+        !head.is_purged && foundings.any(|it| it.to_bytes() == head.owner.founding)
+    }
+
+    /// Validates the part of an object that contains `offsets`, within the shard's download limit.
+    pub(super) async fn check_object(
+        &self,
+        bucket: &dyn Bucket,
+        log: LogId,
+        entry: &Entry,
+        offsets: Range<Offset>,
+    ) -> Result<(), TierError> {
+        let bytes = entry.bytes.min(VERIFY_BYTES) as usize;
+        let _memory = reserve(&self.uploads().downloads, bytes).await;
+        Box::pin(verify_object(bucket, log, entry, offsets)).await
     }
 }
 
@@ -72,7 +88,7 @@ async fn run(
     partition: Weak<Partition>,
     progress: Rc<UploadProgress>,
 ) {
-    let mut backoff = MIN_BACKOFF;
+    let (mut backoff, mut suspect) = (MIN_BACKOFF, None);
     while let Some(partition) = partition.upgrade().filter(|it| needs_verification(it)) {
         let ended = async {
             partition.ended().await;
@@ -81,10 +97,13 @@ async fn run(
         let attempt = async {
             let _permit = shard.verification_permit().await;
             if needs_comparison(&partition) {
-                Box::pin(compare(&shard, &*bucket, &partition)).await?;
+                let epoch = partition.leads_in();
+                let head = Box::pin(load_checked_head(&*bucket, &partition)).await?;
+                Box::pin(compare(&shard, &*bucket, &partition, head, epoch)).await?;
                 progress.wake.notify();
             }
-            let result = Box::pin(confirm_eviction(&shard, &*bucket, &partition)).await;
+            let confirmed = confirm_eviction(&shard, &*bucket, &partition, &mut suspect);
+            let result = Box::pin(confirmed).await;
             progress.eviction_failure.replace(result.clone().err());
             result
         };
@@ -100,16 +119,36 @@ async fn run(
     progress.is_verifying.set(false);
 }
 
+/// Reads the head, and requests its repair if it is lost or older than the known one.
+async fn load_checked_head(
+    bucket: &dyn Bucket,
+    partition: &Partition,
+) -> Result<Option<Head>, TierError> {
+    let known = partition.log().tier().serial;
+    let result = load_head(bucket, partition.id(), Priority::Upload).await;
+    let needs_repair = match &result {
+        Ok(head) => head.as_ref().map_or(0, |it| it.serial) < known,
+        Err(error) => matches!(error, TierError::Damaged { .. }),
+    };
+    if needs_repair {
+        partition.request_store_repair(StoreRepair::Head);
+    }
+    result
+}
+
+/// `suspect` is the offset of the last damage. It is checked first, so that a retry does not
+/// download the intact objects before it again.
 async fn confirm_eviction(
     shard: &Shard,
     bucket: &dyn Bucket,
     partition: &Partition,
+    suspect: &mut Option<Offset>,
 ) -> Result<(), BacklogCause> {
     let (log, id) = (partition.log(), partition.id());
     let Some(end) = log.unconfirmed_eviction() else {
         return Ok(());
     };
-    let head = load_head(bucket, id, Priority::Upload).await?;
+    let head = load_checked_head(bucket, partition).await?;
     let head = head.ok_or_else(|| TierError::Missing {
         key: keys::head(id),
     })?;
@@ -118,45 +157,79 @@ async fn confirm_eviction(
             "the records before offset {end} are not evicted, because the store no longer lists them for this cluster"
         )));
     }
-    check_objects(bucket, &head, log.local_start()..end).await?;
-    log.confirm_eviction(end);
-    shard.maintenance.note_deadline(id, clock::timestamp());
-    Ok(())
-}
-
-/// Checks that the objects that the head lists for `offsets` exist and have valid indexes.
-pub(super) async fn check_objects(
-    bucket: &dyn Bucket,
-    head: &Head,
-    mut offsets: Range<Offset>,
-) -> Result<(), TierError> {
-    let mut entries = Vec::new();
-    while !offsets.is_empty()
-        && let Some(entry) =
-            find(bucket, head, Seek::Offset(offsets.start), Priority::Upload).await?
-    {
-        offsets.start = entry.end;
-        entries.push(entry);
-    }
-    for entries in entries.chunks(CONCURRENT_OBJECTS) {
-        let reads = entries
-            .iter()
-            .map(|it| load_index(bucket, head.log, it, Priority::Upload));
-        for index in join::all(reads, CONCURRENT_OBJECTS).await {
-            index?;
+    let mut next = log.local_start();
+    let mut first = suspect.take().filter(|at| next < *at && *at < end);
+    while next < end {
+        let offsets = first.unwrap_or(next)..end;
+        match check_next_objects(shard, bucket, &head, offsets).await {
+            Ok(_) if first.take().is_some() => {}
+            Ok(checked) => {
+                next = checked;
+                log.confirm_eviction(checked);
+                shard.maintenance.note_deadline(id, clock::timestamp());
+            }
+            Err((at, error)) => {
+                if !matches!(error, TierError::Bucket(_)) {
+                    *suspect = Some(at);
+                    partition.request_store_repair(StoreRepair::Object(at));
+                }
+                return Err(error.into());
+            }
         }
     }
     Ok(())
 }
 
-/// Checks whether a leader's log has all records of the store, and records the result.
+/// Checks that the store has an intact copy of the records that the head lists for `offsets`.
+pub(super) async fn check_objects(
+    shard: &Shard,
+    bucket: &dyn Bucket,
+    head: &Head,
+    mut offsets: Range<Offset>,
+) -> Result<(), TierError> {
+    while !offsets.is_empty() {
+        let checked = check_next_objects(shard, bucket, head, offsets.clone()).await;
+        offsets.start = checked.map_err(|(_, error)| error)?;
+    }
+    Ok(())
+}
+
+/// Checks the first objects of `offsets`. Returns where they end, or where a check has failed.
+async fn check_next_objects(
+    shard: &Shard,
+    bucket: &dyn Bucket,
+    head: &Head,
+    offsets: Range<Offset>,
+) -> Result<Offset, (Offset, TierError)> {
+    let (mut next, mut checks) = (offsets.start.max(head.log_start), Vec::new());
+    while next < offsets.end && checks.len() < CONCURRENT_OBJECTS {
+        let found = find(bucket, head, Seek::Offset(next), Priority::Upload).await;
+        let Some(entry) = found.map_err(|error| (next, error))? else {
+            next = offsets.end;
+            break;
+        };
+        let part = next..offsets.end;
+        checks.push(async move {
+            let checked = shard.check_object(bucket, head.log, &entry, part.clone());
+            checked.await.map_err(|error| (part.start, error))
+        });
+        next = entry.end;
+    }
+    for result in join::all(checks, CONCURRENT_OBJECTS).await {
+        result?;
+    }
+    Ok(next.min(offsets.end))
+}
+
+/// Checks whether the log has all records of a head that the leader of `epoch` has read, and
+/// records the result.
 pub(super) async fn compare(
     shard: &Shard,
     bucket: &dyn Bucket,
     partition: &Partition,
+    head: Option<Head>,
+    epoch: Option<LeaderEpoch>,
 ) -> Result<Comparison, TierError> {
-    let epoch = partition.leads_in();
-    let head = load_head(bucket, partition.id(), Priority::Upload).await?;
     // The claim reports a missing or foreign head.
     let comparison = match head.filter(|it| shard.owns_head(it)) {
         Some(head) if partition.log().accepted_end() < head.tiered_end => Comparison::Differs,

@@ -24,7 +24,7 @@ use super::policy::{AT_ONCE, after};
 use super::task::Uploader;
 use crate::clock;
 use crate::metrics::Counter;
-use crate::partition::{Partition, PartitionLog, UploadProgress};
+use crate::partition::{Partition, PartitionLog, StoreRepair, UploadProgress};
 use crate::shard::Shard;
 use crate::shard::compaction::{LEFT_ALONE, key_memory};
 use pass::{Pass, PassLimits};
@@ -115,7 +115,7 @@ impl Uploader {
         &self,
         partition: &Partition,
         state: &'a mut Compaction,
-        writer: &mut Writer,
+        writer: &Writer,
     ) -> Option<&'a mut Pass> {
         let (log, now) = (partition.log(), clock::timestamp());
         let is_wanted = match &state.pass {
@@ -148,6 +148,11 @@ impl Uploader {
         state: &mut Compaction,
         error: TierError,
     ) -> Result<(), TierError> {
+        if let Some(pass) = &state.pass
+            && matches!(error, TierError::Missing { .. } | TierError::Damaged { .. })
+        {
+            partition.request_store_repair(StoreRepair::Object(pass.next_read()));
+        }
         state.failures += 1;
         let is_abandoned = state.failures >= MAX_FAILURES;
         if is_abandoned {

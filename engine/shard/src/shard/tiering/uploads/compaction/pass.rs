@@ -27,6 +27,8 @@ pub(super) struct Pass {
     /// The offsets that the current phase has yet to read.
     next: Offset,
     end: Offset,
+    /// The draft's `compacted_to` after the last step.
+    marked: Offset,
     object_bytes: usize,
 }
 
@@ -36,21 +38,22 @@ enum Phase {
 }
 
 impl Pass {
-    /// Starts a pass over the objects below `end`, which uploads no longer replace.
-    pub(super) fn start(writer: &mut Writer, end: Offset, limits: PassLimits) -> Self {
+    /// Starts a pass over the objects below `end`.
+    pub(super) fn start(writer: &Writer, end: Offset, limits: PassLimits) -> Self {
         let Head {
             log,
             log_start,
             cleaned_to,
+            compacted_to,
             ..
         } = *writer.draft();
         let next = cleaned_to.max(log_start).min(end);
-        writer.mark_compacted(end, cleaned_to);
         let scan = RangeScan::new(log, next..end, limits.key_memory);
         Self {
             phase: Some(Phase::Scan(Box::new(scan))),
             next,
             end,
+            marked: compacted_to,
             object_bytes: limits.object_bytes,
         }
     }
@@ -75,7 +78,12 @@ impl Pass {
             && let Some(entry) =
                 find(bucket, draft, Seek::Offset(next), Priority::Background).await?
         {
-            return self.read(bucket, draft.log, entry).await.map(|()| None);
+            let cleaned_to = draft.cleaned_to;
+            self.read(bucket, draft.log, entry).await?;
+            // Replicas evict the marked records, so only an intact object is marked.
+            writer.mark_compacted(entry.end, cleaned_to);
+            self.marked = writer.draft().compacted_to;
+            return Ok(None);
         }
         self.phase = Some(Phase::Rewrite(match self.take_phase() {
             Phase::Scan(scan) => {
@@ -96,7 +104,12 @@ impl Pass {
 
     /// Whether no step was cancelled, and the head was not emptied since the pass started.
     pub(super) fn continues(&self, draft: &Head) -> bool {
-        self.phase.is_some() && draft.compacted_to >= self.end
+        self.phase.is_some() && draft.compacted_to >= self.marked
+    }
+
+    /// Returns the offset of the object that the next step reads.
+    pub(super) const fn next_read(&self) -> Offset {
+        self.next
     }
 
     /// Returns the size of the object that the next step uploads.

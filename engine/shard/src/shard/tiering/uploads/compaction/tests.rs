@@ -203,7 +203,7 @@ impl World {
         );
         let pass = self
             .pass
-            .get_or_insert_with(|| Pass::start(&mut self.writer, end, limits));
+            .get_or_insert_with(|| Pass::start(&self.writer, end, limits));
         let rules = TombstoneRules {
             now: self.now,
             delete_retention_ms: DELETE_RETENTION_MS,

@@ -1,0 +1,129 @@
+//! Verification of objects, and heads that are rebuilt from them.
+
+use bytes::Bytes;
+use futures_lite::future::block_on;
+use millrace_model::{LeaderEpoch, Offset};
+use millrace_tier::memory::MemoryBucket;
+use millrace_tier::{
+    Head, KnownState, ObjectBuilder, TierError, keys, rebuild_head, sweep, verify_object,
+};
+
+use crate::support::*;
+
+/// Rebuilds the head as a restore does, and sweeps.
+fn restore(bucket: &MemoryBucket) -> Option<Head> {
+    let head = block_on(rebuild_head(bucket, authority(2), &KnownState::default())).unwrap()?;
+    block_on(sweep(bucket, &head)).unwrap();
+    Some(head)
+}
+
+fn data_key(bucket: &MemoryBucket, base: u64) -> String {
+    let name = format!("/{base:020}-");
+    let mut keys = bucket.keys().into_iter();
+    keys.find(|it| it.contains(&name) && it.ends_with(".data"))
+        .unwrap()
+}
+
+#[test]
+fn a_lost_head_is_rebuilt_with_its_entries_and_epochs() {
+    for damaged in [None, Some(Bytes::new()), Some(Bytes::from("MRH1 damaged"))] {
+        let (bucket, writer) = filled(16);
+        bucket.set_object(&keys::head(LOG), damaged);
+        let (old, new) = (writer.head(), restore(&bucket).unwrap());
+        assert_eq!((&new.entries, &new.epochs), (&old.entries, &old.epochs));
+        assert!(new.term > old.term && new.serial > old.serial);
+        assert_holds_only(&bucket, 0..16);
+    }
+}
+
+#[test]
+fn an_older_head_adopts_the_later_objects() {
+    for epoch in [None, Some(2)] {
+        let (bucket, mut writer) = filled(40);
+        let older = bucket.object(&keys::head(LOG));
+        if let Some(epoch) = epoch {
+            writer = leader(&bucket, epoch);
+        }
+        for offsets in [36..44, 44..48] {
+            block_on(writer.append(&bucket, object(offsets))).unwrap();
+        }
+        block_on(writer.commit(&bucket, NOW)).unwrap();
+        bucket.set_object(&keys::head(LOG), older);
+        restore(&bucket).unwrap();
+        assert_holds_only(&bucket, 0..48);
+    }
+}
+
+#[test]
+fn a_current_head_does_not_adopt_an_upload_after_a_gap() {
+    let (bucket, mut writer) = filled(40);
+    block_on(writer.upload(&bucket, object(44..48))).unwrap();
+    assert_eq!(restore(&bucket), None);
+}
+
+#[test]
+fn a_damaged_page_is_rebuilt() {
+    let (bucket, writer) = filled(40);
+    let page = writer.head().entries.iter().find(|it| it.is_page());
+    bucket.set_object(&page.unwrap().key(LOG), Some(Bytes::from("damaged")));
+    restore(&bucket).unwrap();
+    assert_holds_only(&bucket, 0..40);
+}
+
+#[test]
+fn a_rebuilt_head_lists_gaps_and_keeps_their_objects() {
+    let (bucket, _) = filled(24);
+    let (missing, damaged) = (data_key(&bucket, 4), data_key(&bucket, 8));
+    let returned = bucket.object(&missing);
+    bucket.set_object(&missing, None);
+    bucket.set_object(&damaged, Some(Bytes::from("damaged")));
+    bucket.set_object(&keys::head(LOG), None);
+    let head = restore(&bucket).unwrap();
+    let ends = Vec::from_iter(head.entries.iter().map(|it| it.end.0));
+    assert_eq!(ends, [4, 8, 12, 16, 20, 24]);
+    bucket.set_object(&missing, returned);
+    assert_eq!(block_on(sweep(&bucket, &head)), Ok(0));
+    assert!(bucket.object(&damaged).is_some());
+}
+
+#[test]
+fn no_head_is_written_that_lacks_the_last_evicted_records() {
+    let (bucket, writer) = filled(8);
+    bucket.set_object(&data_key(&bucket, 4), None);
+    bucket.set_object(&keys::head(LOG), None);
+    let known = KnownState {
+        leader_epoch: Some(LeaderEpoch(1)),
+        tier: writer.head().state(),
+        evicted: Some(Offset(0)..Offset(8)),
+    };
+    let result = block_on(rebuild_head(&bucket, authority(1), &known));
+    assert!(matches!(result, Err(TierError::Incomplete { .. })));
+    assert_eq!(bucket.object(&keys::head(LOG)), None);
+}
+
+#[test]
+fn verification_finds_damage_in_the_requested_blocks_of_a_large_object() {
+    let (bucket, mut writer) = filled(0);
+    let mut builder = ObjectBuilder::new(LOG, Offset(0));
+    for base in (0..80).step_by(2) {
+        builder.push(&frame(base, 128 << 10), usize::MAX).unwrap();
+    }
+    block_on(writer.append(&bucket, builder.finish([]))).unwrap();
+    let entry = writer.draft().entries[0];
+    let verify = |from, to| {
+        block_on(verify_object(
+            &bucket,
+            LOG,
+            &entry,
+            Offset(from)..Offset(to),
+        ))
+    };
+    verify(0, 80).unwrap();
+    let mut bytes = bucket.object(&entry.key(LOG)).unwrap().to_vec();
+    let at = bytes.len() - 1000;
+    bytes[at] ^= 1;
+    bucket.set_object(&entry.key(LOG), Some(bytes.into()));
+    verify(0, 78).unwrap();
+    verify(0, 79).unwrap_err();
+    verify(79, 80).unwrap_err();
+}
