@@ -59,7 +59,21 @@ struct Report {
     absent: Vec<String>,
     /// The topics that are created for existing logs.
     adopted: Vec<String>,
+    /// The IDs of the topics that are not created, because they have evicted records.
+    skipped: Vec<String>,
     done: bool,
+}
+
+/// What the logs of one topic contain.
+#[derive(Default)]
+struct TopicSummary {
+    partitions: usize,
+    /// The highest leader epoch.
+    epoch: LeaderEpoch,
+    /// The highest producer ID.
+    producer: i64,
+    /// Whether the first segment of a log starts after its log start offset.
+    starts_late: bool,
 }
 
 /// The content of `meta.properties`.
@@ -127,12 +141,17 @@ fn recover(
         let logs = unknown
             .remove(&id)
             .ok_or(format!("there are no logs of an unknown topic {id}"))?;
-        if identity.layout >= TIERED_LAYOUT {
-            return Err("the logs may depend on an object store; restore the cluster from the store into another directory".into());
+        let summary = summarize(&logs)?;
+        if summary.starts_late && identity.layout >= TIERED_LAYOUT {
+            report.skipped.push(id.to_string());
+            continue;
         }
         activate(&mut cluster, identity)?;
-        adopt(&mut cluster, broker, name.clone(), &logs)?;
+        adopt(&mut cluster, broker, name.clone(), id, &summary)?;
         report.adopted.push(name);
+    }
+    if !report.has_metadata && report.adopted.is_empty() {
+        return Err("all topics have evicted records; restore the cluster from the object store into another directory".into());
     }
     cluster.refound(broker, Founding::by(random_incarnation()?))?;
     if options.yes {
@@ -208,28 +227,37 @@ fn activate(cluster: &mut Cluster, identity: &Identity) -> Result<(), Box<dyn Er
     Ok(())
 }
 
-/// Creates a topic for `logs`. Its former settings are unknown, so it deletes nothing.
+fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
+    let mut summary = TopicSummary::default();
+    for log in logs {
+        summary.partitions = summary.partitions.max(log.id.partition.0 as usize + 1);
+        let (mut start, mut first) = (None, None);
+        let scanned = look(log, |_, found| match found {
+            Finding::Start { log_start, .. } => start = Some(log_start),
+            Finding::Segment { base, .. } => first = first.or(Some(base)),
+            Finding::Item {
+                item: Item::Frame(frame),
+                ..
+            } => {
+                summary.epoch = summary.epoch.max(frame.epoch);
+                summary.producer = summary.producer.max(frame.producer.map_or(0, |it| it.id.0));
+            }
+            _ => {}
+        });
+        scanned.map_err(|it| it.message)?;
+        summary.starts_late |= start.is_some() && start < first;
+    }
+    Ok(summary)
+}
+
+/// Creates a topic for existing logs. Its former settings are unknown, so it deletes nothing.
 fn adopt(
     cluster: &mut Cluster,
     broker: BrokerId,
     name: String,
-    logs: &[LogDirectory],
+    id: TopicId,
+    logs: &TopicSummary,
 ) -> Result<(), Box<dyn Error>> {
-    let (mut epoch, mut producer, mut partitions) = (LeaderEpoch(0), 0, 0);
-    for log in logs {
-        partitions = partitions.max(log.id.partition.0 as usize + 1);
-        let scanned = look(log, |_, found| {
-            if let Finding::Item {
-                item: Item::Frame(frame),
-                ..
-            } = found
-            {
-                epoch = epoch.max(frame.epoch);
-                producer = producer.max(frame.producer.map_or(0, |it| it.id.0));
-            }
-        });
-        scanned.map_err(|it| it.message)?;
-    }
     let settings = [
         ("cleanup.policy", "delete"),
         ("retention.bytes", "-1"),
@@ -241,12 +269,12 @@ fn adopt(
     };
     let topic = NewTopic {
         name,
-        id: logs[0].id.topic,
+        id,
         overrides: settings.map(setting).into(),
-        assignments: vec![vec![broker]; partitions],
+        assignments: vec![vec![broker]; logs.partitions],
     };
     // A client can choose any producer ID, which must not use up the rest.
-    Ok(cluster.adopt_logs(topic, epoch, producer.min(i64::MAX / 2) + 1)?)
+    Ok(cluster.adopt_logs(topic, logs.epoch, logs.producer.min(i64::MAX / 2) + 1)?)
 }
 
 /// Replaces the metadata log with a snapshot of `cluster`.
@@ -316,6 +344,10 @@ fn text(report: &Report) -> String {
         (
             &report.adopted,
             "is recovered from its logs, with one replica and unlimited retention",
+        ),
+        (
+            &report.skipped,
+            "is skipped because it has evicted records; restore it from the object store",
         ),
     ] {
         lines.extend(names.iter().map(|name| format!("{name} {consequence}")));
