@@ -33,6 +33,9 @@ use super::{block_on, look};
 /// The first layout version in which logs may depend on an object store.
 const TIERED_LAYOUT: u32 = 6;
 
+/// The first bytes of the `log-start` file of a log that has never been tiered.
+const UNTIERED_MAGIC: &[u8] = b"MRS1";
+
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Options {
     /// The data directory of the stopped broker.
@@ -72,7 +75,7 @@ struct TopicSummary {
     epoch: LeaderEpoch,
     /// The highest producer ID.
     producer: i64,
-    /// Whether the first segment of a log starts after its log start offset.
+    /// Whether a log lacks records after its log start offset, as eviction leaves it.
     starts_late: bool,
 }
 
@@ -245,7 +248,12 @@ fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
             _ => {}
         });
         scanned.map_err(|it| it.message)?;
-        summary.starts_late |= start.is_some() && start < first;
+        summary.starts_late |= match (start, first) {
+            (Some(start), Some(first)) => start < first,
+            // Retention and eviction can both remove the last segment.
+            (Some(_), None) => !fs::read(log.path.join("log-start"))?.starts_with(UNTIERED_MAGIC),
+            (None, _) => false,
+        };
     }
     Ok(summary)
 }
