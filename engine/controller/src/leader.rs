@@ -128,7 +128,10 @@ impl Core {
             })
             .collect();
         if !changes.is_empty() {
-            if present.iter().any(|it| it.name != FOUNDING_SETTING) {
+            if present
+                .iter()
+                .any(|it| !it.name.starts_with(FOUNDING_SETTING))
+            {
                 tracing::warn!(
                     ?changes,
                     "this broker leads the metadata quorum, so its topic defaults override those \

@@ -210,7 +210,8 @@ fn a_copy_with_later_records_is_not_removed() {
 #[test]
 fn each_copy_of_the_meta_file_repairs_the_other() {
     let disks = Disks::new();
-    let damages: [fn(Vec<u8>) -> Option<Vec<u8>>; 5] = [
+    type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
+    let damages: [Damage; 5] = [
         |text| {
             Some(
                 text.iter()
