@@ -275,8 +275,14 @@ impl Producers {
         appended: Timestamp,
     ) {
         let previous = self.known.get(&batch.id).map(|known| **known);
+        // A sequence goes back if the leader has expired the producer. Its earlier batches would
+        // make the following ones look like duplicates.
+        let continues = |known: &Producer| {
+            let newest = known.newest(batch.epoch);
+            known.epoch == batch.epoch && newest.is_none_or(|it| is_after(batch.first, it.last))
+        };
         let mut producer = match previous {
-            Some(known) if known.epoch == batch.epoch => known,
+            Some(known) if continues(&known) => known,
             Some(known) => known.renewed(batch.epoch),
             None => Producer::new(batch.epoch),
         };

@@ -151,6 +151,20 @@ fn unconfirmed_state_is_rolled_back_exactly() {
 }
 
 #[test]
+fn a_sequence_that_starts_again_forgets_the_earlier_batches() {
+    let mut producers = after(3);
+    producers.record(&batch(0, 0, 9), Offset(30), Offset(40), Timestamp(9));
+    assert_eq!(
+        producers.check(&batch(0, 10, 19), None),
+        Ok(Verdict::Append)
+    );
+    let Ok(Verdict::Duplicate(found)) = producers.check(&batch(0, 0, 9), None) else {
+        panic!("the new batch is remembered");
+    };
+    assert_eq!(found.base, Offset(30));
+}
+
+#[test]
 fn silent_producers_expire() {
     let mut producers = after(3);
     producers.expire(Timestamp(1002), 1000);
