@@ -13,7 +13,7 @@ TLS = {
     "KAFKA_SSL_KEY_CREDENTIALS": "key-password",
 }
 CONTROLLERS = {"KAFKA_NODE_ID": "1", "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER", "CLUSTER_ID": "q1Sh-9_ISia_zwGINzRvyQ"}
-SCRAM = "kafka-storage format -S 'SCRAM-SHA-256=[name=app,password=one]' -S 'SCRAM-SHA-512=[name=app,password=two]' && /etc/kafka/docker/run"
+SCRAM = "kafka-storage format --add-scram 'SCRAM-SHA-512=[name=app,password=secret]' && /etc/kafka/docker/run"
 
 CASES = {
     "redpanda": (Options(command=["redpanda", "start", "--kafka-addr", "internal://0.0.0.0:9092"]), ["Redpanda", "KAFKA_LISTENERS"]),
@@ -66,7 +66,10 @@ CASES = {
         Options({"KAFKA_LISTENERS": "PLAINTEXT://:9092,OUTSIDE://:9094", "KAFKA_LOG_DIRS": "/tmp/a,/tmp/a", "KAFKA_NUM_PARTITIONS": "many"}),
         ["OUTSIDE", "distinct directories", "many"],
     ),
-    "scram user with two passwords": (Options({"KAFKA_LISTENERS": "SASL_PLAINTEXT://:9092"}, command=["sh", "-c", SCRAM]), ["two passwords"]),
+    "scram user beyond its rights": (
+        Options({"KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}, command=["sh", "-c", SCRAM]),
+        ["must be in super.users"],
+    ),
 }
 
 

@@ -9,27 +9,10 @@ VARIABLES = {
     "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092,SASL_PLAINTEXT://kafka:9093",
     "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-256,SCRAM-SHA-512",
 }
-AUTHORIZER = {"KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 
 
 def client(user: str, password: str, bits: int = 512) -> Client:
     return Client("kafka:9093", login(user, password, f"SCRAM-SHA-{bits}"))
-
-
-def test_formatting_adds_several_users_without_permissions(engine: Engine) -> None:
-    users = ["SCRAM-SHA-256=[name=admin,password=one]", "SCRAM-SHA-512=[name=admin,password=one]", "SCRAM-SHA-512=[name=app,password=two]"]
-    script = "kafka-storage format" + "".join(f" --add-scram '{user}'" for user in users) + " && exec /etc/kafka/docker/run"
-    engine.start("kafka", Options(VARIABLES | AUTHORIZER | {"KAFKA_SUPER_USERS": "User:admin"}, ["sh", "-c", script])).wait_for()
-    topic = client("admin", "one").check()
-    assert client("app", "two").refusal(topic).code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
-    assert client("app", "one").refusal(topic).code() == KafkaError._AUTHENTICATION
-
-
-def test_a_single_user_gets_no_permissions_from_an_authorizer(engine: Engine) -> None:
-    script = "kafka-storage format --add-scram 'SCRAM-SHA-512=[name=app,password=two]' && exec /etc/kafka/docker/run"
-    engine.start("kafka", Options(VARIABLES | AUTHORIZER | {"KAFKA_SUPER_USERS": "User:ANONYMOUS"}, ["sh", "-c", script])).wait_for()
-    topic = Client("kafka:9092").check()
-    assert client("app", "two").refusal(topic).code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
 def test_kafka_configs_before_and_after_the_start(engine: Engine) -> None:

@@ -39,10 +39,7 @@ const CONTROLLER_PASSWORD: [&str; 2] = [
     "KAFKA_CONTROLLER_PASSWORD_FILE",
 ];
 
-/// A file with a `name:password` line for each user of `kafka-storage format --add-scram`.
-pub(super) const SCRAM_USERS: &str = "KAFKA_SCRAM_USERS_FILE";
-
-const INTERPRETED: [&str; 26] = [
+const INTERPRETED: [&str; 25] = [
     "KAFKA_ADVERTISED_HOST_NAME",
     "KAFKA_ADVERTISED_PORT",
     "KAFKA_CERTIFICATE_PASSWORD",
@@ -60,7 +57,6 @@ const INTERPRETED: [&str; 26] = [
     "KAFKA_INITIAL_CONTROLLERS_FILE",
     "KAFKA_KRAFT_CLUSTER_ID",
     "KAFKA_OPTS",
-    SCRAM_USERS,
     "KAFKA_SSL_KEYSTORE_CREDENTIALS",
     "KAFKA_SSL_KEYSTORE_FILENAME",
     "KAFKA_SSL_KEY_CREDENTIALS",
@@ -187,15 +183,6 @@ impl Images {
             report.mark_used(variable);
         }
         self.setting_or_file(CONTROLLER_PASSWORD[0], jaas::INLINE, report)
-    }
-
-    /// Returns the content of the file in [`SCRAM_USERS`].
-    pub(super) fn scram_users(&self, report: &mut Report) -> Option<SourcedValue> {
-        let file = self.setting(SCRAM_USERS, SCRAM_USERS)?;
-        // Spaces are part of a password, so the text is not trimmed.
-        let text = file::read_secret(Path::new(&file.text));
-        let text = text.map_err(|why| report.reject(file.refused(why))).ok()?;
-        Some(file.with_text(text))
     }
 
     /// Converts the first voters of a dynamic quorum, `id@host:port:directory`, to static voters.

@@ -157,7 +157,6 @@ impl Layers {
         }
         config.kafka_cluster_id = quorum.kafka_cluster_id;
         let prefixed = listeners::resolve(&mut config, &layer, &table, &mut report);
-        listeners::add_scram_users(&mut config, &self.images, &mut report);
         listeners::confine_native_port(&mut config, &mut layer, &table, &mut report);
         stores::resolve(&mut config, &layer, &mut report);
         check(&config, &layer, &mut report);

@@ -32,7 +32,6 @@ use super::keys::Config;
 
 pub(super) use controller::controller_password;
 pub(super) use resolve::{confine_native_port, resolve};
-pub(super) use sasl::add_scram_users;
 pub(super) use scope::PREFIX;
 pub(super) use table::Table;
 pub(super) use tls::check_files;

@@ -7,9 +7,7 @@ use millrace_net::tls::Password;
 use millrace_security::sasl::Mechanism;
 
 use super::super::file;
-use super::super::images::{Images, SCRAM_USERS};
 use super::super::jaas::{self, Section};
-use super::super::keys::Config;
 use super::super::stated::{Layer, Report, SourcedValue};
 use super::ListenerProtocol;
 use super::scope::Scope;
@@ -117,43 +115,6 @@ pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> U
         .map(|it| inline_users(it, report));
     let of_file = of_file.filter(|users| !users.is_empty()).cloned();
     own.or(of_file).or(of_broker).unwrap_or_default()
-}
-
-/// Adds the users of `--add-scram` to the JAAS users of each named listener that offers SCRAM.
-pub(in super::super) fn add_scram_users(config: &mut Config, images: &Images, report: &mut Report) {
-    let Some(file) = images.scram_users(report) else {
-        return;
-    };
-    let is_scram = |mechanism: &Mechanism| matches!(mechanism, Mechanism::Scram(_));
-    let mut listeners: Vec<_> = (config.named_listeners.iter_mut())
-        .filter(|it| it.protocol.requires_sasl())
-        .filter(|it| {
-            it.mechanisms
-                .as_ref()
-                .is_none_or(|all| all.iter().any(is_scram))
-        })
-        .collect();
-    if listeners.is_empty() {
-        report.explain("no SASL listener offers SCRAM", SCRAM_USERS);
-    }
-    for line in file.text.lines() {
-        let user = line.split_once(':');
-        let Some((name, password)) = user.filter(|it| !it.0.is_empty() && !it.1.is_empty()) else {
-            report.reject(file.refused("each line must have the form name:password"));
-            continue;
-        };
-        let password = Password::new(password);
-        for listener in &mut listeners {
-            let before = listener
-                .plain_users
-                .insert(name.to_owned(), password.clone());
-            if before.is_some_and(|before| before != password) {
-                report.reject(file.refused(format!(
-                    "the user {name} has two passwords; use the same one for every mechanism"
-                )));
-            }
-        }
-    }
 }
 
 /// Returns the users in a value of `sasl.jaas.config`.

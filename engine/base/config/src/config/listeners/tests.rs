@@ -312,32 +312,6 @@ fn initial_controllers_are_the_voters() {
 }
 
 #[test]
-fn scram_users_are_added_only_to_listeners_with_scram() {
-    let file = format!(
-        "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT
-        sasl.enabled.mechanisms=PLAIN\nlistener.name.b.sasl.enabled.mechanisms=SCRAM-SHA-512
-        sasl.jaas.config={PLAIN} user_admin=one;"
-    );
-    let users = tempfile::NamedTempFile::new().unwrap();
-    let variable = format!("KAFKA_SCRAM_USERS_FILE={}", users.path().display());
-    std::fs::write(&users, "admin:one\napp:a:b \n").unwrap();
-    let expected = [
-        "A SaslPlaintext 0.0.0.0:1 - admin=one",
-        "B SaslPlaintext 0.0.0.0:2 - admin=one app=a:b ",
-    ];
-    assert_eq!(described(&built(&file, &variable).config), expected);
-    for (content, why) in [
-        ("admin:SECRET", "two passwords"),
-        ("SECRET", "name:password"),
-        ("app:", "name:password"),
-    ] {
-        std::fs::write(&users, content).unwrap();
-        let error = refusal(&file, &variable);
-        assert!(error.contains(why) && !error.contains("SECRET"), "{error}");
-    }
-}
-
-#[test]
 fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
     let (local, all) = ("127.0.0.1:9644", "0.0.0.0:9644");
     let one = "listeners=PLAINTEXT://localhost:9092";
