@@ -22,6 +22,9 @@ const SKIPPED_TERMS: u32 = 1 << 10;
 /// Exceeds any rate of commits, so that the time gives a serial number above the lost one.
 const SERIALS_PER_MS: u64 = 1 << 10;
 
+/// The size in the entry of offsets without an object. No object is that small.
+const GAP_BYTES: u64 = 2;
+
 /// What the caller of [`rebuild_head`] knows about the partition.
 #[derive(Clone, Debug, Default)]
 pub struct KnownState {
@@ -37,8 +40,8 @@ pub struct KnownState {
 /// that continue it. Returns the new head, or `None` if nothing had to change. This starts a term.
 ///
 /// # Errors
-/// [`TierError::Incomplete`] if evicted records are missing at the end, [`TierError::Damaged`] if
-/// the head has a later format or the last object is unreadable, and those of a claim.
+/// [`TierError::Incomplete`] if the store has no object for evicted records, [`TierError::Damaged`]
+/// if the head has a later format or the last object is unreadable, and those of a claim.
 pub async fn rebuild_head(
     bucket: &dyn Bucket,
     authority: Authority,
@@ -142,7 +145,7 @@ async fn derive(
         return Ok(None);
     }
 
-    let end = chain.last().map_or(start, |it| it.end).max(old.tiered_end);
+    let mut end = chain.last().map_or(start, |it| it.end).max(old.tiered_end);
     // The successor of a small last object begins at the same offset.
     let last = chain.last().map(|it| it.id);
     let replaces = |id: &ObjectId, last: ObjectId| {
@@ -155,7 +158,11 @@ async fn derive(
     if let Some(local_start) = known.evicted.as_ref().map(|it| it.end)
         && end < local_start
     {
-        return Err(TierError::Incomplete { end, local_start });
+        // An empty listing may come from the wrong bucket, and a current head needs no guess.
+        if present.is_empty() || !is_outdated {
+            return Err(TierError::Incomplete { end, local_start });
+        }
+        end = local_start;
     }
     let (term, serial) = match is_outdated {
         true => (
@@ -220,6 +227,7 @@ impl Survey {
             if !entry.is_page() {
                 known.insert(entry.id);
                 survey.listed.push(entry);
+                gaps.extend((entry.bytes == GAP_BYTES).then_some(entry.base()..entry.end));
                 survey
                     .missing
                     .extend((!present.contains(&entry.id)).then_some(entry.id));
@@ -337,7 +345,7 @@ impl Survey {
                     }),
                     index_len: 1,
                     end,
-                    bytes: 2,
+                    bytes: GAP_BYTES,
                     max_timestamp: time,
                     youngest: time,
                     first_appended: time,

@@ -159,14 +159,36 @@ fn a_cached_head_is_read_again_after_a_rejected_write() {
 }
 
 #[test]
-fn no_head_is_written_that_lacks_the_last_evicted_records() {
+fn a_lost_last_object_becomes_a_gap_until_it_returns() {
     let (bucket, writer) = filled(8);
-    bucket.set_object(&data_key(&bucket, 4), None);
+    let key = data_key(&bucket, 4);
+    let lost = bucket.object(&key);
+    bucket.set_object(&key, None);
     bucket.set_object(&keys::head(LOG), None);
     let known = KnownState {
         leader_epoch: Some(LeaderEpoch(1)),
         tier: writer.head().state(),
         evicted: Some(Offset(0)..Offset(8)),
+    };
+    let rebuild = || block_on(rebuild_head(&bucket, authority(1), &known));
+    let (old, new) = (writer.head(), rebuild().unwrap().unwrap());
+    assert_eq!((new.entries[0], new.tiered_end), (old.entries[0], Offset(8)));
+    assert_eq!(rebuild().unwrap(), None);
+
+    bucket.set_object(&key, lost);
+    block_on(sweep(&bucket, &new)).unwrap();
+    assert_eq!(rebuild().unwrap().unwrap().entries, old.entries);
+}
+
+#[test]
+fn no_head_is_written_to_a_store_without_any_evicted_record() {
+    let (bucket, writer) = filled(4);
+    bucket.set_object(&data_key(&bucket, 0), None);
+    bucket.set_object(&keys::head(LOG), None);
+    let known = KnownState {
+        leader_epoch: Some(LeaderEpoch(1)),
+        tier: writer.head().state(),
+        evicted: Some(Offset(0)..Offset(4)),
     };
     let result = block_on(rebuild_head(&bucket, authority(1), &known));
     assert!(matches!(result, Err(TierError::Incomplete { .. })));

@@ -69,6 +69,8 @@ pub(in crate::shard) struct Uploads {
     sweeps: MemoryBudget,
     openings: MemoryBudget,
     verifications: MemoryBudget,
+    /// Separate from `verifications`, because a recovering leader holds one of those while it checks.
+    restart_checks: MemoryBudget,
     /// Bytes that are being downloaded to confirm evictions.
     downloads: MemoryBudget,
     rollbacks: rollback::RollbackChecks,
@@ -127,6 +129,7 @@ impl Shard {
             sweeps: budget(1),
             openings: budget(1),
             verifications: budget(TURNS),
+            restart_checks: budget(TURNS),
             downloads: budget(DOWNLOAD_BYTES),
             rollbacks: rollback::RollbackChecks::default(),
             unopened: unopened::UnopenedLogs::default(),
@@ -139,15 +142,17 @@ impl Shard {
 
 impl Uploads {
     fn warn(&self, partition: &Partition, cause: &BacklogCause) {
-        let now = millrace_runtime::now();
-        if self
-            .warned
-            .get()
-            .is_none_or(|at| now >= at + WARNING_INTERVAL)
-        {
-            self.warned.set(Some(now));
+        if self.is_warning_due() {
             millrace_log::warn!(partition = partition.name(), %cause, "cannot update remote storage");
         }
+    }
+
+    /// Limits the warnings of all partitions, which fail together when the store does.
+    fn is_warning_due(&self) -> bool {
+        let (now, last) = (millrace_runtime::now(), self.warned.get());
+        let is_due = last.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        self.warned.set(if is_due { Some(now) } else { last });
+        is_due
     }
 }
 

@@ -69,18 +69,21 @@ impl Shard {
         let mut backoff = MIN_BACKOFF;
         while !offsets.is_empty() {
             let check = async {
+                let _permit = reserve(&self.uploads().restart_checks, 1).await;
                 let at_start = |error| (offsets.start, error);
                 let bucket = self.bucket().ok_or_else(|| at_start(missing()))?;
                 let head = load_head(&*bucket, log, Priority::Upload).await;
                 let head = head.map_err(at_start)?;
-                let head = head.filter(|it| it.tiered_end >= offsets.end);
+                let head = head.filter(|it| self.owns_head(it) && it.tiered_end >= offsets.end);
                 let head = head.ok_or_else(|| at_start(missing()))?;
                 check_next_objects(self, &*bucket, &head, offsets.clone(), CONCURRENT_OBJECTS).await
             };
             match check.await {
                 Ok(checked) => (offsets.start, backoff) = (checked, MIN_BACKOFF),
                 Err((at, error @ TierError::Bucket(_))) => {
-                    millrace_log::warn!(%log, %error, "a replica keeps its outdated log until it has found the records in remote storage");
+                    if self.uploads().is_warning_due() {
+                        millrace_log::warn!(%log, %error, "a replica keeps its outdated log until it has found the records in remote storage");
+                    }
                     sleep(backoff).await;
                     (offsets.start, backoff) = (at, MAX_BACKOFF.min(backoff * 2));
                 }
