@@ -172,7 +172,10 @@ fn a_lost_last_object_becomes_a_gap_until_it_returns() {
     };
     let rebuild = || block_on(rebuild_head(&bucket, authority(1), &known));
     let (old, new) = (writer.head(), rebuild().unwrap().unwrap());
-    assert_eq!((new.entries[0], new.tiered_end), (old.entries[0], Offset(8)));
+    assert_eq!(
+        (new.entries[0], new.tiered_end),
+        (old.entries[0], Offset(8))
+    );
     assert_eq!(rebuild().unwrap(), None);
 
     bucket.set_object(&key, lost);

@@ -21,6 +21,8 @@ pub(crate) struct BucketEnd {
     pub(crate) epochs: LeaderEpochs,
     /// The first offsets of the aborted transactions whose markers are not in the bucket.
     pub(crate) aborted: BTreeMap<ProducerId, Offset>,
+    /// Whether the log has other batches at the same offsets, which epochs do not always show.
+    pub(crate) has_diverged: bool,
 }
 
 /// The result of changing a log before it is led. A failed change can be repeated.
@@ -38,6 +40,10 @@ impl Partition {
         bucket: &BucketEnd,
     ) -> Result<(), Box<dyn Error>> {
         let change = async {
+            if bucket.has_diverged {
+                // A disk that was older than the store may have acknowledged these records.
+                self.set_aside(self.log.tier().end, true).await?;
+            }
             if !self.continues(bucket) {
                 self.set_aside_unstored(bucket.tier.end).await?;
             }
@@ -108,7 +114,8 @@ impl Partition {
             epochs.latest()
         };
         let can_differ = bucket.tier.has_records() && self.log.log_start() < end;
-        self.log.accepted_end() >= end
+        !bucket.has_diverged
+            && self.log.accepted_end() >= end
             && (!can_differ
                 || last_epoch(self.log.leader_epochs()) == last_epoch(bucket.epochs.clone()))
     }

@@ -23,6 +23,7 @@ use millrace_tier::{
     Writer, find, keys, load_index, rebuild_head,
 };
 
+use super::uploads::has_diverged;
 use crate::partition::{BucketEnd, Partition, PartitionLog};
 use crate::planted::{Planted, is_planted};
 use crate::shard::Shard;
@@ -187,7 +188,11 @@ async fn claim(
         }
         result => result?,
     };
-    Ok(bucket_end(&*bucket, writer.head(), partition.log()).await?)
+    let mut end = bucket_end(&*bucket, writer.head(), partition.log()).await?;
+    if !partition.is_damaged() {
+        end.has_diverged = Box::pin(has_diverged(&*bucket, writer.head(), partition)).await?;
+    }
+    Ok(end)
 }
 
 /// Rebuilds a partition's head from its objects if that changes it, and returns the new one.
@@ -248,5 +253,6 @@ pub(super) async fn bucket_end(
         tier: head.state(),
         epochs: head.epochs.clone(),
         aborted,
+        has_diverged: false,
     })
 }

@@ -47,6 +47,7 @@ use crate::partition::{BacklogCause, Directory, Partition};
 use crate::shard::Shard;
 use crate::tasks;
 use task::Uploader;
+pub(super) use verification::has_diverged;
 
 /// The number of a shard's partitions that make requests at a time.
 const TURNS: usize = 32;

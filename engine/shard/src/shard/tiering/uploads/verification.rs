@@ -283,7 +283,7 @@ pub(super) async fn compare(
 
 /// Returns whether the log and the store have different batches at their last common offset. Leader
 /// epochs cannot show that, because a cluster that starts from older metadata repeats them.
-pub(super) async fn has_diverged(
+pub(in crate::shard::tiering) async fn has_diverged(
     bucket: &dyn Bucket,
     head: &Head,
     partition: &Partition,
