@@ -31,7 +31,8 @@ impl Partition {
 
     /// Returns whether the replica would lead in `epoch` if its log had been compared.
     pub(crate) fn is_candidate(&self, epoch: LeaderEpoch) -> bool {
-        self.is_about_to_lead()
+        let is_recovering = self.defers_markers(epoch) && !self.role.failed.get();
+        (self.is_about_to_lead() || is_recovering)
             && self.leader_epoch() == epoch
             && !self.role.is_cutting.get()
             && self.ends().all_accepted_counts()

@@ -67,6 +67,8 @@ pub(super) struct RoleState {
     named: Cell<bool>,
     /// See [`Replica::await_comparison`].
     awaits_comparison: Cell<bool>,
+    /// The leader epoch whose recovery appends its markers only after that comparison.
+    deferred_markers: Cell<Option<LeaderEpoch>>,
     /// Whether a leader has verified this log since it was opened.
     has_followed: Cell<bool>,
     /// As a follower: the frames that belong to the current input, and their permits.
@@ -100,6 +102,7 @@ impl RoleState {
             complete: RefCell::default(),
             named: Cell::new(false),
             awaits_comparison: Cell::new(false),
+            deferred_markers: Cell::new(None),
             has_followed: Cell::new(false),
             incoming: RefCell::default(),
             snapshot: Cell::default(),

@@ -52,6 +52,11 @@ impl Partition {
         self.change_before_leading(epoch, change).await
     }
 
+    /// Returns whether [`Self::reconcile`] must be repeated once the log has been compared.
+    pub(crate) fn defers_markers(&self, epoch: LeaderEpoch) -> bool {
+        self.role.deferred_markers.get() == Some(epoch)
+    }
+
     /// Runs `change` while the replica takes no role. Must not be cancelled.
     pub(super) async fn change_before_leading(
         &self,
@@ -83,6 +88,7 @@ impl Partition {
         bucket: &BucketEnd,
     ) -> Result<(), Box<dyn Error>> {
         let tier = bucket.tier;
+        self.role.deferred_markers.set(None);
         // A pending write that fails would shorten the log after the comparison.
         self.log.flush().await?;
         if !self.continues(bucket) {
@@ -101,7 +107,7 @@ impl Partition {
         self.learn_tier(tier);
         if tier.has_records() {
             self.log.begin_epoch(epoch)?;
-            self.end_uploaded_transactions(bucket).await?;
+            self.end_uploaded_transactions(epoch, bucket).await?;
         }
         Ok(())
     }
@@ -122,13 +128,22 @@ impl Partition {
 
     /// Replaces the lost markers of transactions that begin in the bucket. Only decided transactions
     /// are uploaded, so those that the bucket does not list as aborted were committed.
-    async fn end_uploaded_transactions(&self, bucket: &BucketEnd) -> Result<(), Box<dyn Error>> {
+    async fn end_uploaded_transactions(
+        &self,
+        epoch: LeaderEpoch,
+        bucket: &BucketEnd,
+    ) -> ChangeResult {
         for producer in self.log.producers() {
             if producer
                 .transaction_start
                 .is_none_or(|first| first >= bucket.tier.end)
             {
                 continue;
+            }
+            if self.awaits_comparison() {
+                // A marker in the new epoch would make this log win against a longer one.
+                self.role.deferred_markers.set(Some(epoch));
+                return Ok(());
             }
             let marker = TransactionMarker {
                 producer: producer.id,

@@ -334,7 +334,9 @@ fn max_wait(
 ) -> Duration {
     let cluster = shard.metadata.cluster();
     let topic = cluster.topic(log.topic).expect("the partition exists");
-    if cluster.allows_unclean_leader(topic) || state.recovery == LeaderRecovery::Recovering {
+    // A recovered quorum also marks partitions, but keeps their eligible replicas.
+    let is_unclean = state.recovery == LeaderRecovery::Recovering && state.eligible.is_empty();
+    if cluster.allows_unclean_leader(topic) || is_unclean {
         let is_online = awaited
             .iter()
             .any(|it| online_shard(&cluster, *it, log).is_some());

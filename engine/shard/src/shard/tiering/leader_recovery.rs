@@ -145,12 +145,26 @@ async fn reconcile(
         // The leadership began before the topic was tiered.
         return Ok(());
     }
-    let closed = async {
-        partition.ended().await;
-        Err("the replica was closed".into())
-    };
-    let bucket = or(closed, claim(shard, &partition, epoch)).await?;
-    partition.reconcile(epoch, &bucket).await
+    loop {
+        let closed = async {
+            partition.ended().await;
+            Err("the replica was closed".into())
+        };
+        let bucket = or(closed, claim(shard, &partition, epoch)).await?;
+        partition.reconcile(epoch, &bucket).await?;
+        if !partition.defers_markers(epoch) {
+            return Ok(());
+        }
+        while partition.awaits_comparison() {
+            sleep(MIN_BACKOFF).await;
+            if partition.leader_epoch() != epoch
+                || partition.ended_with().is_some()
+                || shard.draining().raised().is_some()
+            {
+                return Err("the leadership ended before the logs were compared".into());
+            }
+        }
+    }
 }
 
 async fn claim(
