@@ -141,7 +141,7 @@ impl Shard {
         });
     }
 
-    fn removed_at(&self, log: LogId) -> Option<Index> {
+    pub(super) fn removed_at(&self, log: LogId) -> Option<Index> {
         let cluster = self.metadata.cluster();
         cluster.removed_at(log.parent(), self.broker())
     }

@@ -98,7 +98,9 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
     let changed = &directory.high_watermarks_changed;
     if let Some(entries) = directory.high_watermarks.borrow_mut().as_mut() {
         let len = entries.len();
-        entries.retain(|log, offset| *offset > Offset::ZERO && shard.metadata.is_held(*log));
+        // If an unexplained log is assigned again, its entry shows which records were committed.
+        let is_removed = |log| !shard.metadata.is_held(log) && shard.removed_at(log).is_some();
+        entries.retain(|log, offset| *offset > Offset::ZERO && !is_removed(*log));
         changed.set(changed.get() || entries.len() < len);
     }
     if changed.get() && shard.check_mounted(directory).await.is_ok() {
