@@ -219,7 +219,7 @@ fn records_below_the_compacted_end_are_not_served_locally() {
 
 #[test]
 fn a_new_replica_starts_with_the_epochs_and_producers_of_the_bucket() {
-    let (machine, log) = filled(small().with_tiering());
+    let (machine, log) = filled(eager());
     commit(&machine, &log, head(900));
     let start = machine.run(async move { log.tiered_start().await.unwrap().unwrap() });
     let (mut machine, at) = (Machine::new(2, eager()), start.producers.offset());

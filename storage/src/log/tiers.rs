@@ -168,14 +168,16 @@ impl<D: Disk> Log<D> {
     /// Returns the offset of [`Log::tiered_start`] without I/O.
     #[must_use]
     pub fn tiered_boundary(&self) -> Option<Offset> {
-        let (state, covered) = (self.shared.state.borrow(), self.evictable_end());
+        let state = self.shared.state.borrow();
+        // Only evicted records were validated in the bucket, and a reassignment removes this log.
+        let covered = self.evictable_end().min(state.local_start());
         let sealed = state.segments.iter().take_while(|it| it.is_sealed());
         let ends = sealed.map(|segment| segment.end);
         let last = ends.take_while(|end| *end <= covered).last();
         Some(last.unwrap_or(state.stored_start())).filter(|at| *at > state.log_start)
     }
 
-    /// Returns the state at the last segment boundary that the bucket covers, where a new replica
+    /// Returns the state at the last segment boundary up to the local start, where a new replica
     /// begins. Returns `None` if there is no such boundary above the log start offset.
     ///
     /// # Errors

@@ -68,6 +68,17 @@ fn a_damaged_object_is_repaired_before_its_records_are_evicted() {
 }
 
 #[test]
+fn a_reassignment_keeps_the_local_records_of_a_lost_object() {
+    let cluster = Script::start(1, &[2], &[("local.retention.ms", "-2")]);
+    upload(&cluster, 0, 10);
+    upload(&cluster, 10, 20);
+    damage(&cluster, ".data", |_| None);
+    cluster.reassign(&[3]);
+    cluster.until_in_sync(&[3]);
+    assert_eq!(cluster.read(3, 0..20), Vec::from_iter(0..20));
+}
+
+#[test]
 fn a_partly_evicted_object_is_repaired_from_both_tiers() {
     let settings = [("local.retention.ms", "8000"), ("segment.ms", "3000")];
     let cluster = Script::start(1, &[2], &settings);

@@ -98,12 +98,13 @@ fn a_leader_with_other_segment_boundaries_continues_the_upload() {
     assert_eq!(cluster.read(3, 0..40), Vec::from_iter(0..40));
 }
 
-fn replace_the_only_replica(local_retention_ms: &str) {
+fn replace_the_only_replica(local_retention_ms: &str, local_start: u64) {
     let cluster = Script::start(3, &[2], &[("local.retention.ms", local_retention_ms)]);
     cluster.produce(0..990);
     cluster.until("the batch is uploaded", || {
         cluster.tiers(2).tiered_end.0 == 990
     });
+    cluster.until_evicted(2, local_start);
     cluster.pass(SECOND);
     cluster.bucket().set_faults(outage());
     cluster.produce(990..1000);
@@ -117,16 +118,16 @@ fn replace_the_only_replica(local_retention_ms: &str) {
         "a repeated batch was stored again"
     );
     let tiers = cluster.tiers(3);
-    assert_eq!((tiers.log_start.0, tiers.local_start.0), (0, 990));
+    assert_eq!((tiers.log_start.0, tiers.local_start.0), (0, local_start));
     cluster.bucket().set_faults(healthy());
     assert_eq!(cluster.read(3, 0..1000), Vec::from_iter(0..1000));
     cluster.until("uploads continue", || cluster.tiers(3).tiered_end.0 == 1000);
 }
 
 #[test]
-fn a_new_replica_copies_only_what_the_bucket_lacks_and_knows_the_producers() {
-    replace_the_only_replica("100");
-    replace_the_only_replica("-2");
+fn a_new_replica_copies_only_the_local_records_and_knows_the_producers() {
+    replace_the_only_replica("100", 990);
+    replace_the_only_replica("-2", 0);
 }
 
 #[cfg(debug_assertions)]
@@ -135,7 +136,7 @@ fn a_new_replica_copies_only_what_the_bucket_lacks_and_knows_the_producers() {
 fn a_new_replica_that_forgets_producers_is_detected() {
     use millrace_engine::planted::{Planted, plant};
     plant(Some(Planted::NewReplicaForgetsProducers));
-    replace_the_only_replica("100");
+    replace_the_only_replica("100", 990);
 }
 
 #[test]
@@ -161,10 +162,18 @@ fn a_returning_replica_skips_evicted_records_and_knows_their_transactions() {
 
 /// Returns a cluster in which broker 2 leads with all 20 records, and broker 3 has the last 10.
 fn with_unlike_local_starts() -> Script {
-    let cluster = Script::start(5, &[2], &[("local.retention.ms", "-2")]);
+    let cluster = Script::start(5, &[2, 3], &[("local.retention.ms", "-2")]);
     cluster.produce(0..10);
     cluster.pass(3 * SECOND);
-    cluster.reassign(&[2, 3]);
+    cluster.stop(2);
+    cluster.configure(&[("local.retention.ms", "100")]);
+    cluster.until_evicted(3, 10);
+    cluster.configure(&[("local.retention.ms", "-2")]);
+    cluster.restart(2);
+    cluster.until_in_sync(&[2, 3]);
+    cluster.stop(3);
+    cluster.until_in_sync(&[2]);
+    cluster.restart(3);
     cluster.until_in_sync(&[2, 3]);
     cluster.produce(10..20);
     cluster.until("the batch is uploaded", || {

@@ -34,7 +34,7 @@ pub(super) const FAMILIES: &[Family] = &[
     },
     Family {
         help: "Start offset of a new replica of a tiered partition.",
-        without_effect: Some("a new replica always skips the uploaded segments"),
+        without_effect: Some("a new replica always copies the local part of the log"),
         rows: &[
             boolean("follower.fetch.last.tiered.offset.enable").is("false").everywhere(),
         ],
