@@ -126,6 +126,8 @@ async fn derive(
     let is_outdated = is_lost || old.serial < known.tier.serial || last_term > old.term;
     let start = match &known.evicted {
         Some(evicted) => evicted.start.max(old.log_start),
+        // Replicas adopt the start, so a missing first object must not advance it.
+        None if is_lost && known.tier.serial > 0 => known.tier.start,
         None if is_lost => present.first().map_or(Offset::ZERO, |id| id.base),
         None => old.log_start,
     };

@@ -159,6 +159,20 @@ fn a_cached_head_is_read_again_after_a_rejected_write() {
 }
 
 #[test]
+fn a_missing_first_object_does_not_advance_a_known_log_start_offset() {
+    let (bucket, writer) = filled(8);
+    bucket.set_object(&data_key(&bucket, 0), None);
+    bucket.set_object(&keys::head(LOG), None);
+    let known = KnownState {
+        leader_epoch: Some(LeaderEpoch(1)),
+        tier: writer.head().state(),
+        evicted: None,
+    };
+    let head = block_on(rebuild_head(&bucket, authority(1), &known));
+    assert_eq!(head.unwrap().unwrap().log_start, Offset::ZERO);
+}
+
+#[test]
 fn a_lost_last_object_becomes_a_gap_until_it_returns() {
     let (bucket, writer) = filled(8);
     let key = data_key(&bucket, 4);
