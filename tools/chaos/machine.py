@@ -4,7 +4,7 @@ import contextlib
 import pathlib
 import random
 import signal
-import sys
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -16,7 +16,7 @@ from throttles import Throttles
 
 
 def skipped(what: str) -> None:
-    print(f"SKIPPED: {what}", file=sys.stderr, flush=True)
+    subprocess.run([pathlib.Path(__file__).resolve().parents[1] / "skip", "chaos-faults", what], check=True)
 
 
 def exit_on_signals() -> None:

@@ -1,8 +1,12 @@
 // A broker under strain: two people at one setting, a disk that is full, strange names, and more than a page can hold.
 
+import { execFileSync } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+
 import { equal, match, ok, rows, says, sound, text, until } from './checks.js'
 import { RealBroker } from './broker.js'
 
+const SKIP = fileURLToPath(new URL('../skip', import.meta.url))
 const STRANGE = ['-x', 'it\'s "$HOME"', 'a b;c', '--json', '<img src=x onerror=alert(1)>', '\u202egnp.exe']
 const MB = 1_000_000
 /** As much as `millctl` sends in one record. */
@@ -130,7 +134,7 @@ export const withStrain = [
     async test({ broker, open }) {
       const full = await RealBroker.start(broker.binary, broker.folder, {}, '64m').catch(error => error)
       // Not every machine lets its users mount something.
-      if (full instanceof Error && /unshare|mount/.test(full.message)) return console.log(`       passed over: ${full.message}`)
+      if (full instanceof Error && /unshare|mount/.test(full.message)) return execFileSync(SKIP, ['console-full-disk', full.message])
       if (full instanceof Error) throw full
       try {
         const page = await open()

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -66,7 +67,8 @@ class Usage:
         grown = []
         for broker, samples in self.samples.items():
             if samples[-1][0] < self.warm_up_s + MIN_MEASURED_S:
-                print(f"NOT CHECKED: growth, which takes more than {MIN_MEASURED_S} s after the warm-up of {self.warm_up_s} s")
+                cause = f"it takes more than {MIN_MEASURED_S} s after the warm-up of {self.warm_up_s} s"
+                subprocess.run([Path(__file__).resolve().parents[1] / "skip", "soak-growth", cause], check=True)
                 return
             columns = zip(*(values for second, values in samples if second >= self.warm_up_s))
             for resource, column in zip(RESOURCES, columns):

@@ -247,6 +247,9 @@ class _Drivers:
             self.outcome.note(name, said["id"], said["status"], said["detail"], said["seconds"])
         except (ValueError, KeyError, TypeError):
             return
+        # Unlike an absence in client.json, one that a driver reports depends on the machine.
+        if said["status"] == "absent":
+            subprocess.run([install.ROOT / "tools/skip", f"interop-{said['id']}", said["detail"]], check=True)
         mark = table.MARKS[said["status"]]
         print(f"{name:16} {said['id']:24} {mark:4} {said['seconds']:6.2f} s  {said['detail']}", file=sys.stderr, flush=True)
 

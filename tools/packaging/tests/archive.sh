@@ -22,6 +22,8 @@ for program in millrace millctl; do
 done
 if command -v groff >/dev/null; then
     for page in "$root"/share/man/man?/*; do test -z "$(zcat "$page" | groff -man -Tutf8 -ww -z 2>&1)"; done
+else
+    skip groff 'it is not installed'
 fi
 zcat "$root/share/man/man5/millrace.toml.5.gz" | grep -q 'log.retention.ms'
 
@@ -33,6 +35,8 @@ sed -E 's/^# ([a-z.]+ = )/\1/' "$doc/millrace.toml" >"$work/all.toml"
 : 'the unit names what the archive has, and forbids what it can'
 if command -v systemd-analyze >/dev/null && systemd-analyze security --help | grep -q -- --offline; then
     systemd-analyze security --offline=yes --threshold=20 "$doc/millrace.service" | tail -1
+else
+    skip systemd-analyze 'it is not installed, or has no --offline'
 fi
 
 data=$work/data
@@ -44,6 +48,8 @@ if ((EUID == 0)); then
     test "$code" = 3
     eval "$(sed -n "s|.*fix: sudo \(install .* $data\);.*|\1|p" "$work/said")"
     test "$(stat -c %u "$data")" = 65532
+else
+    skip archive-ownership 'it needs root'
 fi
 start --config "$doc/millrace.toml" --data-dir "$data"
 "$root/bin/millctl" topic create orders

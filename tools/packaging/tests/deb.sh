@@ -9,6 +9,8 @@ if command -v lintian >/dev/null; then
     # package.
     lintian --allow-root --fail-on error --suppress-tags bogus-mail-host,bogus-mail-host-in-debian-changelog,initial-upload-closes-no-bugs \
         "$work"/packages-1/*.deb
+else
+    skip lintian 'it is not installed'
 fi
 debian "$work/deb"
 mkdir "$work/deb/packages" "$work/deb/stored"
