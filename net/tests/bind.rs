@@ -3,6 +3,7 @@
 use crate::support;
 
 use millrace_net::{BindError, SocketOptions, Steering, bind_group};
+use millrace_testkit::ports::has_ipv6;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use support::shards;
 
@@ -71,10 +72,10 @@ fn steering_is_off_where_it_is_not_wanted() {
 
 #[test]
 fn the_unspecified_ipv6_address_takes_ipv4_too() {
-    let addr = std::net::SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
-    if UdpSocket::bind(addr).is_err() {
-        return; // This machine has no IPv6.
+    if !has_ipv6() {
+        return;
     }
+    let addr = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     let group = bind_group(addr, shards(1), &SocketOptions::default()).unwrap();
     let sender = UdpSocket::bind(loopback(0)).unwrap();
     sender

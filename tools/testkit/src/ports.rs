@@ -1,6 +1,8 @@
-//! Chooses ports that a test must know before a broker binds them.
+//! Chooses ports that a test must know before a broker binds them, and detects IPv6.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Returns a different port at each call, which is free for TCP and UDP on all IPv4 addresses.
@@ -21,4 +23,24 @@ pub fn free_port() -> u16 {
             TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
         })
         .expect("a free port")
+}
+
+/// Returns whether the machine has IPv6. If not, records a skip as `tools/skip` does.
+///
+/// # Panics
+/// If the loopback address cannot be bound for another reason.
+pub fn has_ipv6() -> bool {
+    const EAFNOSUPPORT: i32 = 97;
+    let Err(error) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) else {
+        return true;
+    };
+    assert!(
+        error.kind() == ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(EAFNOSUPPORT),
+        "cannot bind [::1]: {error}"
+    );
+    eprintln!("SKIPPED ipv6: {error}");
+    if let Some(skips) = std::env::var_os("MILLRACE_SKIPS") {
+        std::fs::write(Path::new(&skips).join("ipv6"), error.to_string()).unwrap();
+    }
+    false
 }

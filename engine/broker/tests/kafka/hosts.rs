@@ -1,12 +1,13 @@
 //! Tests host-based ACLs on a dual-stack socket.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use millrace_engine::config::Listener;
 use millrace_kafka::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, Response,
 };
 use millrace_model::ErrorCode;
+use millrace_testkit::ports::has_ipv6;
 
 use crate::client::Kafka;
 use crate::logins::{give_password, password_of};
@@ -59,8 +60,7 @@ fn allow_from(admin: &mut Kafka, host: &str) {
 
 #[test]
 fn a_rule_for_a_host_holds_however_the_client_comes() {
-    if TcpListener::bind((V6, 0)).is_err() {
-        println!("passed over: this machine has no IPv6");
+    if !has_ipv6() {
         return;
     }
     let rig = Rig::start_with(|config| {

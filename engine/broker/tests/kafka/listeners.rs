@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
-use millrace_testkit::ports::free_port;
+use millrace_testkit::ports::{free_port, has_ipv6};
 
 use crate::client::{Kafka, batch, metadata};
 use crate::metrics::metric;
@@ -103,8 +103,7 @@ fn an_empty_host_and_port_zero_are_filled_in() {
 
 #[test]
 fn an_ipv4_and_an_ipv6_listener_share_a_port() {
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        println!("skipped: this machine has no IPv6");
+    if !has_ipv6() {
         return;
     }
     let port = free_port();

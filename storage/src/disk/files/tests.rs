@@ -63,6 +63,7 @@ fn a_page_that_was_cut_keeps_its_buffer() {
 fn durable_files_are_direct_and_synchronous() {
     run(async |dir| {
         let DirectIo::Supported = probe(dir).await.unwrap() else {
+            // The contract test, which uses the same file system, records the skip.
             return;
         };
         let disk = FileDisk::direct();
