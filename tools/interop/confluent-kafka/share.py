@@ -13,9 +13,9 @@ from client import TIMEOUT, admin, make_topic, send, wait
 from harness.driver import Context, Suite, check, equal, until
 
 
-def make_queue(context: Context, what: str) -> str:
+def make_queue(context: Context, what: str, partitions: int = 1) -> str:
     """Creates a topic, which the group of the same name consumes from its start."""
-    name = make_topic(context, what, 1)
+    name = make_topic(context, what, partitions)
     entry = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
     wait(admin(context).incremental_alter_configs([ConfigResource(ResourceType.GROUP, name, incremental_configs=[entry])]))
     return name
@@ -49,7 +49,12 @@ def work(consumer: ShareConsumer, deliveries: int, verdict: Callable[[str], Ackn
 
 
 def spread(context: Context) -> None:
-    queue = make_queue(context, "share-spread")
+    for partitions in (1, 2):
+        spread_over(context, partitions)
+
+
+def spread_over(context: Context, partitions: int) -> None:
+    queue = make_queue(context, f"share-spread-{partitions}", partitions)
     taken: list[list[str]] = [[], [], []]
     sent: list[str] = []
     done = Event()
@@ -76,7 +81,11 @@ def spread(context: Context) -> None:
         finally:
             done.set()
             list(workers)
-    equal(sorted(each for mine in taken for each in mine), sorted(sent), "deliveries")
+    got = [each for mine in taken for each in mine]
+    if partitions > 1:
+        # A consumer that loses a partition releases its prefetched records, which raises their delivery count.
+        got = [f"{each.partition(':')[0]}:1" for each in got]
+    equal(sorted(got), sorted(sent), "deliveries")
 
 
 def acknowledge(context: Context) -> None:

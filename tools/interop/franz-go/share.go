@@ -20,8 +20,8 @@ func shareGroups(s *suite) {
 	s.behaviour("share.renew", shareRenew)
 }
 
-func makeQueue(p place, what string) string {
-	name := makeTopic(p, what, 1, nil)
+func makeQueue(p place, what string, partitions int32) string {
+	name := makeTopic(p, what, partitions, nil)
 	setForGroup(p, name, "share.auto.offset.reset", "earliest")
 	return name
 }
@@ -53,7 +53,12 @@ func deliveries(records []*kgo.Record) (labels []string) {
 }
 
 func shareSpread(p place) {
-	queue := makeQueue(p, "share-spread")
+	shareSpreadOver(p, 1)
+	shareSpreadOver(p, 2)
+}
+
+func shareSpreadOver(p place, partitions int32) {
+	queue := makeQueue(p, fmt.Sprint("share-spread-", partitions), partitions)
 	var clients [3]*kgo.Client
 	for at := range clients {
 		clients[at] = shareConsumer(p, queue, kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())
@@ -65,7 +70,7 @@ func shareSpread(p place) {
 	until(30, func() bool {
 		if len(busy) < len(clients) && len(got) == len(sent) {
 			values := numbers(len(sent), len(sent)+20)
-			send(p, valued(queue, values...))
+			send(p, valued(queue, values...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 			for _, value := range values {
 				sent = append(sent, value+":1")
 			}
@@ -78,11 +83,19 @@ func shareSpread(p place) {
 		return len(busy) == len(clients) && len(got) >= len(sent)
 	}, text("work for each consumer, and all records"))
 	slices.Sort(sent)
-	equal(deliveries(got), sent, "deliveries")
+	labels := deliveries(got)
+	if partitions > 1 {
+		// A consumer that loses a partition releases its prefetched records, which raises their delivery count.
+		for at, record := range got {
+			labels[at] = string(record.Value) + ":1"
+		}
+		slices.Sort(labels)
+	}
+	equal(labels, sent, "deliveries")
 }
 
 func shareAcknowledge(p place) {
-	queue := makeQueue(p, "share-acknowledge")
+	queue := makeQueue(p, "share-acknowledge", 1)
 	send(p, valued(queue, "accept", "reject", "release"))
 	verdicts := map[string]kgo.AckStatus{"accept": kgo.AckAccept, "reject": kgo.AckReject, "release": kgo.AckRelease}
 	client := shareConsumer(p, queue)
@@ -101,7 +114,7 @@ func shareAcknowledge(p place) {
 }
 
 func shareClose(p place) {
-	queue := makeQueue(p, "share-close")
+	queue := makeQueue(p, "share-close", 1)
 	send(p, valued(queue, "held"))
 	for _, wanted := range []string{"held:1", "held:2"} {
 		client := shareConsumer(p, queue, kgo.MaxConcurrentFetches(0))
@@ -111,7 +124,7 @@ func shareClose(p place) {
 }
 
 func shareLimit(p place) {
-	queue := makeQueue(p, "share-limit")
+	queue := makeQueue(p, "share-limit", 1)
 	send(p, valued(queue, numbers(0, 10)...))
 	client := shareConsumer(p, queue, kgo.ShareMaxRecords(3), kgo.ShareMaxRecordsStrict())
 	defer client.Close()
@@ -125,7 +138,7 @@ func shareLimit(p place) {
 }
 
 func shareRenew(p place) {
-	queue := makeQueue(p, "share-renew")
+	queue := makeQueue(p, "share-renew", 1)
 	setForGroup(p, queue, "share.record.lock.duration.ms", "4000")
 	send(p, valued(queue, "slow"))
 	client := shareConsumer(p, queue)
