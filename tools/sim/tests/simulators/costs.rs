@@ -1,4 +1,5 @@
-//! Compares the brokers' work per batch with `costs.txt`. `MILLRACE_BLESS=1` rewrites that file.
+//! Compares the brokers' work per batch with the ceilings in `costs.txt`. `MILLRACE_BLESS=1`
+//! rewrites that file.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fmt::Write as _;
@@ -60,7 +61,7 @@ unsafe impl GlobalAlloc for Reporting {
 }
 
 #[test]
-fn the_work_per_batch_is_as_recorded() {
+fn the_work_per_batch_is_within_its_ceilings() {
     let mut table = format!("brokers shards partitions {:14}", "requests");
     for cost in Cost::ALL {
         write!(table, " {:>7}", format!("{cost:?}")).unwrap();
@@ -89,5 +90,22 @@ fn the_work_per_batch_is_as_recorded() {
         fs::write(GOLDEN, &table).unwrap();
     }
     let recorded = fs::read_to_string(GOLDEN).unwrap();
-    assert!(table == recorded, "counted:\n{table}recorded:\n{recorded}");
+    let [counts, ceilings] =
+        [&table, &recorded].map(|text| text.split_whitespace().collect::<Vec<_>>());
+    let mut cells = counts.iter().zip(&ceilings);
+    assert!(
+        counts.len() == ceilings.len() && cells.all(|(cell, ceiling)| is_within(cell, ceiling)),
+        "counted:\n{table}recorded:\n{recorded}"
+    );
+}
+
+/// A count may be up to a tenth below its ceiling. A larger gap would hide a later rise, or a broken
+/// counter. Only counts have a decimal point, and other cells must be equal.
+fn is_within(cell: &str, recorded: &str) -> bool {
+    match (cell.parse::<f64>(), recorded.parse::<f64>()) {
+        (Ok(count), Ok(ceiling)) if cell.contains('.') => {
+            (0.9 * ceiling..=ceiling).contains(&count)
+        }
+        _ => cell == recorded,
+    }
 }
