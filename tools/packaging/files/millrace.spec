@@ -2,7 +2,7 @@
 Name: millrace
 Version: %{version}
 Release: %{revision}
-Summary: Streaming broker for Kafka's clients
+Summary: Streaming broker for Kafka's clients%{?untested: (%{untested})}
 License: Apache-2.0
 Requires: systemd
 
