@@ -1,4 +1,4 @@
-//! `millrace-fuzz`: short fuzz runs of every decoder. See [`millrace_tools::fuzz`].
+//! `millrace-fuzz`: short fuzz runs of decoders. See [`millrace_tools::fuzz`].
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,9 +1,8 @@
 //! Runs the crates' fuzz bodies with nearly valid inputs.
 //!
-//! A body is a public function of its crate that must not panic on any input, and that asserts the
-//! properties of any input it accepts. Runs are reproducible: the same target and seed produce the
-//! same inputs. Coverage is not measured; `tools/guided-fuzz` runs the same bodies with coverage
-//! guidance.
+//! A body is a function that must not panic on any input, and that asserts the properties of any
+//! input it accepts. Runs are reproducible: the same target and seed produce the same inputs.
+//! Coverage is not measured; `tools/guided-fuzz` runs some of the bodies with coverage guidance.
 
 pub mod mutate;
 mod targets;

@@ -4,8 +4,10 @@ mod console;
 mod coordinators;
 mod kafka;
 mod model;
+mod queues;
 mod security;
 mod storage;
+mod tier;
 mod wire;
 mod wire_groups;
 
@@ -18,6 +20,8 @@ pub fn targets() -> Vec<Target> {
         model::targets(),
         wire::targets(),
         storage::targets(),
+        tier::targets(),
+        queues::targets(),
         kafka::targets(),
         coordinators::targets(),
         security::targets(),

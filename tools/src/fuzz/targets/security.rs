@@ -1,5 +1,6 @@
 //! Fuzz targets for unauthenticated login data and for security configuration.
 
+use millrace_security::certificate::Certificate;
 use millrace_security::fuzz;
 
 use super::super::Target;
@@ -32,6 +33,11 @@ pub(super) fn targets() -> Vec<Target> {
             owned(&[b"\x30\x0d\x31\x0b\x30\x09\x06\x03\x55\x04\x03\x0c\x02me"]),
         ),
         Target::new(
+            "security::end_entity",
+            end_entity,
+            vec![include_bytes!("seeds/client.der").to_vec()],
+        ),
+        Target::new(
             "security::configuration",
             fuzz::configuration,
             owned(&[
@@ -41,4 +47,20 @@ pub(super) fn targets() -> Vec<Target> {
             ]),
         ),
     ]
+}
+
+/// Re-encodes a client's certificate, which must keep its identity and must not yield a CA.
+fn end_entity(input: &[u8]) {
+    let Ok(original) = Certificate::parse(input) else {
+        return;
+    };
+    let _ = original.allows_client_authentication();
+    for dns_name in [None, Some("client")] {
+        let der = original.end_entity(dns_name).der;
+        if let Ok(reencoded) = Certificate::parse(&der) {
+            assert!(!reencoded.is_authority());
+            assert_eq!(reencoded.subject(), original.subject());
+            assert_eq!(reencoded.public_key(), original.public_key());
+        }
+    }
 }
