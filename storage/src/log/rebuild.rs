@@ -106,7 +106,12 @@ impl<D: Disk> Log<D> {
         self.remove_merged().await?;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
         // The active segment comes first: recovery would stop a working log at damage there.
-        for (base, end) in self.damaged_segments().await?.into_iter().rev() {
+        let mut damaged = self.damaged_segments().await?;
+        if unavailable == Unavailable::LeaveGap {
+            // The caller skips all damage, also beyond the place where recovery has stopped.
+            damaged.extend(self.unreached_damage().await?);
+        }
+        for (base, end) in damaged.into_iter().rev() {
             let temporary = dir.join(clean_name(base));
             let file = self.create_temporary(&temporary).await?;
             let built = SegmentBuilder::new(self, source, unavailable, file, base)
@@ -173,6 +178,30 @@ impl<D: Disk> Log<D> {
             if scanned.scanner.expected() < last.end {
                 damaged.insert(last.base, last.end);
             }
+        }
+        Ok(damaged)
+    }
+
+    /// Returns the base and end offsets of the incomplete segments that recovery has not reached.
+    async fn unreached_damage(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
+        let mut damaged = BTreeMap::new();
+        if !matches!(self.latched(), Some(Latch::Damaged { .. })) {
+            return Ok(damaged);
+        }
+        let files = self.segment_files().await?;
+        let place = self.shared.state.borrow().appender.written().segment;
+        for (at, &base) in files.iter().enumerate().filter(|(_, it)| **it > place) {
+            let end = match files.get(at + 1) {
+                Some(next) => *next,
+                None => self.end_of_last_file(base).await?,
+            };
+            let (mut frames, mut next) = (self.intact_frames(base).await?, base);
+            while let Some(header) = frames.next().await?.map(|it| *it.header()) {
+                if header.base_offset == next {
+                    next = header.next_offset();
+                }
+            }
+            damaged.extend((next < end).then_some((base, end)));
         }
         Ok(damaged)
     }

@@ -138,15 +138,21 @@ impl Script {
     /// Sends one `read_committed` fetch to a broker.
     #[must_use]
     pub fn fetch(&self, broker: u32, from: u64) -> PartitionData {
-        self.fetch_at_most(broker, from, 1 << 20)
+        self.fetch_at_most(broker, from, 1 << 20, IsolationLevel::Committed)
     }
 
-    fn fetch_at_most(&self, broker: u32, from: u64, max_bytes: i32) -> PartitionData {
+    fn fetch_at_most(
+        &self,
+        broker: u32,
+        from: u64,
+        max_bytes: i32,
+        view: IsolationLevel,
+    ) -> PartitionData {
         let params = FetchParams {
             topic: TOPIC,
             partition: 0,
             from,
-            view: IsolationLevel::Committed,
+            view,
             leader_epoch: -1,
             max_bytes,
             wait: Duration::from_millis(100),
@@ -159,13 +165,35 @@ impl Script {
     #[must_use]
     #[track_caller]
     pub fn read(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
-        self.read_from(broker, offsets, 1 << 20, |next, _| next)
+        self.read_from(
+            broker,
+            offsets,
+            1 << 20,
+            IsolationLevel::Committed,
+            |next, _| next,
+        )
     }
 
-    /// Like [`Self::read`], but passes over offsets whose records are lost.
+    /// Like [`Self::read`], but passes over offsets whose records are lost. With `may_hang`, this
+    /// reads uncommitted if a transaction stays open.
     #[must_use]
-    pub fn read_remaining(&self, broker: u32, offsets: Range<u64>) -> Vec<u64> {
-        self.read_from(broker, offsets, 1, |next, data| {
+    pub fn read_remaining(&self, broker: u32, offsets: Range<u64>, may_hang: bool) -> Vec<u64> {
+        let is_blocked = || {
+            let data = self.fetch(broker, offsets.end);
+            data.last_stable_offset < data.high_watermark
+        };
+        let hangs = may_hang
+            && (0..10).all(|_| {
+                is_blocked() && {
+                    self.pass(Duration::from_secs(6));
+                    true
+                }
+            });
+        let view = match hangs {
+            true => IsolationLevel::All,
+            false => IsolationLevel::Committed,
+        };
+        self.read_from(broker, offsets, 1, view, |next, data| {
             let batches = data.records.clone().into_bytes();
             batches
                 .first_chunk()
@@ -180,11 +208,12 @@ impl Script {
         broker: u32,
         offsets: Range<u64>,
         max_bytes: i32,
+        view: IsolationLevel,
         start: fn(u64, &PartitionData) -> u64,
     ) -> Vec<u64> {
         let (mut next, mut values) = (offsets.start, Vec::new());
         self.until("all records are read", || {
-            let data = self.fetch_at_most(broker, next, max_bytes);
+            let data = self.fetch_at_most(broker, next, max_bytes, view);
             let code = ErrorCode::from_i16(data.error_code);
             assert_ne!(
                 code,
@@ -193,8 +222,7 @@ impl Script {
             );
             if code == ErrorCode::None {
                 next = start(next, &data);
-                let fetched = Fetched::take(data, next, IsolationLevel::Committed)
-                    .expect("the response is valid");
+                let fetched = Fetched::take(data, next, view).expect("the response is valid");
                 let records = fetched.records.iter().filter(|it| it.offset < offsets.end);
                 values.extend(records.map(|it| it.sent.number));
                 next = fetched.next;
@@ -204,7 +232,8 @@ impl Script {
         values
     }
 
-    pub(super) fn create_topic(&self, replicas: &[u32], overrides: &[(&str, &str)]) {
+    /// Creates the topic.
+    pub fn create_topic(&self, replicas: &[u32], overrides: &[(&str, &str)]) {
         let mut settings = BTreeMap::from(TOPIC_SETTINGS);
         settings.extend([("segment.ms", "400"), ("min.insync.replicas", "1")]);
         settings.extend(overrides.iter().copied());

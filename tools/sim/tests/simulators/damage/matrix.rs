@@ -124,7 +124,7 @@ fn run(number: usize, cell: Cell) {
             cluster.check();
         }
         Place::Standalone if cluster.damage(1, target, damage) => {
-            let outcome = standalone::check(&cluster, log, damage, &flushed);
+            let outcome = standalone::check(&cluster, log, target, damage, &flushed);
             // Without current high watermarks, the end of a log can disappear without a trace.
             let has_high_watermarks = stop != Stop::AllKilled && target != Target::WholeDisk;
             let sealed_segments = match topic {
@@ -166,4 +166,16 @@ fn damage_on_one_broker_costs_no_record() {
     });
     let failed: Vec<_> = failed.map(|(number, _)| number).collect();
     assert!(failed.is_empty(), "these cells failed: {failed:?}");
+}
+
+#[test]
+fn a_leader_whose_segments_are_all_empty_skips_none_of_them() {
+    let cell = Cell {
+        target: Target::WholeLog,
+        damage: Damage::Emptied,
+        stop: Stop::AllStopped,
+        place: Place::Replica(3),
+        topic: Topic::Large,
+    };
+    run(3247, cell);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_model::{FRAME_ALIGN, Frame, LogId};
 use millrace_storage::disk::memory::MemoryDisk;
 
-use super::{ALL_LOGS, Cluster, Damage, files};
+use super::{ALL_LOGS, Cluster, Damage, Target, files};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -22,6 +22,7 @@ pub(super) enum Outcome {
 pub(super) fn check(
     cluster: &Cluster,
     log: LogId,
+    target: Target,
     damage: Damage,
     flushed: &BTreeSet<u64>,
 ) -> Outcome {
@@ -54,10 +55,12 @@ pub(super) fn check(
     // The partition accepts writes, and its readers reach them.
     let new = 1 << 30;
     script.produce(new..new + 1);
+    // Only an operator can end a transaction whose marker and coordinator state are both lost.
+    let may_hang = target == Target::WholeDisk && damage == Damage::Cut;
     let mut served = BTreeSet::new();
     script.until("the new record is served", || {
         script.pass(Duration::from_secs(1));
-        served.extend(script.read_remaining(1, 0..script.metadata().high_watermark.0));
+        served.extend(script.read_remaining(1, 0..script.metadata().high_watermark.0, may_hang));
         served.contains(&new)
     });
     let lost: Vec<_> = cluster
